@@ -14,6 +14,7 @@ use crate::interest::{DeferredAck, Network, Uplink};
 use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
 use crate::sessions::{Layers, PeerKind, Sessions};
+use crate::streams::Pressure;
 use crate::{
     BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
     Placement, Purpose, Role, ScopeRecord,
@@ -289,8 +290,12 @@ impl Broker {
             InputExt::LeafBound { link, bound } => net.interest.leaves.set_bound(link, bound),
             InputExt::KeepForbiddenLocal(bound) => net.interest.keep_forbidden_local(bound),
             InputExt::Membership(change) => streams.on_membership(*change, net),
-            InputExt::RetentionDue { .. } if retained.holds_back_retention(streams, &net.cx) => {}
-            InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, net),
+            InputExt::RetentionDue { .. } | InputExt::RoomNeeded { .. }
+                if retained.holds_back_retention(streams, &net.cx) => {}
+            InputExt::RetentionDue { upto, is_over_size } => {
+                streams.on_retention_due(upto, if is_over_size { Pressure::Size } else { Pressure::Age }, net)
+            }
+            InputExt::RoomNeeded { upto } => streams.on_retention_due(upto, Pressure::Disk, net),
             InputExt::LogGap { after, until } => {
                 streams.on_log_gap(after, until, net);
                 retained.on_log_gap(streams, local, net);

@@ -217,6 +217,10 @@ pub enum InputExt {
         /// Whether the log exceeds its size limit, and not only its age limit.
         is_over_size: bool,
     },
+    /// The disk is nearly full. As [`InputExt::RetentionDue`], but under either policy the broker releases the oldest part
+    /// only if no reader needs it. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    RoomNeeded { upto: Position },
     /// Entries of the log are lost, through damage or a restore from a backup. The driver reports each loss after
     /// [`Input::Recovered`](crate::Input::Recovered). The broker records it in the log and ignores repetitions.
     LogGap {

@@ -19,6 +19,10 @@ const PURGE_DELAY: mi_option_t = 15;
 const PAGE_MAX_RECLAIM: mi_option_t = 41;
 /// How often free memory is returned while it is [tight](set_tight).
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(500);
+/// That ends when the process has not grown for this long.
+const TIGHT_TIME: Duration = Duration::from_secs(5);
+/// Within this distance of the limit, any growth causes a purge.
+const HEADROOM_BYTES: u64 = 16 << 20;
 
 static PURGE_THREAD: OnceLock<Thread> = OnceLock::new();
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
@@ -69,8 +73,23 @@ pub(crate) fn set_tight(is_tight: bool) {
 pub(crate) async fn purge_near_limit(node: Arc<enroute_node::Node>) {
     let account = node.memory();
     let Some(limit) = account.limit() else { return };
-    while tokio::time::timeout(TIGHT_PURGE_INTERVAL, node.stopped()).await.is_err() {
-        set_tight(account.resident() > limit / 2);
+    let follow = async {
+        loop {
+            set_tight(account.resident() > limit / 2);
+            // A small limit can be reached within one interval.
+            if let Some(thread) = PURGE_THREAD.get().filter(|_| account.resident() + HEADROOM_BYTES > limit) {
+                thread.unpark();
+            }
+            // An idle broker frees nothing, so it is spared the wake-ups.
+            if tokio::time::timeout(TIGHT_TIME, account.grown()).await.is_err() && !account.is_short() {
+                set_tight(false);
+                account.grown().await;
+            }
+        }
+    };
+    tokio::select! {
+        () = follow => {}
+        _ = node.stopped() => {}
     }
     set_tight(true);
 }
@@ -94,9 +113,8 @@ pub(crate) async fn purge_while_growing() {
 
 /// Disables transparent huge pages until the broker has enough filters to benefit from them.
 #[cfg(target_os = "linux")]
-pub(crate) async fn defer_huge_pages(node: Arc<enroute_node::Node>) {
+pub(crate) async fn defer_huge_pages(node: Arc<enroute_node::Node>, _small_pages: SmallPages) {
     const MIN_HUGE_PAGE_FILTERS: u64 = 20_000;
-    let _small_pages = SmallPages::begin();
     while node.filter_count().await.is_some_and(|filters| filters < MIN_HUGE_PAGE_FILTERS) {
         tokio::time::sleep(Duration::from_secs(1)).await; // sleep: poll interval
     }

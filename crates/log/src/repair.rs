@@ -1,13 +1,14 @@
 //! Rewrites damaged segments from their readable writes.
 //!
-//! Each file is replaced atomically and the state file last, so an interrupted repair can be run again.
+//! Each file is replaced atomically and the state file last, so an interrupted repair can be run again. If the disk has no
+//! room for a copy, the file is overwritten instead. An interruption of that can lose more, which the next repair reports.
 
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
-use crate::disk::RealDisk;
+use crate::disk::{RealDisk, is_full};
 use crate::format::{SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::lock_log;
 use crate::platform::{create_directory, sync_directory};
-use crate::segment::{self, NEW_FILE};
+use crate::segment::{self, NEW_FILE, SPARE_FILE};
 use crate::state::{State, StateFile};
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles, Position};
@@ -19,7 +20,8 @@ use std::path::Path;
 impl LogFiles {
     /// Makes a damaged log usable again, with every entry that is still readable. An intact log is left unchanged.
     ///
-    /// The original of each segment that changes is kept in the directory `originals`. The repaired log no longer
+    /// The original of each segment that changes is kept in the directory `originals`, if the disk has room.
+    /// The repaired log no longer
     /// shows what it has lost, so store the losses of [`LogFiles::check`] first.
     ///
     /// # Errors
@@ -56,21 +58,40 @@ impl LogFiles {
     /// Replaces segments by one with the number and checkpoint of the first. `next` is the start of the following one.
     fn rewrite(&self, sources: &[Salvage], next: Option<Stamp>, originals: &Path) -> io::Result<()> {
         let path = |source: &Salvage| segment::path(&self.dir, source.number);
-        for source in sources.iter().filter(|source| path(source).exists()) {
-            keep_original(&path(source), originals, source.number)?;
-        }
         let first = &sources[0];
-        let checkpoint = match first.checkpoint.clone() {
-            Some(range) => fs::read(path(first))?.get(range).ok_or_else(changed)?.to_vec(),
-            None => Vec::new(),
+        let read = |source: &Salvage| match source.checkpoint.is_some() || !source.runs.is_empty() {
+            true => fs::read(path(source)),
+            false => Ok(Vec::new()),
         };
-        // A segment without a header may have had any format.
-        let format = sources.iter().map(|source| source.format.unwrap_or(VERSION)).max().unwrap_or(VERSION);
-        let mut output = SegmentWriter::create(&self.dir.join(NEW_FILE), format, first, &checkpoint)?;
-        for source in sources.iter().filter(|source| !source.runs.is_empty()) {
-            output.copy_writes(&fs::read(path(source))?, source)?;
+        let write = |file: File, contents: &mut dyn FnMut(usize) -> io::Result<Vec<u8>>| {
+            let mut bytes = contents(0)?;
+            let checkpoint = bytes.get(first.checkpoint.clone().unwrap_or_default()).ok_or_else(changed)?;
+            // A segment without a header may have had any format.
+            let format = sources.iter().map(|source| source.format.unwrap_or(VERSION)).max().unwrap_or(VERSION);
+            let mut output = SegmentWriter::create(file, format, first, checkpoint)?;
+            for (index, source) in sources.iter().enumerate() {
+                output.copy_writes(&if index == 0 { std::mem::take(&mut bytes) } else { contents(index)? }, source)?;
+            }
+            output.finish(next)
+        };
+        let existing = || sources.iter().filter(|source| path(source).exists());
+        // These files may not exist.
+        let _ = fs::remove_file(self.dir.join(SPARE_FILE));
+        let copied = existing()
+            .try_for_each(|source| keep_original(&path(source), originals, source.number))
+            .and_then(|()| write(File::create(self.dir.join(NEW_FILE))?, &mut |index| read(&sources[index])));
+        if copied.as_ref().is_err_and(is_full) {
+            let mut contents = sources.iter().map(read).collect::<io::Result<Vec<_>>>()?;
+            let kept = sources.iter().map(|source| segment::path(originals, source.number));
+            for file in kept.chain(sources[1..].iter().rev().map(path)).chain([self.dir.join(NEW_FILE)]) {
+                let _ = fs::remove_file(file);
+            }
+            let _ = fs::remove_dir(originals);
+            let file = File::options().write(true).create(true).truncate(false).open(path(first))?;
+            write(file, &mut |index| Ok(std::mem::take(&mut contents[index])))?;
+            return sync_directory(&self.dir);
         }
-        output.finish(next)?;
+        copied?;
         fs::rename(self.dir.join(NEW_FILE), path(first))?;
         sync_directory(&self.dir)?;
         for merged in sources[1..].iter().rev().filter(|source| path(source).exists()) {
@@ -117,7 +138,7 @@ struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    fn create(path: &Path, format: u32, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
+    fn create(file: File, format: u32, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
         let (checkpoint_bytes, checkpoint_checksum) = (checkpoint.len() as u32, crc32c(checkpoint));
         let header = SegmentHeader {
             format,
@@ -128,7 +149,7 @@ impl SegmentWriter {
         };
         let (mut bytes, seed) = header.encode();
         bytes.extend(checkpoint);
-        let mut file = BufWriter::new(File::create(path)?);
+        let mut file = BufWriter::new(file);
         file.write_all(&bytes)?;
         Ok(SegmentWriter { file, seed, offset: bytes.len() as u64, reached: first.beginning.stored })
     }
@@ -161,6 +182,8 @@ impl SegmentWriter {
             self.write(&WriteHeader { stamp, last: next.stored, length: 0, checksum: crc32c(&[]) }, &[])?;
         }
         let file = self.file.into_inner()?;
+        // An overwritten file has old bytes after the last write.
+        file.set_len(self.offset)?;
         file.set_len(self.offset.next_multiple_of(PAGE_BYTES))?;
         file.sync_all()
     }

@@ -261,6 +261,10 @@ impl NodeBuilder {
             let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
             return Err(NodeError::Config(reason.into()));
         }
+        if settings.unattended && (config.data_dir.is_none() || replicated.is_some()) {
+            let reason = "unattended applies only to a single broker with a log: set `data_dir`, or remove it";
+            return Err(NodeError::Config(reason.into()));
+        }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let is_local = FULL_FEATURED && replicated.is_none();
@@ -271,7 +275,10 @@ impl NodeBuilder {
         config.keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
         let access = Access::load(access, &config, &settings)?;
         let storage = if FULL_FEATURED {
-            data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?
+            data_dir
+                .as_ref()
+                .map(|dir| storage::Storage::open(dir, &settings, core.leaf, shares.map(|it| it.limit)))
+                .transpose()?
         } else {
             None
         };
@@ -315,7 +322,12 @@ impl NodeBuilder {
         let mut listeners = Vec::new();
         if FULL_FEATURED {
             if let Some(dir) = local.config.data_dir.as_ref().filter(|_| handles.admission.network().is_some()) {
-                handles.revocations.load(dir)?;
+                match handles.revocations.load(dir) {
+                    Err(NodeError::Damaged { path, .. }) if local.settings.unattended => {
+                        handles.problems.report(crate::membership::revocations::damage_problem(&path));
+                    }
+                    loaded => loaded?,
+                }
             }
             listeners = listen(&mut swarm, local, is_proxied).await?;
         }
@@ -525,7 +537,7 @@ mod tests {
     #[tokio::test]
     async fn an_automatic_memory_limit_is_that_of_the_control_group() {
         let directory = TempDir::new("cgroup");
-        for (max, reason) in [("max", "no control group"), ("1048576", "at least 64 MiB")] {
+        for (max, reason) in [("max", "no control group"), ("1048576", "at least 32 MiB")] {
             enter_group(&directory, max);
             assert!(start(Some(MemoryLimit::Auto)).await.unwrap_err().to_string().contains(reason));
         }

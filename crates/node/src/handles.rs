@@ -99,7 +99,12 @@ impl Handles {
     }
 
     pub(crate) fn for_storage(&self) -> StorageContext {
-        StorageContext { tasks: self.tasks.clone(), core: self.core.clone(), problems: self.problems.clone() }
+        StorageContext {
+            tasks: self.tasks.clone(),
+            core: self.core.clone(),
+            problems: self.problems.clone(),
+            is_unattended: self.local.settings.unattended,
+        }
     }
 
     pub(crate) fn for_event_loop(&self) -> LoopContext {

@@ -11,11 +11,17 @@ use enroute_session::MemoryUsage;
 use enroute_session::memory::Account;
 use std::fs;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 /// The interval at which a broker with a limit measures its resident memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The same after [`STEADY_SAMPLES`] without growth, unless the core handles [`BUSY_INPUTS`] earlier.
+const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+const STEADY_SAMPLES: u32 = 10;
+const BUSY_INPUTS: u32 = 4;
 /// The interval at which it looks for stalled clients during a shortage.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The broker is degraded from this percentage of its container's limit, or of the share of stored state.
@@ -29,26 +35,45 @@ pub(crate) struct Memory {
     pub(crate) account: Arc<Account>,
     pub(crate) shares: Option<Shares>,
     warnings: LogThrottle,
+    /// The inputs of the core since the last sample, and the signal that there are enough for another.
+    inputs: AtomicU32,
+    is_busy: Notify,
 }
 
 impl Memory {
     pub(crate) fn new(shares: Option<Shares>) -> Memory {
         let account = Account::new(shares.map(|shares| shares.limit));
-        Memory { account: Arc::new(account), shares, warnings: LogThrottle::default() }
+        Memory { account: Arc::new(account), shares, ..Memory::default() }
+    }
+
+    /// Notes a batch of events or requests, which may take memory.
+    #[inline]
+    pub(crate) fn note_input(&self) {
+        if self.shares.is_some() && self.inputs.fetch_add(1, Ordering::Relaxed) == BUSY_INPUTS {
+            self.is_busy.notify_one();
+        }
     }
 
     /// Measures the process until the node stops. Only a node with a limit needs that.
     pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
-        let (mut samples, mut next_sweep) = (interval(SAMPLE_INTERVAL), Instant::now());
-        samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while let Some(resident) = resident_memory() {
+        let (mut next_sweep, mut steady_samples) = (Instant::now(), 0);
+        let fields: &[_] =
+            if self.shares.is_none_or(|it| it.counts_code()) { &["VmRSS:"] } else { &["RssAnon:", "RssShmem:"] };
+        while let Some(resident) = process_memory(fields) {
             let was_short = self.account.is_short();
+            let is_steady = resident <= self.account.resident() && !was_short;
+            steady_samples = if is_steady { STEADY_SAMPLES.min(steady_samples + 1) } else { 0 };
+            self.inputs.store(0, Ordering::Relaxed);
             self.account.set_resident(resident);
             // The query also makes the event loop begin or end its refusals.
             if self.account.is_short() != was_short {
                 self.problems(&core).await;
             }
-            let now = samples.tick().await;
+            if steady_samples == STEADY_SAMPLES {
+                let _ = timeout(IDLE_SAMPLE_INTERVAL, self.is_busy.notified()).await;
+            }
+            tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
+            let now = Instant::now();
             if self.account.is_short() && now >= next_sweep {
                 next_sweep = now + SWEEP_INTERVAL;
                 visit_outboxes(&core, |outbox| outbox.reclaim_if_stalled(now)).await;
@@ -94,12 +119,18 @@ impl Memory {
 
 /// The resident memory of the process, in bytes. It is known only on Linux.
 pub(crate) fn resident_memory() -> Option<u64> {
-    resident_bytes(&fs::read("/proc/self/status").ok()?)
+    process_memory(&["VmRSS:"])
 }
 
-/// Parses Linux's `/proc/self/status`, which need not be UTF-8 because it contains the program's name.
-fn resident_bytes(status: &[u8]) -> Option<u64> {
-    let line = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmRSS:"))?;
+/// The sum of some fields of Linux's `/proc/self/status`.
+fn process_memory(fields: &[&str]) -> Option<u64> {
+    let status = fs::read("/proc/self/status").ok()?;
+    fields.iter().map(|field| bytes_in(&status, field)).sum()
+}
+
+/// The file need not be UTF-8, because it contains the program's name.
+fn bytes_in(status: &[u8], field: &str) -> Option<u64> {
+    let line = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(field.as_bytes()))?;
     let kibibytes: u64 = str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()?;
     kibibytes.checked_mul(1024)
 }

@@ -78,10 +78,15 @@ impl Tasks {
             Err(error) => format!("{name} has failed, which is a bug: {error}"),
         };
         tracing::error!("{reason}");
+        self.fail(reason);
+        // Queues cannot be drained without the task.
+        self.halt.cancel();
+    }
+
+    /// Stops the node gracefully because of an error.
+    pub(crate) fn fail(&self, reason: String) {
         // The first failure is the cause of any later ones.
         let _ = self.failure.set(reason);
         self.stopping.cancel();
-        // Queues cannot be drained without the task.
-        self.halt.cancel();
     }
 }

@@ -252,9 +252,13 @@ impl Script {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.consume_by_key(client, &name, filter, &key))
             }
-            StepExt::SetRetention { segments, age_ms, policy, .. } => {
-                let retention =
-                    Retention { max_segments: segments, max_age: age_ms.map(Duration::from_millis), policy };
+            StepExt::SetRetention { segments, disk_segments, age_ms, policy, .. } => {
+                let retention = Retention {
+                    max_segments: segments,
+                    disk_segments,
+                    max_age: age_ms.map(Duration::from_millis),
+                    policy,
+                };
                 simulator_only(move |world| world.set_retention(broker, retention))
             }
             StepExt::PublishOnce { key, event, .. } => {

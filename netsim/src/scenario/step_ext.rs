@@ -135,6 +135,9 @@ pub enum StepExt {
         broker: String,
         /// The size limit, in segments of ten entries. Default: no limit.
         segments: Option<NonZeroUsize>,
+        /// The number of segments from which the disk is nearly full, so that unneeded ones are deleted. Default: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        disk_segments: Option<NonZeroUsize>,
         /// The age limit, in milliseconds of running time. Default: no limit.
         age_ms: Option<u64>,
         /// The treatment of unacknowledged events. Default: `evict`.

@@ -10,6 +10,8 @@ mod config;
 mod consumers;
 mod delays;
 mod demo;
+#[cfg(target_os = "linux")]
+mod device;
 mod documents;
 mod durable;
 #[cfg(feature = "gateway")]

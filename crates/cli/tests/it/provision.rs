@@ -222,3 +222,15 @@ fn a_fleet_can_use_an_existing_network() {
     let invitation = enroute_node::read_invitation(&office.read("clients/backend/identity.invitation")).unwrap().0;
     assert_eq!(network, format!("network {}\n", invitation.network));
 }
+
+#[test]
+fn a_site_gets_the_sizes_of_its_device_or_those_of_a_server() {
+    let office = Office::with_local_hub();
+    assert!(office.run("fleet add small --memory 31MiB").stderr.contains("at least 32MiB"));
+    office.run("fleet add small --memory 32MiB --disk 16MiB").succeeds();
+    office.run("fleet add large").succeeds();
+    office.run("config check sites/small/enroute.toml").succeeds();
+    let [small, large] = ["small", "large"].map(|name| office.read(&format!("sites/{name}/enroute.toml")));
+    assert!(small.contains("retention_size = \"10 MiB\"\n\nmemory_limit = \"32 MiB\"\n"), "{small}");
+    assert!(large.contains("\"1 GiB\"") && large.contains("unattended = true") && !large.contains("memory_limit"));
+}

@@ -6,7 +6,9 @@ use crate::{NodeConfig, NodeError, Settings};
 use enroute_broker::Config;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-const MIN_LIMIT: u64 = 64 << 20;
+const MIN_LIMIT: u64 = 32 << 20;
+/// A lower limit leaves out the program's code, which the kernel can drop and read again.
+const MIN_LIMIT_WITH_CODE: u64 = 64 << 20;
 /// The memory that a replica sets aside for the buffers of replication, unless that exceeds a quarter of its limit.
 const REPLICATION_BYTES: u64 = 128 << 20;
 
@@ -17,7 +19,7 @@ pub enum MemoryLimit {
     /// The limit of the process's control group on Linux, such as that of its container. A broker does not start if
     /// there is none.
     Auto,
-    /// This many bytes, and at least 64 MiB.
+    /// This many bytes, and at least 32 MiB. Below 64 MiB, the program's code does not count.
     Bytes(u64),
 }
 
@@ -26,7 +28,7 @@ impl MemoryLimit {
     pub(crate) fn check(self) -> Result<(), NodeError> {
         match self {
             MemoryLimit::Bytes(bytes @ ..MIN_LIMIT) => {
-                Err(NodeError::Config(format!("memory_limit is {bytes} bytes, but must be at least 64 MiB")))
+                Err(NodeError::Config(format!("memory_limit is {bytes} bytes, but must be at least 32 MiB")))
             }
             MemoryLimit::Bytes(_) | MemoryLimit::Auto => Ok(()),
         }
@@ -106,6 +108,10 @@ impl Shares {
         }))
     }
 
+    pub(crate) fn counts_code(&self) -> bool {
+        self.limit >= MIN_LIMIT_WITH_CODE
+    }
+
     /// The events of the tombstones of retained messages, as a checkpoint has them. No client can delete a tombstone, so
     /// they must not fill the share of stored state.
     pub(crate) fn tombstones(&self) -> usize {
@@ -151,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_cannot_work_is_refused() {
-        assert!(shares("memory_limit = '63 MiB'").unwrap_err().to_string().contains("at least 64 MiB"));
+        assert!(shares("memory_limit = '31 MiB'").unwrap_err().to_string().contains("at least 32 MiB"));
         assert!(shares("memory_limit = 'all'").unwrap_err().to_string().contains("\"auto\""));
         let auto = Settings::from_toml("memory_limit = 'auto'").unwrap().1.memory_limit.unwrap();
         assert_eq!(auto.bytes(|| Some(1 << 30)).unwrap(), 1 << 30);

@@ -16,8 +16,8 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The smallest size limit of the log: two segments.
-const MIN_LOG_BYTES: u64 = 128 << 20;
+/// The smallest size limit of the log: four of the smallest segments.
+const MIN_LOG_BYTES: u64 = 4 << 20;
 /// The largest limit on retained messages. Every checkpoint of the log holds all of them, and is limited to 1 GiB.
 const MAX_RETAINED_SIZE: usize = 512 << 20;
 const MAX_NAME_CHARS: usize = 64;
@@ -108,6 +108,10 @@ pub struct Settings {
     /// a link as if its round trip took at least that many milliseconds. Default: none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub peer_costs: BTreeMap<String, u32>,
+    /// Whether the broker has to recover without an operator. It then repairs a damaged log when it starts, reports each
+    /// loss as a gap, and stops with a [failure](crate::Node::failure) if it cannot write the log. Default: false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unattended: bool,
 }
 
 /// The retained MQTT messages that a leaf broker copies.
@@ -154,6 +158,7 @@ impl Default for Settings {
             memory_limit: None,
             region: None,
             peer_costs: BTreeMap::new(),
+            unattended: false,
         }
     }
 }
@@ -189,6 +194,7 @@ const NAMES: &[&str] = &[
     "memory_limit",
     "region",
     "peer_costs",
+    "unattended",
 ];
 
 /// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
@@ -295,7 +301,7 @@ impl Settings {
     fn check(&self) -> Result<(), NodeError> {
         if self.log_bytes < MIN_LOG_BYTES {
             let size = self.log_bytes;
-            let text = format!("retention_size (log_bytes) is {size} bytes, but must be at least 128 MiB");
+            let text = format!("retention_size (log_bytes) is {size} bytes, but must be at least 4 MiB");
             return Err(NodeError::Config(text));
         }
         if self.max_age() < Duration::from_secs(1) {

@@ -54,6 +54,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use traffic::{InterruptedSource, poll_turn};
 
+/// A leaf's cache of its latest durable events. Its parent has a cache too, and older events come from the log.
+const LEAF_CACHE_BYTES: usize = 2 << 20;
 /// Writers are woken at the end of a batch, or at this interval during a long one. A writer whose queue could overflow
 /// before that is woken [immediately](crate::queues::backlog::WakeUp::Immediately).
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
@@ -173,7 +175,9 @@ impl EventLoop {
         config.name = context.local.settings.display_name();
         config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
         config.tombstone_bytes = context.memory.shares.map(|shares| shares.tombstones());
-        config.durable_cache_bytes = context.memory.shares.map(|shares| shares.durable_cache);
+        let leaf_cache = context.local.is_leaf().then_some(LEAF_CACHE_BYTES);
+        config.durable_cache_bytes =
+            context.memory.shares.map(|shares| shares.durable_cache).into_iter().chain(leaf_cache).min();
         config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
         config.placement = context.local.placement.clone();
         broker.configure(config);
@@ -278,6 +282,7 @@ impl EventLoop {
                 Err(_) => break,
             }
         }
+        self.context.memory.note_input();
         self.on_traffic(item);
     }
 

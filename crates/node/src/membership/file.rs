@@ -115,7 +115,17 @@ impl Settings {
     ) -> Result<Vec<&'static str>, NodeError> {
         let mut restored = Vec::new();
         if let Some(dir) = config.data_dir.clone().filter(|_| !self.open_network) {
-            restored = Membership::read(&dir, replicated)?.apply(config, self, own)?;
+            let stored = match Membership::read(&dir, replicated) {
+                // Without these settings, the damaged file may be all that keeps the broker closed.
+                Err(NodeError::Damaged { path, .. })
+                    if self.unattended && self.invitation.is_some() && self.require_client_invitation.is_some() =>
+                {
+                    tracing::warn!(file = %path.display(), "the file is damaged, so the configuration replaces it");
+                    Membership::default()
+                }
+                stored => stored?,
+            };
+            restored = stored.apply(config, self, own)?;
             if let Some(renewal) = self.membership()?.1.and_then(|(it, _)| own_renewal::stored_renewal(&dir, &it)) {
                 self.invitation = Some(renewal.to_line());
                 restored.retain(|name| *name != "invitation");

@@ -27,6 +27,17 @@ pub(crate) struct Revocations {
     storing: Mutex<()>,
 }
 
+/// Logs and returns the problem of an unattended broker that has started with a damaged file.
+pub(crate) fn damage_problem(file: &Path) -> enroute_broker::Problem {
+    let cause = format!(
+        "{} was damaged at the start, so revoked peers may be admitted until another broker has sent its revocations",
+        file.display()
+    );
+    tracing::warn!("{cause}");
+    let remedy = "check with `enroute status` that the broker has a link, then delete the file and restart the broker";
+    enroute_broker::Problem::new("revocations_damaged", cause, remedy)
+}
+
 impl Revocations {
     pub(crate) fn new(
         peer: PeerId,
@@ -38,6 +49,7 @@ impl Revocations {
     }
 
     /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
+    /// Its valid lines apply nevertheless.
     pub(crate) fn load(&self, dir: &Path) -> Result<(), NodeError> {
         let (path, admission) = (dir.join(FILE), &self.admission);
         let stored =
@@ -47,13 +59,14 @@ impl Revocations {
         if bytes.is_empty() {
             return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
         }
-        for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
+        let mut first_invalid = None;
+        for (number, line) in (1..).zip(String::from_utf8_lossy(&bytes).lines()) {
             if admission.revoke(line).is_none() && !line.trim().is_empty() && Revocation::verify(line).is_none() {
-                let reason = format!("line {} is not a valid revocation. {REMEDY}", index + 1);
-                return Err(NodeError::Damaged { path, reason });
+                first_invalid.get_or_insert(number);
             }
         }
-        Ok(())
+        let Some(number) = first_invalid else { return Ok(()) };
+        Err(NodeError::Damaged { path, reason: format!("line {number} is not a valid revocation. {REMEDY}") })
     }
 
     /// Refuses a client's event that looks like a revocation but would have no effect at this broker. A replicated

@@ -101,6 +101,8 @@ pub(crate) struct StorageContext {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) core: CoreHandle,
     pub(crate) problems: Arc<Problems>,
+    /// See [`Settings::unattended`].
+    pub(crate) is_unattended: bool,
 }
 
 /// An opened log whose thread has not started yet.
@@ -120,10 +122,28 @@ impl Storage {
     ///
     /// # Errors
     /// [`NodeError::Damaged`], [`NodeError::DataDir`].
-    pub(crate) fn open(data_dir: &DataDir, settings: &Settings) -> Result<Storage, NodeError> {
+    pub(crate) fn open(
+        data_dir: &DataDir,
+        settings: &Settings,
+        is_leaf: bool,
+        memory_limit: Option<u64>,
+    ) -> Result<Storage, NodeError> {
+        backup::refuse_incomplete(data_dir.path())?;
+        let disk_size = space::file_system(data_dir.path()).map(|disk| disk.size_bytes).filter(|bytes| *bytes > 0);
+        let limits = Limits::new(settings).on_device(is_leaf, [disk_size, memory_limit]);
+        match Storage::open_intact(data_dir, settings, limits) {
+            Err(NodeError::Damaged { path, .. }) if settings.unattended => {
+                tracing::warn!(file = %path.display(), "the log is damaged, so the broker repairs it");
+                repair::repair_unattended(data_dir.path())?;
+                Storage::open_intact(data_dir, settings, limits)
+            }
+            opened => opened,
+        }
+    }
+
+    fn open_intact(data_dir: &DataDir, settings: &Settings, limits: Limits) -> Result<Storage, NodeError> {
         let path = data_dir.path();
-        backup::refuse_incomplete(path)?;
-        let (files, limits, gaps) = (log_files(path), Limits::new(settings), gaps::read(path)?);
+        let (files, gaps) = (log_files(path), gaps::read(path)?);
         // An archive has to be written, and so has the report of a loss.
         let may_be_read_only = !settings.archive && gaps.is_empty();
         let (usage, (mut log, recovered)) = match files.exist().then(|| recover(&files, limits)) {

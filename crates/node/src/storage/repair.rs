@@ -1,7 +1,7 @@
 //! Checks and repairs the log of a stopped broker.
 
 use super::gaps::{self, Cause, PendingGap};
-use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files};
+use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files, space};
 use crate::storage::data_dir::{LOCK, require_data_dir};
 use crate::{DataDir, NodeError};
 use enroute_broker::Position;
@@ -96,7 +96,7 @@ pub fn check_log(data_dir: impl AsRef<Path>) -> Result<LogReport, NodeError> {
 
 /// Repairs the log of a stopped broker, and reports what was damaged. It blocks. An intact log is left unchanged.
 ///
-/// Every readable entry is kept, and so are the original files. The next start reports each lost range to subscribers
+/// Every readable entry is kept, and so are the original files if the disk has room for them. The next start reports each lost range to subscribers
 /// as a gap.
 ///
 /// # Errors
@@ -110,6 +110,17 @@ pub fn repair_log(data_dir: impl AsRef<Path>) -> Result<LogReport, NodeError> {
         copy_owner_to_all(path, &path.join(name));
     }
     repaired
+}
+
+/// Repairs the log of a starting broker. No operator will delete the originals, so they stay only on a large disk.
+pub(super) fn repair_unattended(data_dir: &Path) -> Result<(), NodeError> {
+    let report = repair(data_dir)?;
+    let has_room = space::file_system(data_dir).is_some_and(|disk| disk.available_bytes >= space::AMPLE_BYTES);
+    if let Some(originals) = report.originals.filter(|_| !has_room) {
+        // They only take space.
+        let _ = std::fs::remove_dir_all(originals);
+    }
+    Ok(())
 }
 
 fn check(data_dir: &Path) -> Result<LogReport, NodeError> {

@@ -37,6 +37,11 @@ impl Space {
         self.available >= self.reserve + self.limits.log_settings().segment_bytes
     }
 
+    /// Whether events would reach the reserve before another two segments are full.
+    pub(super) fn is_scarce(room: u64, limits: Limits) -> bool {
+        room < 2 * limits.log_settings().segment_bytes
+    }
+
     /// The room for events. It includes what the last segment has allocated, and what retention is about to delete.
     pub(super) fn room(self, log: Option<&Log>) -> u64 {
         let in_log = log.map_or(0, |log| log.unused_bytes() + self.limits.excess(log));

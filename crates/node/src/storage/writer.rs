@@ -3,7 +3,7 @@
 use super::fetch::Fetch;
 use super::next_segment::{NextSegment, write_whole};
 use super::reads::Reads;
-use super::retention::{Due, Limits, Suspends};
+use super::retention::{Due, Limits, Suspends, end_of};
 use super::space::{AMPLE_BYTES, Space};
 use super::time_records::TimeRecords;
 use super::usage::Usage;
@@ -52,6 +52,8 @@ pub(super) struct Writer {
     reads: Reads,
     /// The last request to release a segment.
     due: Option<Due>,
+    /// The last request to release one early, for room on the disk.
+    room_request: Option<Position>,
     /// Whether the pending gaps are appended, and their file can go once they are committed.
     are_gaps_appended: bool,
     is_disk_full: bool,
@@ -90,6 +92,7 @@ impl Writer {
             time_records: TimeRecords::after(ran),
             is_recording_failing: false,
             due: None,
+            room_request: None,
             are_gaps_appended: false,
             is_disk_full: false,
             room: AMPLE_BYTES,
@@ -129,7 +132,7 @@ impl Writer {
                 }
             }
             if is_tick {
-                self.due = None;
+                (self.due, self.room_request) = (None, None);
                 reads.extend(self.reads.take_failed());
                 self.record_time();
                 self.report_room();
@@ -335,6 +338,13 @@ impl Writer {
         {
             self.send_control(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size }));
         }
+        let needs_room = self.limits.yields_to_disk && due.is_none() && Space::is_scarce(self.room, self.limits);
+        let oldest = self.log.as_ref().filter(|_| needs_room).and_then(Log::oldest_segment).map(end_of);
+        if std::mem::replace(&mut self.room_request, oldest) != oldest
+            && let Some(upto) = oldest
+        {
+            self.send_control(ControlInput::StorageExt(InputExt::RoomNeeded { upto }));
+        }
     }
 
     fn release(&mut self, upto: Position) {
@@ -419,6 +429,9 @@ impl Writer {
             self.send(Input::StorageFailed { reason: error.to_string() });
             self.next_segment = None;
             self.report_prefix();
+            if self.context.is_unattended {
+                self.context.tasks.fail(format!("its storage has failed, and a restart may cure that: {error}"));
+            }
         }
     }
 

@@ -39,6 +39,7 @@ const MIN_FREE_DIVISOR: u64 = 32;
 pub struct Account {
     limit: Option<u64>,
     resident: AtomicU64,
+    has_grown: tokio::sync::Notify,
     buffered: AtomicUsize,
     live: AtomicUsize,
     leases: Leases,
@@ -59,8 +60,8 @@ impl Account {
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
-        let (resident, buffered, live, input) = Default::default();
-        Account { limit, resident, buffered, live, leases, parent: None, input }
+        let (resident, has_grown, buffered, live, input) = Default::default();
+        Account { limit, resident, has_grown, buffered, live, leases, parent: None, input }
     }
 
     /// The account from which a new connection leases room for its input.
@@ -84,7 +85,15 @@ impl Account {
 
     /// Records a measurement of the resident memory.
     pub fn set_resident(&self, bytes: u64) {
-        self.resident.store(bytes, Ordering::Relaxed);
+        if self.resident.swap(bytes, Ordering::Relaxed) < bytes {
+            self.has_grown.notify_one();
+        }
+    }
+
+    /// Waits for a measurement that exceeds the one before it. Only the `enroute` program uses it, and it may change.
+    #[doc(hidden)]
+    pub async fn grown(&self) {
+        self.has_grown.notified().await;
     }
 
     /// Whether the process is near the limit.

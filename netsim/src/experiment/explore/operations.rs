@@ -116,7 +116,7 @@ impl ScheduleBuilder {
                 // Under `refuse`, a log that exceeds only its age limit keeps working.
                 let may_refuse = segments.is_none() && operations.random.random_bool(0.5);
                 let policy = if may_refuse { RetentionPolicy::Refuse } else { RetentionPolicy::Evict };
-                self.steps.push(StepExt::SetRetention { broker, segments, age_ms, policy }.into());
+                self.steps.push(StepExt::SetRetention { broker, segments, disk_segments: None, age_ms, policy }.into());
             }
             Kind::FullLog => {
                 self.fill_log(&client);
@@ -159,7 +159,9 @@ impl ScheduleBuilder {
     /// A full log holds back its sources, so the network cannot converge until the policy changes again.
     fn fill_log(&mut self, client: &str) {
         let (broker, segments) = (broker_of(client), NonZeroUsize::new(2));
-        let limit = |policy| StepExt::SetRetention { broker: broker.clone(), segments, age_ms: None, policy }.into();
+        let limit = |policy| {
+            StepExt::SetRetention { broker: broker.clone(), segments, disk_segments: None, age_ms: None, policy }.into()
+        };
         self.steps.push(limit(RetentionPolicy::Refuse));
         for _ in 0..self.operations.random.random_range(2..8) {
             let Some(publisher) = pick(&mut self.operations.random, &self.clients) else { break };

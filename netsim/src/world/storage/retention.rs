@@ -18,6 +18,8 @@ const NOMINAL_SIZE: u64 = 256 << 10;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Retention {
     pub(crate) max_segments: Option<NonZeroUsize>,
+    /// The number of segments from which the disk is nearly full.
+    pub(crate) disk_segments: Option<NonZeroUsize>,
     pub(crate) max_age: Option<Duration>,
     pub(crate) policy: RetentionPolicy,
 }
@@ -84,12 +86,20 @@ impl World {
         disk.retention.max_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
     }
 
+    fn needs_room(&self, host: usize) -> bool {
+        let disk = &self.hosts[host].disk;
+        disk.retention.disk_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
+    }
+
     /// Schedules a check, if the oldest segment exceeds a limit or will do so.
     pub(crate) fn watch_retention(&mut self, host: usize, delay: Duration) {
         let disk = &self.hosts[host].disk;
         let age = disk.log.closed().next().map(|last| disk.ran(self.now).saturating_sub(last.ran));
         let until_too_old = disk.retention.max_age.zip(age).map(|(max, age)| max.saturating_sub(age));
-        let Some(left) = self.is_over_size(host).then_some(Duration::ZERO).or(until_too_old) else { return };
+        let Some(left) = (self.is_over_size(host) || self.needs_room(host)).then_some(Duration::ZERO).or(until_too_old)
+        else {
+            return;
+        };
         let at = self.now + left.max(delay);
         if self.hosts[host].retention_check.is_none_or(|scheduled| at + CHECK_INTERVAL < scheduled) {
             self.hosts[host].retention_check = Some(at);
@@ -105,17 +115,25 @@ impl World {
         let (is_over_size, disk) = (self.is_over_size(host), &self.hosts[host].disk);
         let is_too_old = |ran| disk.retention.max_age.is_some_and(|max| disk.ran(self.now).saturating_sub(ran) > max);
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
+        let oldest = disk.log.closed().next().map(|last| last.at);
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host);
             self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });
+        } else if let Some(upto) = oldest.filter(|_| self.needs_room(host)) {
+            self.feed_ext(host, InputExt::RoomNeeded { upto });
         }
         self.watch_retention(host, CHECK_INTERVAL);
     }
 
     /// Deletes the segments that a broker has released.
     pub(crate) fn release(&mut self, host: usize, upto: Position) {
-        let cause = if self.refuses_when_full(host) { Cause::Released } else { Cause::Evicted };
+        let Retention { max_segments, max_age, .. } = self.hosts[host].disk.retention;
+        let cause = if self.refuses_when_full(host) || max_segments.is_none() && max_age.is_none() {
+            Cause::Released
+        } else {
+            Cause::Evicted
+        };
         let disk = &mut self.hosts[host].disk;
         disk.losses.add(disk.log.release(upto), cause);
         self.watch_retention(host, Duration::ZERO);

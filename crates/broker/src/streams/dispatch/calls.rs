@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::Pressure;
 use crate::streams::base::base;
 use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Namespace, ReplayRequest};
@@ -152,6 +153,7 @@ impl Streams {
         if self.leaf_streams.unaudited_since(net).is_none() {
             self.retrieval.join_path(net);
         }
+        self.sources.on_path_lost(&self.pacer, &net.cx);
         self.leaf_streams.on_path_lost(net);
         self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }
@@ -225,8 +227,8 @@ impl Streams {
         self.durables.publish_durably(client, request, number, event, lower!(self), net)
     }
 
-    pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool, net: &mut Network) {
-        self.durables.on_retention_due(upto, is_over_size, lower!(self), net);
+    pub(crate) fn on_retention_due(&mut self, upto: Position, pressure: Pressure, net: &mut Network) {
+        self.durables.on_retention_due(upto, pressure, lower!(self), net);
     }
 
     pub(crate) fn on_disk_room(&mut self, bytes: u64, net: &mut Network) {

@@ -68,3 +68,4 @@ pub(crate) use homes::announce_home;
 pub(crate) use lower::Lower;
 pub(crate) use memory::check_memory;
 pub(crate) use retained::Urgency;
+pub(crate) use retention::Pressure;

@@ -35,13 +35,23 @@ const EVICTION_ALERT_TIME: Duration = Duration::from_secs(3_600);
 
 const UNSENT_EVICTION: &str = "retention deleted durable events that this leaf may not have sent yet";
 
+/// The reason why the driver wants to delete a segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    #[default]
+    Age,
+    Size,
+    /// The disk is nearly full, although the log is within its limits. That evicts nothing under either policy.
+    Disk,
+}
+
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     is_sweeping: bool,
     /// The result of the last sweep, if that has kept the oldest segment.
     kept: Option<Kept>,
-    is_over_size: bool,
+    pressure: Pressure,
     /// Whether the log exceeds its size limit and nothing may be deleted.
     is_full: bool,
     last_eviction: Option<LastEviction>,
@@ -152,16 +162,19 @@ impl Retention {
     pub(super) fn on_due(
         &mut self,
         upto: Position,
-        is_over_size: bool,
+        pressure: Pressure,
         is_needed_elsewhere: bool,
         consumers: &mut Consumers,
         journal: &mut Journal,
         cx: &mut Context,
     ) -> Decision {
-        self.is_over_size = is_over_size;
+        let is_over_size = pressure == Pressure::Size;
+        let policy = if pressure == Pressure::Disk { RetentionPolicy::Refuse } else { cx.config_ext.retention };
+        self.pressure = pressure;
         if self.is_sweeping || upto > journal.last_stored() {
             return Decision::Wait;
         }
+        self.kept.take_if(|_| policy == RetentionPolicy::Evict);
         let sets = match is_over_size {
             // The eviction is on record already, and must not take what it has carried.
             _ if upto <= journal.evicted_upto() => journal.carried_backlogs().into_keys().collect(),
@@ -191,10 +204,10 @@ impl Retention {
             }
         }
         self.is_sweeping = true;
-        if cx.config_ext.retention == RetentionPolicy::Evict {
+        if policy == RetentionPolicy::Evict {
             consumers.pause_upto(upto);
         }
-        Decision::Sweep(Sweep::scan(upto, sets, consumers, journal))
+        Decision::Sweep(Sweep::scan(upto, policy, sets, consumers, journal))
     }
 
     /// Carries the messages among some entries of a swept segment. Returns `None` if the disk has no room.
@@ -226,7 +239,9 @@ impl Retention {
         let losses = losses_of(sweep, lower.journal, &net.cx);
         self.kept = sweep.kept(&losses, is_needed_elsewhere, &net.cx);
         if self.kept.is_some() {
-            self.set_full(self.is_over_size, lower.journal, &mut net.cx);
+            // Under `evict`, the next reminder deletes the segment.
+            let is_full = self.pressure == Pressure::Size && net.cx.config_ext.retention == RetentionPolicy::Refuse;
+            self.set_full(is_full, lower.journal, &mut net.cx);
         } else {
             sweep.keep_delays(consumers, lower.journal, &mut net.cx);
             let losses = losses.into_iter().map(|loss| loss.eviction).collect();

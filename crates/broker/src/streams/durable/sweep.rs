@@ -30,6 +30,7 @@ pub(super) struct Blocker {
 #[derive(Debug)]
 pub(super) struct Sweep {
     pub(super) upto: Position,
+    policy: RetentionPolicy,
     /// The last entry that had been appended at the start.
     started: Position,
     tallies: BTreeMap<Arc<str>, Tally>,
@@ -70,6 +71,7 @@ impl Sweep {
     /// The scan of the segment that ends at `upto`. It does not count the messages of the `sets` that will be carried.
     pub(super) fn scan(
         upto: Position,
+        policy: RetentionPolicy,
         sets: BTreeSet<Arc<str>>,
         consumers: &Consumers,
         journal: &Journal,
@@ -95,6 +97,7 @@ impl Sweep {
         }
         let sweep = Sweep {
             upto,
+            policy,
             started: journal.last_appended(),
             tallies,
             last_missing: None,
@@ -167,8 +170,7 @@ impl Sweep {
     pub(super) fn kept(&self, losses: &[Loss], is_needed_elsewhere: bool, cx: &Context) -> Option<Kept> {
         let blocker = |loss: &Loss| Some(Blocker { name: loss.eviction.name.clone(), last: loss.last? });
         let blockers: Vec<_> = losses.iter().filter(|loss| loss.eviction.events > 0).filter_map(blocker).collect();
-        let is_kept =
-            cx.config_ext.retention == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere);
+        let is_kept = self.policy == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere);
         is_kept.then_some(Kept { upto: self.upto, blockers, swept_at: cx.now })
     }
 

@@ -42,7 +42,7 @@ impl Journal {
         }
         cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(
-            "the broker's disk is nearly full; publish again when it has free space or a lower retention_size",
+            "the broker's disk is nearly full; publish again when its backlog has been delivered, or it has free space or a lower retention_size",
         ))
     }
 

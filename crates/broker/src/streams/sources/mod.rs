@@ -158,9 +158,10 @@ impl Sources {
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let is_behind = |at| at < upto.min(source.head()) && !journal.has_nothing_published(at, upto);
         if net.interest.uplink.is_some() {
-            let Backlog { after: needed, expires_at } = source.backlog;
+            let Backlog { after: needed, expires_at, paused } = source.backlog;
             let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
-            return is_behind(source.sent_up) || (is_behind(needed) && (net.cx.now < expires_at || is_responding));
+            return is_behind(source.sent_up)
+                || (is_behind(needed) && (net.cx.now < expires_at || paused.is_some() || is_responding));
         }
         source.readers.values().any(|reader| reader.is_due() && is_behind(reader.acked))
     }

@@ -46,6 +46,8 @@ pub(super) struct AnnouncedDelay {
 pub(super) struct Backlog {
     pub(super) after: Position,
     pub(super) expires_at: Time,
+    /// The time that was left when the path was lost. It does not run while no reader can fetch.
+    pub(super) paused: Option<Duration>,
 }
 
 /// The bytes that a reader may not have acknowledged.
@@ -226,8 +228,21 @@ impl Source {
 
     /// Records at a leaf broker that some reader needs the events after a position.
     pub(super) fn note_backlog(&mut self, after: Position, now: Time) {
+        self.resume_backlog(now);
         if after <= self.backlog.after || self.backlog.expires_at <= now {
-            self.backlog = Backlog { after, expires_at: now + BACKLOG_TIMEOUT };
+            self.backlog = Backlog { after, expires_at: now + BACKLOG_TIMEOUT, paused: None };
+        }
+    }
+
+    /// Keeps the backlog through an outage, if a reader was still fetching it.
+    pub(super) fn pause_backlog(&mut self, is_responding: bool, now: Time) {
+        let left = if is_responding { BACKLOG_TIMEOUT } else { self.backlog.expires_at.since(now) };
+        self.backlog.paused = self.backlog.paused.or(Some(left).filter(|left| !left.is_zero()));
+    }
+
+    pub(super) fn resume_backlog(&mut self, now: Time) {
+        if let Some(left) = self.backlog.paused.take() {
+            self.backlog.expires_at = now + left;
         }
     }
 

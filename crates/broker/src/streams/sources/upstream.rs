@@ -113,6 +113,13 @@ fn is_partial(stream: Stream, net: &Network) -> bool {
 }
 
 impl Sources {
+    /// Keeps the log for the readers whose catch-up the loss of the path has interrupted.
+    pub(crate) fn on_path_lost(&mut self, pacer: &Pacer, cx: &Context) {
+        let is_busy = |core| pacer.outbox((core, Stream::Durable)).is_some_and(|outbox| outbox.is_busy());
+        let is_responding = pacer.paced_brokers().into_iter().any(is_busy);
+        self.streams[cx.own_stream(Stream::Durable)].pause_backlog(is_responding, cx.now);
+    }
+
     /// Discards the offers and the responses that belong to this leaf's previous path.
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
         self.lower_readers = Default::default();
@@ -226,6 +233,7 @@ impl Sources {
     fn offer_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
         let (own, core) = (net.cx.own_stream(stream), core_of(net));
         let source = &mut self.streams[own];
+        source.resume_backlog(net.cx.now);
         let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
         if source.sent_up < head {
             source.note_backlog(source.sent_up, net.cx.now);

@@ -130,6 +130,9 @@ impl Configuration {
         if self.settings.archive && (!self.node.leaf.is_empty() || self.node.data_dir.is_none()) {
             tell(format_args!("warning: with archive, the broker starts only with `data_dir` and without `leaf`"));
         }
+        if self.settings.unattended && self.node.data_dir.is_none() {
+            tell(format_args!("warning: with unattended, the broker starts only with `data_dir`"));
+        }
         if let Err(error) = self.settings.check_site(&self.node).and_then(|()| self.settings.check_links(&self.node)) {
             tell(format_args!("warning: {error}"));
         }

@@ -30,7 +30,7 @@ pub(crate) enum ProvisionCommand {
     /// Create a closed fleet: write the files of its hubs, and the credentials of an operator and a backend
     Init(hubs::Options),
     /// Write the directory of each new site, with its key, its settings and an invitation to its own topics
-    Add(sites::Options),
+    Add(Box<sites::Options>),
 }
 
 pub(crate) fn run(command: &ProvisionCommand) -> Result<(), Failure> {

@@ -21,6 +21,8 @@ use std::path::{Path, PathBuf};
 
 /// The filter for the MQTT topics `NAME/#`.
 const OWN_TOPICS: &str = "topic.l1 = :site";
+const MIN_MEMORY_MIB: u64 = 32;
+const MIN_DISK_MIB: u64 = 8;
 const TOKEN_FILE: &str = "device.token";
 
 #[derive(Args)]
@@ -43,6 +45,12 @@ pub(crate) struct Options {
     /// The address on which a site serves MQTT. 0.0.0.0:1883 serves its local network [default: 127.0.0.1:1883]
     #[arg(long, value_name = "ADDRESS", value_parser = parse_mqtt_address)]
     mqtt: Option<SocketAddr>,
+    /// The memory that the broker may use on a device, from 32MiB [default: no limit]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| mebibytes(text, MIN_MEMORY_MIB))]
+    memory: Option<u64>,
+    /// The disk space that it may use, from 8MiB. Its log gets five eighths of that [default: a log of 1 GiB]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| mebibytes(text, MIN_DISK_MIB))]
+    disk: Option<u64>,
     /// Days until the invitations expire
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
@@ -51,6 +59,13 @@ pub(crate) struct Options {
     output: Option<PathBuf>,
     #[command(flatten)]
     key: NetworkKey,
+}
+
+/// Parses a size as the configuration file does, and rounds it down to whole mebibytes.
+fn mebibytes(text: &str, min: u64) -> Result<u64, String> {
+    let bytes: u64 =
+        enroute_session::units::size(toml::Value::from(text)).map_err(|error| error.message().to_owned())?;
+    Some(bytes >> 20).filter(|mib| *mib >= min).ok_or_else(|| format!("it must be at least {min}MiB"))
 }
 
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
@@ -133,6 +148,9 @@ impl Options {
             invitation = member.invitation,
             http = local.http,
             mqtt = self.mqtt.map_or_else(|| local.mqtt.to_owned(), |address| address.to_string()),
+            // The rest is for the reserve, the next segment, the summaries and the file system itself.
+            retention_size = self.disk.map_or_else(|| "1 GiB".to_owned(), |mib| format!("{} MiB", mib * 5 / 8)),
+            memory_limit = self.memory.map(|mib| format!("\nmemory_limit = \"{mib} MiB\"\n")).unwrap_or_default(),
             token_file = TOKEN_FILE,
             token = files.token(&member.directory.join(TOKEN_FILE))?,
         );

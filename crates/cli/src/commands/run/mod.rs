@@ -3,11 +3,13 @@
 mod reload;
 #[cfg(feature = "replicas")]
 mod replica;
+mod systemd;
 
 use super::config::{self, Configuration, Environment};
 use super::{gateway, replicas, tables};
 use crate::connection::DEFAULT_LISTEN;
 use crate::failure::{Context, Failure};
+use crate::memory::SmallPages;
 use crate::output::{Output, report, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use crate::table::counted;
@@ -15,6 +17,7 @@ use crate::values;
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_node::{Multiaddr, Node, NodeConfig, PeerId, StopReason};
+use futures::future::OptionFuture;
 use reload::Reloader;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
@@ -79,6 +82,8 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
+    // Huge pages would keep the memory of the recovery resident.
+    let small_pages = SmallPages::begin();
     crate::memory::spawn_purge_thread();
     let ignores_loss = options.ignore_lost_backlog;
     multi_thread(async {
@@ -96,6 +101,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let reloader = reloader.with_peers(&configuration, has_peer_option);
         crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
+            drop(small_pages);
             #[cfg(feature = "replicas")]
             return replica::run(configuration, reloader, hangups, ignores_loss).await;
             #[cfg(not(feature = "replicas"))]
@@ -109,6 +115,12 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let mut lines = identity_lines(node.peer_id(), &node.addresses());
         lines.extend(broker.gateway.announcements());
         Announcer::new().print(lines);
+        drop(small_pages);
+        let watched = Arc::downgrade(&node);
+        systemd::report_ready(move || {
+            let node = watched.upgrade();
+            async move { OptionFuture::from(node.as_ref().map(|node| node.filter_count())).await.flatten().is_some() }
+        });
         let stop = broker.serve(&reloader, &mut hangups, &mut interrupts).await;
         broker.finish(stop, &mut interrupts, ignores_loss).await
     })
@@ -136,7 +148,7 @@ impl Broker {
         reloader: &Reloader,
     ) -> Result<Broker, Failure> {
         #[cfg(target_os = "linux")]
-        tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(node)));
+        tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(node), SmallPages::begin()));
         tokio::spawn(crate::memory::purge_near_limit(Arc::clone(node)));
         let tables = tables.start(node).await?;
         let gateway = Arc::new(start_gateway.await?);
@@ -165,6 +177,7 @@ impl Broker {
             return Err(Failure::new(format!("the broker stopped: {reason}")));
         }
         tell(SHUTTING_DOWN);
+        systemd::report_stopping();
         let shutdown = async {
             gateway.shutdown().await;
             node.shutdown().await;

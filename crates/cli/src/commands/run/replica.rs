@@ -55,6 +55,7 @@ pub(super) async fn run(
         lines.push(format!("replica {}", replica.local_addr()));
         let announcer = Announcer::new();
         announcer.print(lines);
+        super::systemd::report_ready(|| std::future::ready(true));
         let observer = Arc::clone(&replica);
         let reloader = reloader.for_replica(replicas::invitation(&configuration.settings), move |new| {
             observer.set_settings(with_reloadable_settings(&fixed, new));

@@ -88,6 +88,7 @@ impl Health {
         "retained_full",
         "retained_unwanted",
         "retention_failed",
+        "revocations_damaged",
         "session_expired",
         "session_messages_dropped",
         "site_invitation_expiring",

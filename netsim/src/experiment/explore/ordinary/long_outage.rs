@@ -70,7 +70,13 @@ impl Draft {
     pub(super) fn plan_retention(&mut self, broker: &str) {
         if self.long_outage.as_ref().is_some_and(|it| it.length_ms > 7 * DAY_MS) {
             let (age_ms, policy) = (Some(FLEET_RETENTION_MS), Default::default());
-            self.push(StepExt::SetRetention { broker: broker.into(), segments: None, age_ms, policy });
+            self.push(StepExt::SetRetention {
+                broker: broker.into(),
+                segments: None,
+                disk_segments: None,
+                age_ms,
+                policy,
+            });
         }
     }
 

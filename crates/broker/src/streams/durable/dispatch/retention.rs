@@ -4,7 +4,7 @@ use super::Durables;
 use super::scans::ScanTask;
 use crate::interest::Network;
 use crate::streams::durable::lower::Lower;
-use crate::streams::durable::retention::{Decision, is_needed_elsewhere};
+use crate::streams::durable::retention::{Decision, Pressure, is_needed_elsewhere};
 use crate::streams::durable::scan::{Outcome, Scan};
 use crate::streams::durable::schedule::Task;
 use crate::streams::durable::stores::stores;
@@ -20,14 +20,14 @@ impl Durables {
     pub(crate) fn on_retention_due(
         &mut self,
         upto: Position,
-        is_over_size: bool,
+        pressure: Pressure,
         lower: &mut Lower,
         net: &mut Network,
     ) {
         lower.sources.report_skipped_events(upto, lower.pacer, net);
         let is_needed = is_needed_elsewhere(upto, &self.sessions, &self.lookups.homes, lower, net);
         let was_full = self.retention.is_full();
-        match self.retention.on_due(upto, is_over_size, is_needed, &mut self.consumers, lower.journal, &mut net.cx) {
+        match self.retention.on_due(upto, pressure, is_needed, &mut self.consumers, lower.journal, &mut net.cx) {
             Decision::Keep if was_full => self.resume_sources(lower, net),
             Decision::Keep | Decision::Wait => {}
             Decision::Sweep(scan) => {
@@ -42,7 +42,7 @@ impl Durables {
     /// Ends the refusals of a full log without waiting for the driver, if a set that causes them has got a worker.
     pub(super) fn review_full_log(&mut self, lower: &mut Lower, net: &mut Network) {
         if let Some(upto) = self.retention.segment_to_review(&self.consumers, lower.journal, &net.cx) {
-            self.on_retention_due(upto, true, lower, net);
+            self.on_retention_due(upto, Pressure::Size, lower, net);
         }
     }
 
