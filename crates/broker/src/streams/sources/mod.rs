@@ -410,7 +410,7 @@ impl Sources {
         true
     }
 
-    /// Evicts the events that have exceeded the age limit while the broker was awake. Runs at intervals of half that limit.
+    /// Evicts the events that have exceeded the age limit. Runs at intervals of half that limit.
     pub(super) fn on_eviction_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         self.advance_idle_readers(origin, pacer, net);
         let (age, now) = (net.cx.config.stream_age, net.cx.time_awake());
@@ -419,7 +419,12 @@ impl Sources {
         let source = &mut self.streams[origin];
         // An event that only waits for its turn on a slow uplink stays.
         let upto = source.visible_head(is_pushing);
-        while source.events.front().is_some_and(|kept| kept.at <= upto && now >= kept.awake + age) {
+        // A suspend must not end a reliable event. A durable one is in a log, whose retention it must not outlive.
+        let is_old = |kept: &Retained| match origin.1 {
+            Stream::Reliable => now >= kept.awake + age,
+            Stream::Durable => net.cx.uptime() >= kept.published + age,
+        };
+        while source.events.front().is_some_and(|kept| kept.at <= upto && is_old(kept)) {
             source.evict_oldest();
         }
         if !source.events.is_empty() {

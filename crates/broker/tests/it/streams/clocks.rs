@@ -95,3 +95,14 @@ fn reliable_events_outlast_a_suspend_but_not_the_same_time_awake() {
         assert_eq!((&world.values(hub, 1)[..], losses), (values, gaps));
     }
 }
+
+#[test]
+fn a_durable_event_leaves_the_memory_after_a_long_suspend() {
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
+    world.publish_in(Mode::Durable, broker, 1);
+    assert!(world.broker(broker).stored_memory().durable_cache > 0);
+    world.suspend(broker, 86_400 * SECOND);
+    world.advance(SECOND);
+    assert_eq!(world.broker(broker).stored_memory().durable_cache, 0);
+}
