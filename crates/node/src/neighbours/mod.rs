@@ -65,6 +65,8 @@ pub(crate) struct NeighbourSelector {
     reasons: BTreeMap<BrokerId, Reason>,
     /// The brokers whose links this one has closed, each with its incarnation at that time.
     shed: BTreeMap<BrokerId, Option<u64>>,
+    /// Those of them whose last dial has demanded the link.
+    demanding: BTreeSet<BrokerId>,
     /// Links that are being closed.
     dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
@@ -137,6 +139,7 @@ impl NeighbourSelector {
             dials: BTreeMap::new(),
             reasons: BTreeMap::new(),
             shed: BTreeMap::new(),
+            demanding: BTreeSet::new(),
             dropped: BTreeSet::new(),
             swap: None,
             uncounted_links: 0,
@@ -174,6 +177,7 @@ impl NeighbourSelector {
         let others = &self.others;
         self.retries.retain(|id, retry| others.contains_key(id) && now < retry.at + 2 * MAX_RETRY_DELAY);
         self.shed.retain(|id, incarnation| others.get(id).is_some_and(|it| it.incarnation() == *incarnation));
+        self.demanding.retain(|id| self.shed.contains_key(id));
         self.dials.retain(|_, dial| !dial.measuring || now < dial.since + MEASURE_TIMEOUT);
         text
     }
@@ -352,11 +356,14 @@ impl NeighbourSelector {
         self.dials.remove(&id);
     }
 
-    /// Records a new link, whichever side dialled. A dialler that demands it again although it has another path cannot
-    /// choose its links: it is behind a firewall, or of an earlier release with `mesh = false`.
+    /// Records a new link, whichever side dialled. A dialler that demands it twice although it has another path cannot
+    /// choose its links: it is behind a firewall, or of an earlier release with `mesh = false`. A single demand can come
+    /// from a snapshot that does not show that path yet.
     pub(crate) fn link_up(&mut self, peer: &PeerId, is_demanded: bool) {
         self.untried.remove(&id_of(peer));
-        if is_demanded && self.shed.contains_key(&id_of(peer)) && self.reaches(peer) {
+        if !(is_demanded && self.shed.contains_key(&id_of(peer)) && self.reaches(peer)) {
+            self.demanding.remove(&id_of(peer));
+        } else if !self.demanding.insert(id_of(peer)) {
             self.reasons.insert(id_of(peer), Reason::Demanded);
         }
     }

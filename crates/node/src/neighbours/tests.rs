@@ -192,7 +192,7 @@ fn a_link_that_is_being_closed_is_dropped_once_and_not_dialled() {
 }
 
 #[test]
-fn a_dialler_that_demands_its_closed_link_again_keeps_it() {
+fn a_dialler_that_demands_its_closed_link_twice_keeps_it() {
     let mut fixture = Fixture::new(AddressBook::default());
     let peers: Vec<PeerId> = (0..5).map(|_| PeerId::random()).collect();
     let ids: Vec<BrokerId> = peers.iter().map(id_of).chain([BrokerId(1)]).collect();
@@ -200,7 +200,7 @@ fn a_dialler_that_demands_its_closed_link_again_keeps_it() {
         fixture.add_broker(*peer, &ids.iter().copied().filter(|id| *id != id_of(peer)).collect::<Vec<_>>());
     }
     fixture.link(&peers.iter().copied().zip([1, 2, 16, 4, 8]).collect::<Vec<_>>());
-    for is_demanded in [false, true] {
+    for is_demanded in [true, false, true, true] {
         assert_eq!(fixture.decide().1, [Action::Drop(ids[2])]);
         fixture.mesh.link_down(&peers[2], LinkLoss::Brief, "closed by this side".into(), fixture.now);
         fixture.mesh.link_up(&peers[2], is_demanded);
