@@ -19,7 +19,8 @@
 function fillRegionRow(row, region) {
   const link = region.active_link?.map(nameOf).join(" to ") ?? "none";
   const bytes = [region.sent_bytes, region.received_bytes].map((size) => byteSize(size).join(" "));
-  const crossing = region.is_own ? ["this broker's region", "–", "–", "–"] : [link, number(region.standby_links), ...bytes];
+  const standbys = number(region.standby_links);
+  const crossing = region.is_own ? ["this broker's region", "–", "–", "–"] : [link, standbys, ...bytes];
   [region.name, number(region.brokers.length), ...crossing].forEach((text, at) => setText(row.children[at], text));
   row.classList.toggle("bad", region.brokers.length === 0);
 }
