@@ -4,7 +4,7 @@
 //! 1. Below the minimum number of links, the broker dials random members that have room. One chosen link is a far link:
 //!    it is purely random and exempt from rule 3, so that nearby brokers do not form an island.
 //! 2. A known member that is unreachable is dialled, which heals partitions and reconnects brokers that were down.
-//!    About [`CONCURRENT_HEALERS`] brokers of a network do so at a time, so that the returning member is not flooded.
+//!    About three brokers of a network do so at a time, so that the returning member is not flooded.
 //! 3. Occasionally, if there is room for another link, the broker measures the round-trip time to a member. If that
 //!    member is nearer than the farthest chosen neighbour, it replaces that neighbour.
 //! 4. Above the maximum number of links, the broker closes the costliest links that are not configured. Each
@@ -13,7 +13,7 @@
 //! 5. The link of a dialler that cannot choose another is never closed, and does not count against the maximum.
 //! 6. A leaving broker counts as gone, so that its links are replaced while it still forwards.
 //!
-//! A broker with a region applies rules 1 and 4 within it, has no far link, and measures nothing. [`regions`] has its
+//! A broker with a region applies rules 1 and 4 within it, has no far link, and measures nothing. `regions.rs` has its
 //! further rules.
 
 #![allow(missing_docs)]
