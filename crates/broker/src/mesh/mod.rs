@@ -18,11 +18,13 @@
 
 #![allow(missing_docs)]
 
+mod demands;
 mod regions;
 #[cfg(test)]
 mod tests;
 mod view;
 
+pub use demands::Demands;
 pub use view::{Member, Reason, View};
 
 use crate::BrokerId;

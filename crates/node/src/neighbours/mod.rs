@@ -15,7 +15,7 @@ use crate::neighbours::peers::backoff;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
 use address_book::{AddressBook, AddressScope, usable_addresses};
-use enroute_broker::mesh::{Action, LinkLimits, Member, Purpose, Reason, SwapDecision, View};
+use enroute_broker::mesh::{Action, Demands, LinkLimits, Member, Purpose, Reason, SwapDecision, View};
 use enroute_broker::mesh::{decide, decide_swap, reason_after};
 use enroute_broker::{BrokerId, LinkState, cost_of};
 use enroute_session::{LinkReason, MemberStatus};
@@ -63,10 +63,7 @@ pub(crate) struct NeighbourSelector {
     dials: BTreeMap<BrokerId, Dial>,
     /// The links that this broker has chosen, or that their diallers have demanded.
     reasons: BTreeMap<BrokerId, Reason>,
-    /// The brokers whose links this one has closed, each with its incarnation at that time.
-    shed: BTreeMap<BrokerId, Option<u64>>,
-    /// Those of them whose last dial has demanded the link.
-    demanding: BTreeSet<BrokerId>,
+    demands: Demands,
     /// Links that are being closed.
     dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
@@ -138,8 +135,7 @@ impl NeighbourSelector {
             retries: BTreeMap::new(),
             dials: BTreeMap::new(),
             reasons: BTreeMap::new(),
-            shed: BTreeMap::new(),
-            demanding: BTreeSet::new(),
+            demands: Demands::default(),
             dropped: BTreeSet::new(),
             swap: None,
             uncounted_links: 0,
@@ -176,8 +172,7 @@ impl NeighbourSelector {
         }
         let others = &self.others;
         self.retries.retain(|id, retry| others.contains_key(id) && now < retry.at + 2 * MAX_RETRY_DELAY);
-        self.shed.retain(|id, incarnation| others.get(id).is_some_and(|it| it.incarnation() == *incarnation));
-        self.demanding.retain(|id| self.shed.contains_key(id));
+        self.demands.update(|id| others.get(id).map(|it| &it.member));
         self.dials.retain(|_, dial| !dial.measuring || now < dial.since + MEASURE_TIMEOUT);
         text
     }
@@ -230,7 +225,7 @@ impl NeighbourSelector {
         for action in &actions {
             if let Action::Drop(neighbour) = action {
                 self.dropped.insert(*neighbour);
-                self.shed.insert(*neighbour, self.others.get(neighbour).and_then(RemoteBroker::incarnation));
+                self.demands.on_closed(*neighbour, view.members.get(neighbour));
             }
         }
         actions
@@ -356,15 +351,12 @@ impl NeighbourSelector {
         self.dials.remove(&id);
     }
 
-    /// Records a new link, whichever side dialled. A dialler that demands it twice although it has another path cannot
-    /// choose its links: it is behind a firewall, or of an earlier release with `mesh = false`. A single demand can come
-    /// from a snapshot that does not show that path yet.
+    /// Records a new link, whichever side dialled.
     pub(crate) fn link_up(&mut self, peer: &PeerId, is_demanded: bool) {
-        self.untried.remove(&id_of(peer));
-        if !(is_demanded && self.shed.contains_key(&id_of(peer)) && self.reaches(peer)) {
-            self.demanding.remove(&id_of(peer));
-        } else if !self.demanding.insert(id_of(peer)) {
-            self.reasons.insert(id_of(peer), Reason::Demanded);
+        let id = id_of(peer);
+        self.untried.remove(&id);
+        if self.demands.on_link_up(id, self.others.get(&id).map(|it| &it.member), is_demanded) {
+            self.reasons.insert(id, Reason::Demanded);
         }
     }
 
@@ -429,10 +421,6 @@ impl RemoteBroker {
     fn read(record: &LinkState) -> Option<RemoteBroker> {
         let peer = record.peer_id.parse::<PeerId>().ok()?;
         Some(RemoteBroker { addresses: usable_addresses(&record.addresses, peer), ..RemoteBroker::remembered(peer) })
-    }
-
-    fn incarnation(&self) -> Option<u64> {
-        self.member.record.as_ref().map(|record| record.version.incarnation)
     }
 
     fn remembered(peer: PeerId) -> RemoteBroker {

@@ -7,7 +7,7 @@ use super::link::{Connection, Edge, EndState};
 use super::round_trip::round_trip;
 use crate::World;
 use crate::world::SimEvent;
-use enroute_broker::mesh::{self, Action, LinkLimits, Purpose, Reason, SwapDecision, View};
+use enroute_broker::mesh::{self, Action, Demands, LinkLimits, Purpose, Reason, SwapDecision, View};
 use enroute_broker::{BrokerId, Input, Placement, Time, cost_of};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,9 +73,8 @@ struct Selector {
     dials: BTreeMap<usize, Purpose>,
     /// The earliest time of the next dial, and the number of failures.
     retries: BTreeMap<usize, (Time, u32)>,
-    /// The neighbours whose links it has closed.
-    shed: BTreeSet<usize>,
-    /// Those of them that are dialling again, and cannot do without the link.
+    demands: Demands,
+    /// The brokers that are dialling it, and say that they cannot do without the link.
     demanded: BTreeSet<usize>,
     swap: Option<(BrokerId, BrokerId)>,
     measure_at: Time,
@@ -144,6 +143,7 @@ impl World {
         for remembered in mesh.address_books.get(&host).into_iter().flatten() {
             members.entry(id(remembered)).or_default();
         }
+        selector.demands.update(|id| members.get(id));
         for member in members.values_mut() {
             member.dialable = true;
         }
@@ -197,7 +197,7 @@ impl World {
             self.trace(host, &action);
             match action {
                 Action::Dial(_, purpose) => self.dial_member([host, to], purpose, &view),
-                Action::Drop(_) => self.drop_links([host, to]),
+                Action::Drop(_) => self.drop_links([host, to], &view),
             }
         }
     }
@@ -271,7 +271,7 @@ impl World {
             self.schedule(self.now + RETRY_DELAYS[1], SimEvent::SlowDial { edge, side, generation });
             return true;
         }
-        if !is_spare && let Some(selector) = self.selector(to).filter(|it| it.shed.contains(&host)) {
+        if !is_spare && let Some(selector) = self.selector(to) {
             selector.demanded.insert(host);
         }
         false
@@ -282,10 +282,14 @@ impl World {
         let Some(mesh) = &mut self.net.mesh else { return };
         mesh.changes += 1;
         mesh.address_books.entry(host).or_default().insert(to);
+        let (id, is_demanded) = (self.hosts[to].id, self.selector(host).is_some_and(|it| it.demanded.remove(&to)));
+        let member = is_demanded.then(|| self.view(host)?.members.remove(&id)).flatten();
         let Some(selector) = self.selector(host) else { return };
         selector.links.entry(to).or_default().insert((number, side));
         selector.retries.remove(&to);
-        selector.reasons.extend(selector.demanded.remove(&to).then_some((to, Reason::Demanded)));
+        if selector.demands.on_link_up(id, member.as_ref(), is_demanded) {
+            selector.reasons.insert(to, Reason::Demanded);
+        }
         if let Some(purpose) = selector.dials.remove(&to)
             && let Some(reason) = self.view(host).map(|view| mesh::reason_after(purpose, &view))
         {
@@ -302,9 +306,10 @@ impl World {
         }
     }
 
-    fn drop_links(&mut self, [host, to]: [usize; 2]) {
+    fn drop_links(&mut self, [host, to]: [usize; 2], view: &View) {
+        let id = self.hosts[to].id;
         let Some(selector) = self.selector(host) else { return };
-        selector.shed.insert(to);
+        selector.demands.on_closed(id, view.members.get(&id));
         for (number, side) in selector.links.remove(&to).unwrap_or_default() {
             if self.net.connections.get(&number).is_some_and(|it| it.ends[side].state == EndState::Up) {
                 self.net.mesh.iter_mut().for_each(|mesh| mesh.changes += 1);
