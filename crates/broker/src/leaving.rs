@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// A broker on the only path between others would otherwise wait for as long as they send events.
 const MAX_LEAVING_TIME: Duration = Duration::from_secs(5);
+/// A leaf's link may need longer to drain. Its subscriptions end after this time, so that they are still withdrawn.
+const MAX_WAIT_FOR_LEAVES: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Broker {
@@ -29,13 +31,22 @@ impl Broker {
     }
 
     pub(super) fn check_departure(&mut self) {
+        let elapsed = self.net.router.leaving_since().map_or(Duration::MAX, |since| self.net.cx.now.since(since));
+        if elapsed >= MAX_WAIT_FOR_LEAVES {
+            for link in self.net.interest.leaves.links() {
+                if self.net.interest.leaves.may_send(link) {
+                    self.net.interest.leaves.note_moved(link);
+                }
+                self.on_leaf_gone(link);
+            }
+        }
         let net = &mut self.net;
         let has_no_subscribers = net.interest.leaves.is_empty() && !net.cx.timers.is_running(Timer::Cleanup);
         let is_done = has_no_subscribers
             && net.interest.finish_withdrawal(&mut net.router, &mut net.cx)
             && net.router.is_bypassed(&net.cx)
             && (self.waiting.is_empty() || net.cx.config.leaf);
-        if !is_done && net.router.leaving_since().is_some_and(|since| net.cx.now.since(since) < MAX_LEAVING_TIME) {
+        if !is_done && elapsed < MAX_LEAVING_TIME {
             net.cx.timers.set(Timer::CheckDeparture, Some(net.cx.now + CHECK_INTERVAL));
         }
     }

@@ -43,7 +43,9 @@ const LINES_PER_REPLY: usize = 3_000;
 
 /// Receives and exchanges revocations until the node stops.
 pub(crate) async fn follow(context: Arc<ClientContext>, file_writer: Option<FileWriter>) {
-    while let Err(error) = RevocationClient::run(&context, file_writer.as_ref()).await {
+    while let Err(error) = RevocationClient::run(&context, file_writer.as_ref()).await
+        && !context.tasks.stopping.is_cancelled()
+    {
         tracing::warn!(%error, "cannot receive revocations; retrying");
         sleep(REQUEST_TIMEOUT).await; // sleep: retry delay
     }

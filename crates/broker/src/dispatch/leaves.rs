@@ -114,7 +114,7 @@ impl Broker {
         self.net.interest.leaves.note_moved(link);
     }
 
-    pub(super) fn on_leaf_gone(&mut self, link: LinkId) {
+    pub(crate) fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.retained.on_leaf_gone(leaf.id, link);
         self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);

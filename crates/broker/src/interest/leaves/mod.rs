@@ -159,6 +159,11 @@ impl Leaves {
         self.attached.get(&leaf).copied()
     }
 
+    /// The links to all leaves, attached or not.
+    pub(crate) fn links(&self) -> Vec<LinkId> {
+        self.by_link.keys().copied().collect()
+    }
+
     /// The links to all attached leaves.
     pub(crate) fn attached(&self) -> Vec<LinkId> {
         self.attached.values().copied().collect()

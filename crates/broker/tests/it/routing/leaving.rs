@@ -71,6 +71,19 @@ fn a_leaving_broker_waits_for_the_events_that_its_withdrawal_has_overtaken() {
 }
 
 #[test]
+fn the_subscriptions_of_a_leaf_whose_link_is_still_draining_are_withdrawn() {
+    let mut world = World::new();
+    let (line, leaf) = (world.line(2), world.start_leaf("leaf"));
+    world.attach(leaf, line[1]);
+    world.await_subscribe(leaf, 1, "s", "x > 0");
+    world.await_publish(line[0], 1, event("x", 1));
+    leave(&mut world, line[1], line[0], &mut 1);
+    world.await_publish(line[0], 1, event("x", 1));
+    world.advance(120 * SECOND);
+    assert_eq!(world.status(line[0]).counters.lost_no_path, 0);
+}
+
+#[test]
 fn a_broker_on_the_only_path_leaves_after_five_seconds() {
     let mut world = World::new();
     let line = world.line(3);
