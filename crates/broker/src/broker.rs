@@ -7,7 +7,7 @@ use crate::envelope::reserved::PARENT;
 use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
 use crate::mesh::Member;
 use crate::output::Output;
-use crate::pipeline::Publisher;
+use crate::pipeline::{Overtaking, Publisher};
 use crate::recipients::Recipients;
 use crate::retained::Retained;
 use crate::streams::{Namespace, Streams};
@@ -33,6 +33,7 @@ pub struct Broker {
     pub(crate) retained: Retained,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
+    pub(crate) overtaking: Overtaking,
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
     pub(crate) held_requests: PublicationQueue<Publisher>,
     pub(crate) adapter: OutputAdapter,
@@ -53,6 +54,7 @@ impl Broker {
             sessions: Default::default(),
             retained: Retained::default(),
             waiting: PublicationQueue::default(),
+            overtaking: Overtaking::default(),
             held_requests: PublicationQueue::default(),
             adapter: OutputAdapter::default(),
         }

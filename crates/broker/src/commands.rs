@@ -57,6 +57,7 @@ impl Broker {
     }
 
     pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
+        self.overtaking.on_disconnected(client);
         self.sessions.on_client_disconnected(client, &self.net);
         let Broker { net, local, streams, .. } = self;
         net.interest.drop_waits_of_client(client, &mut net.cx);

@@ -6,7 +6,7 @@
 //! Publications wait in order while the view of the remote interest is incomplete for the first of them. After
 //! [`Config::publish_wait`](crate::Config::publish_wait) a publication goes out anyway, and its receipt says so. The
 //! brokers that it waited for are not awaited again until they respond. A pending scope announcement is always awaited,
-//! because its delay is short.
+//! because its delay is short. A client's event that needs no answer does not wait behind those of other publishers.
 //!
 //! A leaf sends every event up, unless it has a lease and no remote filter matches. It cannot buffer a request like an
 //! event, because the request's id names the core broker that the replies go to. A request therefore waits before it is
@@ -30,6 +30,7 @@ use crate::{
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The publisher of an event, from this broker's point of view.
@@ -57,6 +58,38 @@ pub(super) struct LeafOrigin {
     pub(super) is_duplicate: bool,
 }
 
+/// The clients whose events may pass the waiting publications. It starts afresh when none is left.
+#[derive(Debug)]
+pub(crate) enum Overtaking {
+    AllExcept(BTreeSet<ClientId>),
+    /// A waiting client has disconnected, and may return under another id.
+    Nobody,
+}
+
+impl Default for Overtaking {
+    fn default() -> Overtaking {
+        Overtaking::AllExcept(BTreeSet::new())
+    }
+}
+
+impl Overtaking {
+    fn allows(&self, client: ClientId) -> bool {
+        matches!(self, Overtaking::AllExcept(waiting) if !waiting.contains(&client))
+    }
+
+    fn exclude(&mut self, client: Option<ClientId>) {
+        if let Overtaking::AllExcept(waiting) = self {
+            waiting.extend(client);
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, client: ClientId) {
+        if !self.allows(client) {
+            *self = Overtaking::Nobody;
+        }
+    }
+}
+
 impl Broker {
     pub(crate) fn on_publish(&mut self, client: ClientId, request: RequestId, purpose: Purpose, event: Event) {
         let Broker { net, local, .. } = self;
@@ -75,6 +108,10 @@ impl Broker {
             Ok(is_retained) => (is_retained && is_volatile).then(|| event.clone()),
             Err(refusal) => return net.cx.refuse(client, request, refusal),
         };
+        if retained.is_some() && !self.waiting.is_empty() {
+            // Subscribers must get retained messages in the order in which the map has them.
+            self.overtaking.exclude(Some(client));
+        }
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
             Purpose::Event(Mode::Reliable) => {
@@ -95,11 +132,18 @@ impl Broker {
     }
 
     fn publish_when_complete(&mut self, publisher: Publisher, event: Event) -> Result<(), Refusal> {
-        if self.waiting.is_empty() && self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx) {
+        // The events of one leaf can arrive on several links, so they never overtake.
+        let client = match publisher {
+            Publisher::Client(client, _) | Publisher::Request(client, ..) => Some(client),
+            Publisher::Leaf(_) => None,
+        };
+        let is_next = self.waiting.is_empty() || client.is_some_and(|it| self.overtaking.allows(it));
+        if is_next && self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx) {
             self.publish_or_hold(publisher, &event);
             return Ok(());
         }
         self.waiting.push_until(publisher, &event, answer_deadline(&self.net.cx), &self.net.cx.config)?;
+        self.overtaking.exclude(client);
         self.schedule_publish_deadline();
         Ok(())
     }
@@ -180,6 +224,9 @@ impl Broker {
             }
             let Some(publisher) = self.waiting.pop() else { break };
             self.publish_or_hold(publisher, &event);
+        }
+        if self.waiting.is_empty() {
+            self.overtaking = Overtaking::default();
         }
         self.release_requests();
         self.schedule_publish_deadline();

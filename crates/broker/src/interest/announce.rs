@@ -6,6 +6,7 @@
 
 use super::Interests;
 use super::local::LocalInterest;
+use super::sync::difference::Difference;
 use super::sync::mark_limit::MAX_MARKED;
 use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
@@ -21,9 +22,6 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-/// A larger difference between two scopes is replaced by a full sync if that is less than twice as large, because a full
-/// sync is encoded in pieces.
-const MAX_SMALL_DIFFERENCE: usize = 10_000;
 /// The largest full sync that is encoded in one go. Each filter counts as [`FILTER_OVERHEAD`] more.
 const MAX_INLINE_SYNC_BYTES: usize = 1 << 20;
 
@@ -347,24 +345,14 @@ impl Interests {
         else {
             return self.sync_if_scope_changed(of, router, cx);
         };
-        let (before, mut changes, mut kept) = (ScopeView::read(&earlier.scope), Vec::new(), 0);
-        for conjunction in overlapping(&self.local, marked, &ScopeView::Anything) {
-            match (before.overlaps(conjunction), scope.overlaps(conjunction)) {
-                (true, true) => kept += 1,
-                (false, false) => {}
-                (_, is_added) => changes.push((conjunction, is_added)),
-            }
-        }
-        let is_mostly_new = changes.len() > kept.max(MAX_SMALL_DIFFERENCE) || kept == 0 && !changes.is_empty();
-        // A signed copy of a record can replace one that another broker has widened, under the same version.
-        if is_mostly_new || earlier.version == current && !changes.is_empty() {
-            self.start_full_sync(of, router, cx);
-        } else if earlier.version != current {
-            for (conjunction, is_added) in changes {
-                sender.queue_change(&AnnouncedFilter::of(conjunction), is_added, *version);
-            }
-            sender.change_scope(current.sequence);
+        let all = overlapping(&self.local, marked, &ScopeView::Anything);
+        let difference = Difference::between(&ScopeView::read(&earlier.scope), scope, all);
+        if earlier.version != current {
+            difference.queue(sender, current.sequence, *version);
             self.announce_next(of, router, cx);
+        } else if !difference.is_empty() {
+            // A signed copy of a record can replace one that another broker has widened, under the same version.
+            self.start_full_sync(of, router, cx);
         }
     }
 

@@ -303,6 +303,13 @@ impl Interests {
     /// Requests a full sync after the delay for failed syncs, if a broker's interest is still missing, or if
     /// there is room for its exact filters again.
     pub(crate) fn on_resync_due(&mut self, from: BrokerId, router: &mut Router, cx: &mut Context) {
+        if !is_core_owner(from) {
+            // A parent answers a repeated scope with a full sync.
+            if self.has_room_for(from, cx) {
+                self.announce_new_scope_version(router, cx);
+            }
+            return;
+        }
         let had_failed = self.remote.peers.get_mut(&from).is_some_and(|peer| std::mem::take(&mut peer.failures) > 0);
         let answered = self.scope.is_nobody() || self.remote.answered(from, self.scope.version());
         if had_failed || (!answered || self.has_room_for(from, cx)) && router.topology().route(from).is_some() {

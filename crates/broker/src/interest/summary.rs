@@ -21,7 +21,9 @@ use std::time::Duration;
 /// The estimated memory of a stored filter, and the factor for each byte of its encoding.
 const FILTER_BYTES: usize = 320;
 const BYTES_PER_ENCODED_BYTE: usize = 16;
+/// The encoded size of a cover. Among many origins, it is this fraction of each one's part of the share.
 const MAX_COVER_BYTES: usize = 2 << 10;
+const SHARE_PER_COVER_BYTE: usize = 128;
 /// The number of filters that widen a cover together.
 const BATCH_FILTERS: usize = 64;
 /// Reading more stored filters than this would stall the broker, so their cover matches everything.
@@ -38,6 +40,7 @@ pub(super) fn memory_of<'a>(filters: impl IntoIterator<Item = &'a AnnouncedFilte
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     cover: Vec<Conjunction>,
+    max_cover_bytes: usize,
     /// The digest and the memory of the exact set, as far as it has arrived.
     digest: Digest,
     exact_bytes: usize,
@@ -69,7 +72,7 @@ impl Summary {
             let plain = batch.iter().filter(|it| !has_group_marker(it)).map(|it| plain_part(&it.or_always()));
             let new: Vec<_> = plain.filter(|it| !self.cover.iter().any(|known| covers(known, it))).collect();
             if !new.is_empty() {
-                let wider: Filter = cover(self.cover.iter().chain(&new), MAX_COVER_BYTES);
+                let wider: Filter = cover(self.cover.iter().chain(&new), self.max_cover_bytes);
                 self.cover = wider.conjunctions().to_vec();
             }
         }
@@ -127,28 +130,29 @@ impl Interests {
             && let exact = self.remote.peers.iter().filter(|(_, peer)| peer.summary.is_none() && peer.bytes > 0)
             && let Some((&largest, _)) = exact.max_by_key(|(_, peer)| peer.bytes)
         {
-            self.summarise(largest, router, cx);
+            self.summarise(largest, share / self.remote.peers.len(), router, cx);
         }
         // The room is for one at a time. The arrival of its filters causes the next review.
-        let is_due =
-            |origin: &&BrokerId| self.has_room_for(**origin, cx) && router.topology().route(**origin).is_some();
+        let is_reachable = |origin| !is_core_owner(origin) || router.topology().route(origin).is_some();
+        let is_due = |origin: &&BrokerId| self.has_room_for(**origin, cx) && is_reachable(**origin);
         if let Some(&origin) = self.remote.summarised.iter().find(is_due) {
             cx.timers.start(Timer::Resync(origin), cx.now + REFETCH_DELAY);
         }
     }
 
-    /// Whether the exact set of a summarised core broker would leave a quarter of the share free.
+    /// Whether the exact set of a summarised origin would leave a quarter of the share free.
     pub(super) fn has_room_for(&self, origin: BrokerId, cx: &Context) -> bool {
         let summary = self.remote.peers.get(&origin).and_then(|peer| peer.summary.as_ref());
         let most = cx.config_ext.remote_filter_bytes.map_or(usize::MAX, |share| share / 4 * 3);
         let fits = |it: &Summary| it.listed_groups.is_none() && self.remote.bytes + it.exact_bytes <= most;
-        is_core_owner(origin) && summary.is_some_and(|it| fits(it))
+        summary.is_some_and(|it| fits(it))
     }
 
-    fn summarise(&mut self, origin: BrokerId, router: &mut Router, cx: &mut Context) {
+    fn summarise(&mut self, origin: BrokerId, part_of_share: usize, router: &mut Router, cx: &mut Context) {
         let stored: Vec<AnnouncedFilter> = self.remote.filters.of(origin).collect();
         let Some(peer) = self.remote.peers.get_mut(&origin) else { return };
         let (mut summary, listed) = (Summary::default(), peer.interest.take_partial_sync());
+        summary.max_cover_bytes = MAX_COVER_BYTES.min(part_of_share / SHARE_PER_COVER_BYTE);
         summary.count(listed.as_ref().unwrap_or(&stored), &[]);
         summary.listed_groups = listed.map(|listed| groups_in(&listed).collect());
         match stored.len() {

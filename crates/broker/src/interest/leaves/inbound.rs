@@ -101,13 +101,13 @@ impl Interests {
         if version <= leaf.scope_version {
             return Err(CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));
         }
-        leaf.scope_version = version;
+        let earlier = std::mem::replace(&mut leaf.scope_version, version);
         let scope = ScopeView::read(scope);
         let before = std::mem::replace(&mut leaf.scope, scope.clone());
         let number_before = std::mem::replace(&mut leaf.scope_number, number);
         self.scope.replace_leaf_scope(number_before, &before, number, &scope);
         self.announce_scope(router, cx);
-        self.quench(link, version, router, cx);
+        self.quench(link, earlier, &before, router, cx);
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::envelope::{LeaseRequest, has_group_marker, without_marker};
 use crate::interest::deadlines::ResponseDeadlines;
+use crate::interest::sync::difference::Difference;
 use crate::interest::sync::receiver::FilterSet;
 use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
@@ -83,6 +84,13 @@ struct WantedFilter {
     sources: usize,
 }
 
+impl WantedFilter {
+    /// Whether a source other than the leaf with these filters wants it.
+    fn is_of_others(&self, filter: &AnnouncedFilter, own: &FilterSet) -> bool {
+        self.sources > usize::from(own.contains(filter))
+    }
+}
+
 /// The filters in a leaf's scope that any other source wants.
 fn of_others<'a>(
     wanted: &'a BTreeMap<AnnouncedFilter, WantedFilter>,
@@ -90,7 +98,7 @@ fn of_others<'a>(
     scope: &ScopeView,
 ) -> impl Iterator<Item = &'a AnnouncedFilter> {
     let is_needed = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
-        wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
+        wanted.is_of_others(filter, own) && scope.overlaps(&wanted.conjunction)
     };
     wanted.iter().filter(is_needed).map(|(filter, _)| filter)
 }
@@ -222,7 +230,8 @@ impl Leaves {
             sender.resync();
         }
         let number = sender.next_number();
-        let step = sender.next_step(number, false, || {
+        // A leaf acknowledges only complete steps, so the answer to its scope must be a single one.
+        let step = sender.next_step(number, sender.is_changing_scope(), || {
             let limit =
                 budget.as_ref().map_or(table, |budget| table.min(budget.room_for(of_others(wanted, own, scope))));
             let wanted: Vec<_> = of_others(wanted, own, scope).take(limit.saturating_add(1)).cloned().collect();
@@ -253,18 +262,37 @@ impl Leaves {
 }
 
 impl Interests {
-    /// Starts a full sync with a leaf whose scope has changed, or stops quenching it if the scope is empty.
-    pub(super) fn quench(&mut self, link: LinkId, scope_version: u64, router: &mut Router, cx: &mut Context) {
+    /// Answers a leaf's new scope, or stops quenching the leaf if that is empty. It had the scope `before` under the
+    /// version `earlier`. A leaf that repeats its scope asks for a full sync.
+    pub(super) fn quench(
+        &mut self,
+        link: LinkId,
+        earlier: u64,
+        before: &ScopeView,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        let version = self.version();
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         if leaf.scope == ScopeView::Nobody {
             leaf.quenched = None;
             self.leaves.quench.following.remove(&(leaf.id, link));
             return self.on_quenching_ended(router, cx);
         }
-        let quenched = leaf.quenched.get_or_insert_default();
-        quenched.is_match_all = false;
-        quenched.sender.on_capabilities(leaf.stated);
-        quenched.sender.request_full_sync(scope_version);
+        if let (Some(Quenched { sender, is_match_all: false, .. }), Some(wanted)) =
+            (&mut leaf.quenched, &self.leaves.quench.wanted)
+            && sender.follows(earlier)
+            && leaf.scope != *before
+        {
+            let of_others = wanted.iter().filter(|(filter, it)| it.is_of_others(filter, &leaf.filters));
+            let difference = Difference::between(before, &leaf.scope, of_others.map(|(_, it)| &*it.conjunction));
+            difference.queue(sender, leaf.scope_version, version);
+        } else {
+            let quenched = leaf.quenched.get_or_insert_default();
+            quenched.is_match_all = false;
+            quenched.sender.on_capabilities(leaf.stated);
+            quenched.sender.request_full_sync(leaf.scope_version);
+        }
         if !self.leaves.quench.is_active() {
             self.collect_wanted();
         }
@@ -303,7 +331,7 @@ impl Interests {
         if self.leaves.quench.is_active() {
             self.collect_wanted();
             for Quenched { sender, .. } in self.leaves.by_link.values_mut().filter_map(|leaf| leaf.quenched.as_mut()) {
-                sender.request_full_sync(sender.scope_version);
+                sender.resync();
             }
             for link in self.leaves.attached() {
                 self.leaves.send_steps(link, cx);

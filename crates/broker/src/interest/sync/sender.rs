@@ -2,8 +2,8 @@
 //!
 //! The receiver first gets a full sync and then steps. A step has additions, removals and the digest of the resulting
 //! set. While [`STEP_WINDOW`] steps are unacknowledged, changes are queued and opposite ones cancel out. Urgent steps
-//! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`]. The step that answers a new scope has all queued changes, because
-//! the receiver relies on the set as soon as a step names that scope.
+//! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`]. All queued changes belong to the answer to a new scope. If that
+//! takes several steps, the receiver sees them as parts of one, because it relies on the set after a complete step.
 
 use super::mark_limit::MarkLimit;
 use crate::capabilities::{Capabilities, Capability};
@@ -93,9 +93,10 @@ impl InterestSender {
         self.filters + self.pending.as_ref().map_or(0, |pending| pending.added.len() as u64)
     }
 
-    /// The queued additions and removals, if there are any and the window has room for them.
+    /// The queued additions and removals, if there are any and the next step to a leaf would have them.
     pub(crate) fn ready_changes(&self) -> Option<impl Iterator<Item = &AnnouncedFilter>> {
-        let pending = self.pending.as_ref().filter(|it| it.in_flight.len() < STEP_WINDOW && !it.has_no_changes())?;
+        let has_room = |it: &Pending| it.in_flight.len() < STEP_WINDOW || it.next_scope.is_some();
+        let pending = self.pending.as_ref().filter(|it| has_room(it) && !it.has_no_changes())?;
         Some(pending.added.iter().chain(&pending.removed))
     }
 
@@ -122,6 +123,10 @@ impl InterestSender {
     /// Makes the queued changes the answer to a new scope, even if there are none.
     pub(crate) fn change_scope(&mut self, scope_version: u64) {
         self.pending.get_or_insert_default().next_scope = Some(scope_version);
+    }
+
+    pub(crate) fn is_changing_scope(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.next_scope.is_some())
     }
 
     pub(crate) fn queued_removals(&self) -> usize {
@@ -212,12 +217,13 @@ impl InterestSender {
                 let mut budget = if is_urgent { usize::MAX } else { STEP_BYTES };
                 let [added, removed] =
                     [&mut pending.added, &mut pending.removed].map(|all| take_within(all, &mut budget));
-                // Only the last step of a difference answers the new scope.
-                let next_scope = if pending.has_no_changes() { pending.next_scope.take() } else { None };
-                self.scope_version = next_scope.unwrap_or(self.scope_version);
-                (next_scope.map_or(pending.oldest_queued_version, |_| 0), added, removed)
+                let since = pending.next_scope.map_or(pending.oldest_queued_version, |_| 0);
+                self.scope_version = pending.next_scope.unwrap_or(self.scope_version);
+                pending.next_scope = pending.next_scope.filter(|_| !pending.has_no_changes());
+                (since, added, removed)
             }
         };
+        let is_complete = pending.next_scope.is_none();
         self.update_digest_and_count(&added, &removed);
         let parts = parts(added, removed);
         let last = parts.len() - 1;
@@ -226,7 +232,7 @@ impl InterestSender {
             whole: is_whole,
             added,
             removed,
-            last: index == last,
+            last: index == last && is_complete,
             digest: self.digest,
         };
         Some(Step { since, parts: parts.into_iter().enumerate().map(part).collect() })
