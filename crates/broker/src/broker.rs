@@ -13,7 +13,7 @@ use crate::retained::Retained;
 use crate::streams::{Namespace, Streams};
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
-    Members, Mode, Neighbour, Purpose, Time,
+    LogEntry, Members, Mode, Neighbour, Purpose, Recovered, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
@@ -97,6 +97,19 @@ impl Broker {
     /// backwards. The same inputs at the same times give the same outputs.
     pub fn process(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
         self.collect_outputs(now, out, |broker| broker.dispatch(input));
+    }
+
+    /// As [`Input::Recovered`], with further entries that need not be in memory together. Only this project's driver uses
+    /// it, and it may change.
+    #[doc(hidden)]
+    pub fn recover(
+        &mut self,
+        recovered: Recovered,
+        rest: &mut dyn Iterator<Item = LogEntry>,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) {
+        self.collect_outputs(now, out, |broker| broker.dispatch_recovery(recovered, rest));
     }
 
     /// As [`Broker::process`], for an extension input.

@@ -16,8 +16,8 @@ use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
 use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::streams::Pressure;
 use crate::{
-    BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
-    Placement, Purpose, Role, ScopeRecord,
+    BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, LogEntry, Message, Neighbour,
+    Payload, Placement, Purpose, Recovered, Role, ScopeRecord,
 };
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -51,13 +51,7 @@ impl Broker {
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
-            Input::Recovered(recovered) => {
-                self.streams.on_recovered(recovered, &mut self.net);
-                self.sessions.on_recovered(&mut self.streams, &mut self.net);
-                if self.net.cx.config_ext.retained.is_kept_from_start {
-                    self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
-                }
-            }
+            Input::Recovered(recovered) => self.on_recovered(recovered, &mut std::iter::empty()),
             Input::Stored { upto, is_full } => {
                 self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net);
                 self.finish_fenced_jump(upto);
@@ -94,6 +88,21 @@ impl Broker {
         {
             self.settle_all();
         }
+        self.settle_internal_receivers();
+    }
+
+    fn on_recovered(&mut self, recovered: Recovered, rest: &mut dyn Iterator<Item = LogEntry>) {
+        self.streams.on_recovered(recovered, rest, &mut self.net);
+        self.sessions.on_recovered(&mut self.streams, &mut self.net);
+        if self.net.cx.config_ext.retained.is_kept_from_start {
+            self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
+        }
+    }
+
+    pub(super) fn dispatch_recovery(&mut self, recovered: Recovered, rest: &mut dyn Iterator<Item = LogEntry>) {
+        self.on_timers();
+        self.on_recovered(recovered, rest);
+        self.settle_all();
         self.settle_internal_receivers();
     }
 

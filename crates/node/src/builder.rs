@@ -283,7 +283,7 @@ impl NodeBuilder {
             None
         };
         if FULL_FEATURED && let Some(replicated) = &replicated {
-            storage::require_known_entries(&replicated.recovered, &replicated.dir)?;
+            storage::require_known_entries(replicated.recovered.unknown_entry(), &replicated.dir)?;
         }
         let (incarnation, start_nonce) = match &replicated {
             Some(replicated) => (replicated.incarnation, enroute_broker::replicated_start_nonce(rand::random())),
@@ -341,13 +341,13 @@ impl NodeBuilder {
             file_writer = Some(FileWriter::start(tasks, data_dir, stored_incarnation(incarnation)));
         } else if FULL_FEATURED && let Some(replicated) = replicated {
             let (requests, recovered, files) = replicated.start(&handles.for_storage(), &local.settings);
-            (log, file_writer) = (Some((requests, recovered)), Some(files));
+            (log, file_writer) = (Some((requests, recovered.into())), Some(files));
         }
         if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&local.config.data_dir, &file_writer) {
             membership.store(dir, replicated_files.as_ref(), file_writer);
         }
         let keys = (Signer::new(keypair, local.placement.clone()), MacKeys::new(local.clone(), mac_secret));
-        let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, clock, run, file_writer.clone(), log);
+        let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, clock, run, file_writer.clone(), log)?;
         tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
         tasks.spawn_until_stopped(handles.status.clone().sample_periodically());
@@ -435,7 +435,8 @@ fn admission_of(
     if let Some((invitation, _)) = invitation.as_ref().filter(|(invitation, _)| invitation.peer != own) {
         let invited = invitation.peer;
         return Err(NodeError::Config(format!(
-            "the invitation is for {invited}, but this broker is {own}: create one with `enroute invite --peer {own}`"
+            "the invitation is for {invited}, but this broker is {own}: create one with `enroute invite --peer {own}`, \
+             or for a site of a fleet with `enroute fleet add NAME --peer {own}`"
         )));
     }
     let admission = Admission::new(network, allowed).trusting(settings.trusted_networks.clone());

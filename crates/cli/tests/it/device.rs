@@ -72,3 +72,19 @@ fn the_service_manager_hears_of_the_start_the_liveness_and_the_stop() {
     broker.running.interrupt();
     assert_eq!(states.find(|state| state != "WATCHDOG=1").unwrap(), "STOPPING=1");
 }
+
+#[test]
+fn a_start_reads_a_large_segment_in_batches() {
+    let scratch = TempDir::new("recovery");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    broker.run(&["durable", "create", "all", "n >= 0"], "").succeeds();
+    let events: String = (0..1_000).map(|n| format!("{{\"n\":{n},\"text\":\"{}\"}}\n", "x".repeat(50_000))).collect();
+    broker.run(&["pub", "--durable"], events).succeeds();
+    broker.running.kill();
+
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let status = fs::read_to_string(format!("/proc/{}/status", broker.running.id())).unwrap();
+    let kib = |field| status.split(field).nth(1).unwrap().split_whitespace().next().unwrap().parse::<u64>().unwrap();
+    assert!(kib("VmHWM:") - kib("RssFile:") < 40 << 10, "{status}");
+    assert_eq!(broker.status()["extension"]["durable_waiting"], 1_000);
+}

@@ -11,7 +11,6 @@ mod rights;
 mod stopping;
 mod traffic;
 
-use crate::AccessRules;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Traffic};
 use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
@@ -27,12 +26,13 @@ use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
 use crate::status::health::HealthTracker;
-use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
+use crate::storage::{LogRequest, Recovery};
+use crate::{AccessRules, NodeError};
 use enroute_broker::output::Output;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, Message,
-    Position, Recovered, Role, RunConfig, Time, WatchId,
+    Position, Role, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -151,8 +151,8 @@ impl EventLoop {
         clock: RunClock,
         run: RunConfig,
         file_writer: Option<FileWriter>,
-        log: Option<(UnboundedSender<LogRequest>, Recovered)>,
-    ) -> EventLoop {
+        log: Option<(UnboundedSender<LogRequest>, Recovery)>,
+    ) -> Result<EventLoop, NodeError> {
         let (log, recovered) = log.unzip();
         let mut config = ConfigExt::default();
         config.retention = context.local.settings.retention_policy;
@@ -218,11 +218,13 @@ impl EventLoop {
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
         if let Some(recovered) = recovered {
-            event_loop.handle(Input::Recovered(recovered));
+            let now = event_loop.now();
+            recovered.restore(&mut event_loop.broker, now, &mut event_loop.outputs)?;
+            event_loop.dispatch_outputs(now);
         }
         event_loop.confine_uploads();
         event_loop.review_stored_state();
-        event_loop
+        Ok(event_loop)
     }
 
     /// Runs until the node is stopped and all links and clients have ended.

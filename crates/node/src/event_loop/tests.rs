@@ -60,7 +60,8 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         letter_key: None,
     };
     let broker = Broker::new(identity, core, Time(0));
-    let mut event_loop = EventLoop::new(context, keys, broker, RunClock::start(), Default::default(), None, None);
+    let mut event_loop =
+        EventLoop::new(context, keys, broker, RunClock::start(), Default::default(), None, None).unwrap();
     event_loop.handle(Input::PeersTried);
     let outbox = Outbox::new(1, policy, bound, usize::MAX);
     let subscriber = Arc::new(ClientEntry::new(SUBSCRIBER, outbox, String::new(), String::new()));

@@ -15,6 +15,7 @@ pub(crate) mod file_writer;
 mod gaps;
 mod next_segment;
 mod reads;
+mod recovery;
 mod repair;
 pub mod replication;
 mod retention;
@@ -25,6 +26,7 @@ mod usage;
 mod writer;
 
 pub use backup::{BackupReport, backup};
+pub(crate) use recovery::Recovery;
 pub use repair::{LogDamage, LogReport, LostRange, check_log, repair_log};
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
@@ -36,7 +38,7 @@ use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
-use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem, Recovered};
+use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use fetch::Fetch;
 use gaps::{Cause, PendingGap};
@@ -112,7 +114,7 @@ pub(crate) struct Storage {
     log: Option<Log>,
     usage: Usage,
     limits: Limits,
-    recovered: Recovered,
+    recovered: Recovery,
     gaps: Vec<PendingGap>,
     incarnation: u64,
 }
@@ -154,12 +156,12 @@ impl Storage {
             None => (Ok(Usage::Bookkeeping), Default::default()),
         };
         let usage = usage.map_err(|error| start_error(error, path))?;
-        require_known_entries(&recovered, path)?;
+        require_known_entries(recovered.unknown_entry(), path)?;
         if let Some(log) = &mut log {
             log.keep_summaries(summaries::settings(path));
         }
         let lost = gaps.iter().map(|gap| gap.until.unwrap_or(gap.after));
-        let newest = if let Usage::Skipped { newest, .. } = usage { newest } else { recovered.stored };
+        let newest = if let Usage::Skipped { newest, .. } = usage { newest } else { recovered.first.stored };
         let incarnation = data_dir.begin_incarnation(lost.fold(newest, Position::max).incarnation);
         Ok(Storage { data_dir: path.to_owned(), log, usage, limits, recovered, gaps, incarnation })
     }
@@ -176,13 +178,13 @@ impl Storage {
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
-    pub(crate) fn start(self, context: &StorageContext, clock: RunClock) -> (UnboundedSender<LogRequest>, Recovered) {
+    pub(crate) fn start(self, context: &StorageContext, clock: RunClock) -> (UnboundedSender<LogRequest>, Recovery) {
         let format = InputExt::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
         // The channel is still empty.
         let _ = context.core.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, usage, limits, recovered, .. } = self;
-        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.ran, clock);
+        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.first.ran, clock);
         let (sender, work) = unbounded_channel();
         let ticks = send_ticks(sender.downgrade(), gaps_handled);
         context.tasks.spawn(async move {
@@ -239,7 +241,7 @@ fn log_files(data_dir: &Path) -> LogFiles {
     LogFiles::new(data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_FILE)).with_format(LOG_FORMAT)
 }
 
-fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovered), Error> {
+fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovery), Error> {
     let (mut log, found, opening) = files.open(limits.log_settings())?;
     if opening.was_torn {
         tracing::warn!(
@@ -253,19 +255,13 @@ fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovered),
     log.set_downtime(away);
     // The downtime is now counted up to this moment. If the write fails, the next periodic one reports it.
     let _ = log.record_time(crate::clock::unix_milliseconds(), found.running);
-    let recovered = Recovered {
-        checkpoint: found.checkpoint.into(),
-        entries: found.after_checkpoint.map(|entry| entry.map(entry_of)).collect::<Result<_, Error>>()?,
-        stored: from_log(log.newest()),
-        ran: found.running,
-        away,
-    };
+    let recovered = Recovery::read(&log, found, away)?;
     Ok((Some(log), recovered))
 }
 
 /// Refuses a log with an entry that this release does not know.
-pub(crate) fn require_known_entries(recovered: &Recovered, data_dir: &Path) -> Result<(), NodeError> {
-    let Some(Position { incarnation, number }) = recovered.unknown_entry() else { return Ok(()) };
+pub(crate) fn require_known_entries(unknown: Option<Position>, data_dir: &Path) -> Result<(), NodeError> {
+    let Some(Position { incarnation, number }) = unknown else { return Ok(()) };
     let reason = format!(
         "entry {incarnation}.{number} of its log is unknown to this release. Start the newer release that wrote it, or \
          restore a backup from before the upgrade"

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// long an event outlives the age limit and how far a full log stays below the size limit.
 const SEGMENTS_PER_LIMIT: u32 = 8;
 const MIB: u64 = 1 << 20;
-/// A segment takes at most this fraction of the file system and of the memory limit. A start reads the whole last one.
+/// A segment takes at most this fraction of the file system and of the memory limit. A repair reads a whole one.
 const SEGMENTS_PER_DEVICE: u64 = 16;
 /// A leaf may run on a small device without knowing it. Its segments are larger only to keep their number down.
 const LEAF_SEGMENT_BYTES: u64 = 2 * MIB;

@@ -1,6 +1,6 @@
 //! The use of a broker's log. Bookkeeping alone reserves no space, and needs no writable disk.
 
-use super::{entry_of, from_log};
+use super::{Recovery, entry_of, from_log};
 use crate::platform::is_writable;
 use enroute_broker::{LOG_FORMAT, Position, Recovered};
 use enroute_log::{Error, LogFiles};
@@ -23,7 +23,7 @@ pub(super) enum Usage {
 }
 
 impl Usage {
-    pub(super) fn of(recovered: &Recovered) -> Usage {
+    pub(super) fn of(recovered: &Recovery) -> Usage {
         if recovered.is_bookkeeping() { Usage::Bookkeeping } else { Usage::Data }
     }
 

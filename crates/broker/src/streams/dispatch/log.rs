@@ -9,12 +9,17 @@ use crate::streams::base::base;
 use crate::streams::durable::Durables;
 use crate::streams::journal::{Journal, OnCommit, ReadOwner};
 use crate::streams::signals::send_verdict;
-use crate::{Fetched, Position, ReadFilter, Recovered};
+use crate::{Fetched, LogEntry, Position, ReadFilter, Recovered};
 use enroute_filter::Filter;
 
 impl Streams {
     /// Restores the state from the log's last checkpoint and the entries after it.
-    pub(crate) fn on_recovered(&mut self, recovered: Recovered, net: &mut Network) {
+    pub(crate) fn on_recovered(
+        &mut self,
+        recovered: Recovered,
+        rest: &mut dyn Iterator<Item = LogEntry>,
+        net: &mut Network,
+    ) {
         let Recovered { checkpoint, entries, stored, ran, away: downtime } = recovered;
         let Some(journal) = Journal::open(&checkpoint, stored) else {
             let reason = "the log's checkpoint is of a newer version".to_owned();
@@ -24,7 +29,7 @@ impl Streams {
         drop(checkpoint);
         net.cx.earlier_uptime = ran;
         (self.journal, self.durables) = (journal, Durables::default());
-        self.durables.recover(entries, downtime, &mut self.journal, net);
+        self.durables.recover(entries.into_iter().chain(rest), downtime, &mut self.journal, net);
         self.readers.restore_cursors(&self.journal, downtime, &net.cx);
         self.replays.archive = Archive::open(&self.journal, &net.cx);
         self.leaf_streams.restore(&self.journal);

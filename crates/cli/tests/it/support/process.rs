@@ -74,6 +74,11 @@ impl Running {
         Running::start_unread(arguments).read_all()
     }
 
+    #[cfg(target_os = "linux")]
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Starts reading both outputs.
     pub(crate) fn read_all(mut self) -> Running {
         self.read_output();

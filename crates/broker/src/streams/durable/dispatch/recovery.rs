@@ -15,7 +15,7 @@ impl Durables {
     /// Restores the state from the journal's checkpoint and the entries after it.
     pub(crate) fn recover(
         &mut self,
-        entries: Vec<LogEntry>,
+        entries: impl Iterator<Item = LogEntry>,
         downtime: Duration,
         journal: &mut Journal,
         net: &mut Network,
