@@ -65,8 +65,10 @@ fn a_leaf_with_a_nearly_full_disk_deletes_only_what_its_readers_have() {
         let text = format!(
             "topology = {{ brokers = 1 }}\nleaf = [{{ name = 'site', uplinks = ['b00'] }}]\nclient = [{{ name = 'sensor', broker = 'site' }}]
             step = [{{ do = 'set-retention', broker = 'site', disk_segments = 2 }}, {hub}, {local}, {{ do = 'settle' }},
-                {{ do = 'keep-publishing', client = 'sensor', topic = 't', mode = 'durable', count = 600, interval_ms = 100 }},
+                {{ do = 'keep-publishing', client = 'sensor', topic = 't', mode = 'durable', count = 1_000, interval_ms = 100, padding = 500 }},
                 {wait}, {{ do = 'cut', {link} }}, {wait}, {{ do = 'crash', broker = 'site' }}, {{ do = 'restart-all' }}, {wait},
+                {{ do = 'heal-all' }}, {{ do = 'wait', ms = 35_000 }}, {{ do = 'stall', {link}, ms = 2_000 }}, {{ do = 'wait', ms = 1_900 }},
+                {{ do = 'cut', {link} }}, {wait}, {{ do = 'crash', broker = 'site' }}, {{ do = 'restart-all' }}, {wait},
                 {{ do = 'heal-all' }}, {{ do = 'reconnect-reader', reader = 'local', after_ms = 9_000 }}, {wait},
                 {{ do = 'crash', broker = 'b00' }}, {wait}, {{ do = 'restart-all' }}, {{ do = 'wait', ms = 60_000 }}, {{ do = 'check-readers' }}]"
         );

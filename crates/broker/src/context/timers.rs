@@ -87,6 +87,8 @@ pub(crate) enum Timer {
     SendRoster(BrokerId),
     /// This leaf reports its backlog to its hub.
     ReportBacklog,
+    /// This leaf checks whether its readers have finished fetching.
+    ConfirmBacklog,
     /// A hub that follows the archive is asked for its position.
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.

@@ -39,6 +39,7 @@ impl Streams {
         }
         if self.journal.ledger().publishes {
             self.sources.resume_after(stored, &net.cx);
+            self.sources.restore_upload(&self.journal, net);
             self.journal.announce_scope(net);
         }
         self.sources.report_lost_reliable_events(&self.journal, net);
@@ -71,6 +72,9 @@ impl Streams {
         self.journal.record_sources(&mut net.cx);
         self.journal.record_roster(&mut net.cx);
         self.journal.expire_keys(&mut net.cx);
+        if net.cx.config.leaf {
+            self.sources.review_upload(is_full, &mut self.pacer, &mut self.journal, net);
+        }
         if is_full {
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);

@@ -140,6 +140,7 @@ impl Streams {
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
+            Timer::ConfirmBacklog => self.sources.confirm_backlog(&mut self.pacer, net),
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
@@ -283,6 +284,9 @@ impl Streams {
             Signal::Echo(number) => {
                 if self.pacer.on_echo((from, stream), number, net) {
                     self.sources.release((from, stream), outlets!(self), net);
+                }
+                if is_leaf && stream == Stream::Durable {
+                    self.sources.on_durable_echo(number, &mut self.pacer, &mut self.journal, net);
                 }
                 if is_leaf {
                     self.publish_queued(local, net);

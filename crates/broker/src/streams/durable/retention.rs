@@ -277,7 +277,7 @@ impl Retention {
         }
         if net.interest.uplink.is_some()
             && lower.journal.ledger().publishes
-            && lower.sources.has_reader_before(upto, lower.journal, lower.pacer, net)
+            && lower.sources.has_reader_before(upto, lower.journal, net)
         {
             self.last_unsent_eviction = Some(net.cx.now);
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
@@ -361,6 +361,6 @@ pub(super) fn is_needed_elsewhere(
     let is_behind = |at: &Position| *at < upto && !lower.journal.has_nothing_published(*at, upto);
     let has_absent_home = ledger.remote_homes.values().any(is_behind);
     sessions.has_queued_upto(upto)
-        || ledger.publishes
-            && (has_absent_home || lower.sources.has_reader_before(upto, lower.journal, lower.pacer, net))
+        || lower.sources.has_unconfirmed_push(upto)
+        || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.journal, net))
 }

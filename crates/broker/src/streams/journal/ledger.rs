@@ -299,6 +299,9 @@ pub(crate) struct Ledger {
     pub(crate) roster: BTreeMap<BrokerId, RosterRecord>,
     #[serde(skip)]
     pub(crate) notes: Notes,
+    /// See [`Note::Uploaded`].
+    #[serde(skip)]
+    pub(crate) uploaded: Position,
     #[serde(skip)]
     pub(super) archive: ArchiveIndex,
     /// See [`LogRecord::Dispensable`].
@@ -383,7 +386,9 @@ impl Ledger {
                 _ => return None,
             }
         }
-        ledger.notes = blocks.next().and_then(Notes::from_block).unwrap_or_default();
+        for block in blocks {
+            ledger.read_note_block(block);
+        }
         Some(ledger)
     }
 

@@ -255,7 +255,7 @@ impl Journal {
         self.ledger.spans = if self.log_format < LOG_FORMAT { Vec::new() } else { self.spans_with_unstored() };
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
         let mut checkpoint = self.ledger.to_checkpoint();
-        checkpoint.blocks.extend(self.ledger.notes.to_block().filter(|_| self.has_newest_format()));
+        checkpoint.blocks.extend(self.ledger.note_blocks().filter(|_| self.has_newest_format()));
         // A replica set sends a checkpoint of format 1 as one piece.
         let is_whole = !self.has_newest_format() && checkpoint.blocks.is_empty();
         cx.out.push(Output::Checkpoint(if is_whole { checkpoint.to_bytes().into() } else { checkpoint }));

@@ -1,7 +1,7 @@
 //! The state that releases before 0.1.4 do not know, stored so that they can still open the log.
 //!
-//! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in a last
-//! block, to which no section refers. An earlier release ignores both. Without them, a gap reaches more readers, a set
+//! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in its last
+//! blocks, to which no section refers. An earlier release ignores both. Without them, a gap reaches more readers, a set
 //! retries all names of a message, and the messages in [bundles](super::bundles) are reported as lost.
 //! Release 0.1.4 ignores the notes that it does not know.
 
@@ -23,6 +23,8 @@ use std::time::Duration;
 
 /// The first byte of the block.
 const BLOCK_FORMAT: u8 = 1;
+/// The first byte of a further block, which has the position of [`Note::Uploaded`].
+const UPLOADED_BLOCK: u8 = 2;
 
 /// The result of all notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +72,8 @@ pub(super) enum Note {
     CursorWithdrawn(Origin),
     /// The broker was suspended for this long.
     Suspend(Duration),
+    /// The core needs no event of this leaf up to this position.
+    Uploaded(Position),
 }
 
 impl Note {
@@ -105,6 +109,21 @@ impl Ledger {
             }
             Note::CursorWithdrawn(origin) => _ = self.offsets.remove(&origin),
             Note::Suspend(length) => self.keys.postpone(length),
+            Note::Uploaded(upto) => self.uploaded = upto,
+        }
+    }
+
+    /// The last blocks of a checkpoint.
+    pub(super) fn note_blocks(&self) -> impl Iterator<Item = Bytes> {
+        [to_block(BLOCK_FORMAT, &self.notes), to_block(UPLOADED_BLOCK, &self.uploaded)].into_iter().flatten()
+    }
+
+    /// Reads one of those. That of a later release has no effect.
+    pub(super) fn read_note_block(&mut self, block: &[u8]) {
+        match block.split_first() {
+            Some((&BLOCK_FORMAT, rest)) if let Some((notes, _)) = decode(rest) => self.notes = notes,
+            Some((&UPLOADED_BLOCK, rest)) if let Some((upto, _)) = decode(rest) => self.uploaded = upto,
+            Some(_) | None => {}
         }
     }
 }
@@ -125,18 +144,15 @@ impl Notes {
             _ => {}
         }
     }
+}
 
-    pub(super) fn to_block(&self) -> Option<Bytes> {
-        (*self != Notes::default()).then(|| {
-            let mut bytes = vec![BLOCK_FORMAT];
-            encode(self, &mut bytes);
-            bytes.into()
-        })
-    }
-
-    pub(super) fn from_block(block: &[u8]) -> Option<Notes> {
-        Some(decode(block.strip_prefix(&[BLOCK_FORMAT])?)?.0)
-    }
+/// A default value needs no block.
+fn to_block<T: Serialize + Default + PartialEq>(kind: u8, value: &T) -> Option<Bytes> {
+    (*value != T::default()).then(|| {
+        let mut bytes = vec![kind];
+        encode(value, &mut bytes);
+        bytes.into()
+    })
 }
 
 impl Journal {
@@ -162,6 +178,15 @@ impl Journal {
         if self.ledger.offsets.contains_key(&origin) {
             self.apply_note(Note::CursorWithdrawn(origin), cx);
         }
+    }
+
+    /// Sets the position of [`Note::Uploaded`] for the next checkpoint.
+    pub(crate) fn set_uploaded(&mut self, upto: Position) {
+        self.ledger.uploaded = upto;
+    }
+
+    pub(crate) fn record_uploaded(&mut self, upto: Position, cx: &mut Context) {
+        self.apply_note(Note::Uploaded(upto), cx);
     }
 
     /// Applies a note, and stores it if the log can.

@@ -295,19 +295,18 @@ impl Pacer {
         }
     }
 
-    /// Counts a message with a body of this size against the window.
-    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
-        let Some(outbox) = self.outbox_mut(destination) else { return };
+    /// Counts a message with a body of this size against the window. Returns the number of a probe that follows it.
+    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) -> Option<u64> {
+        let outbox = self.outbox_mut(destination)?;
         outbox.window.on_sent(bytes + FRAME_OVERHEAD_BYTES);
-        if outbox.window.needs_probe() {
-            self.send_probe(destination, net);
-        }
+        outbox.window.needs_probe().then(|| self.send_probe(destination, net))
     }
 
-    fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) {
+    pub(super) fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) -> u64 {
         self.last_probe += 1;
         self.await_echo((to, stream), net);
         self.send_signal(to, net.cx.own_stream(stream), Signal::Probe(self.last_probe), net);
+        self.last_probe
     }
 
     /// Sends one probe to those of some core brokers, in ascending order, whose windows need one.

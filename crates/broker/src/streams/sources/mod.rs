@@ -19,6 +19,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod unconfirmed;
+mod upload;
 mod upstream;
 mod waiting;
 
@@ -28,7 +29,6 @@ pub(crate) use upstream::is_same_offer;
 
 use super::journal::Journal;
 use super::pacing::{Destination, Flow, LiveEvent, Pacer, Predecessors};
-use super::shared::core_of;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PublicationQueue};
 use crate::context::{Context, Timer, Timers};
 use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, Request, Stream, StreamMessage};
@@ -38,9 +38,10 @@ use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
 use lower_readers::LowerReaders;
 use smallvec::SmallVec;
-use source::{Backlog, Moment, Reader, ReaderState, Retained, StreamTable};
+use source::{Moment, Reader, ReaderState, Retained, StreamTable};
 use std::collections::{BTreeMap, VecDeque};
 use unconfirmed::Unconfirmed;
+use upload::Upload;
 use upstream::Upstream;
 
 /// A reader with more unacknowledged bytes than this gets no live events, and fetches at its own pace.
@@ -54,6 +55,7 @@ const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
 pub(crate) struct Sources {
     pub(super) run_scopes: run_scopes::RunScopes,
     streams: StreamTable,
+    upload: Upload,
     /// The time of the next reminder for each reader that has not fetched or acknowledged.
     reminders: Timers<(BrokerId, Origin)>,
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
@@ -154,14 +156,11 @@ impl Sources {
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
-    pub(super) fn has_reader_before(&self, upto: Position, journal: &Journal, pacer: &Pacer, net: &Network) -> bool {
+    pub(super) fn has_reader_before(&self, upto: Position, journal: &Journal, net: &Network) -> bool {
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let is_behind = |at| at < upto.min(source.head()) && !journal.has_nothing_published(at, upto);
         if net.interest.uplink.is_some() {
-            let Backlog { after: needed, expires_at, paused } = source.backlog;
-            let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
-            return is_behind(source.sent_up)
-                || (is_behind(needed) && (net.cx.now < expires_at || paused.is_some() || is_responding));
+            return is_behind(self.unsent_after(&net.cx));
         }
         source.readers.values().any(|reader| reader.is_due() && is_behind(reader.acked))
     }
@@ -223,8 +222,9 @@ impl Sources {
         let own = net.cx.own_stream(stream);
         let beginning = Position::start_of(incarnation);
         self.streams[own].evicted = Some(Moment { at: beginning, time: net.cx.uptime() });
-        if stream == Stream::Reliable {
-            self.unconfirmed.start = beginning;
+        match stream {
+            Stream::Reliable => self.unconfirmed.start = beginning,
+            Stream::Durable => self.streams[own].sent_up = beginning,
         }
         self.prompt_all(own, pacer, net);
     }

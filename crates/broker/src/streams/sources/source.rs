@@ -8,9 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
-/// A leaf broker assumes for this long after a request that its backlog is still being read.
-const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// A proxy expects the delayed events that its leaf has announced for this long after the leaf's last message.
 const DELAYED_EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,15 +36,6 @@ pub(super) struct Moment {
 pub(super) struct AnnouncedDelay {
     pub(super) upto: Position,
     pub(super) length: Duration,
-}
-
-/// The assumption of a leaf broker that readers still need its events after a position.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Backlog {
-    pub(super) after: Position,
-    pub(super) expires_at: Time,
-    /// The time that was left when the path was lost. It does not run while no reader can fetch.
-    pub(super) paused: Option<Duration>,
 }
 
 /// The bytes that a reader may not have acknowledged.
@@ -157,8 +145,6 @@ pub(super) struct Source {
     pub(super) evicted_unsent: u64,
     /// The delay that a leaf broker has announced.
     pub(super) delay: AnnouncedDelay,
-    /// At a leaf broker: the lowest position that readers have recently needed.
-    pub(super) backlog: Backlog,
     /// Every live reader has been sent its events, or an empty message, up to this position.
     pub(super) announced: Position,
     /// All reachable readers have acknowledged their events up to here, or are no longer waited for.
@@ -224,26 +210,6 @@ impl Source {
         let first = self.events.len() - latest.count();
         let before = first.checked_sub(1).map(|before| self.events[before].at);
         before.or(self.evicted.map(|it| it.at)).unwrap_or_default()
-    }
-
-    /// Records at a leaf broker that some reader needs the events after a position.
-    pub(super) fn note_backlog(&mut self, after: Position, now: Time) {
-        self.resume_backlog(now);
-        if after <= self.backlog.after || self.backlog.expires_at <= now {
-            self.backlog = Backlog { after, expires_at: now + BACKLOG_TIMEOUT, paused: None };
-        }
-    }
-
-    /// Keeps the backlog through an outage, if a reader was still fetching it.
-    pub(super) fn pause_backlog(&mut self, is_responding: bool, now: Time) {
-        let left = if is_responding { BACKLOG_TIMEOUT } else { self.backlog.expires_at.since(now) };
-        self.backlog.paused = self.backlog.paused.or(Some(left).filter(|left| !left.is_zero()));
-    }
-
-    pub(super) fn resume_backlog(&mut self, now: Time) {
-        if let Some(left) = self.backlog.paused.take() {
-            self.backlog.expires_at = now + left;
-        }
     }
 
     /// The last position that a response may reveal.

@@ -13,6 +13,7 @@ use super::lower_readers::LowerReaders;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::{AnnouncedDelay, Moment, Retained};
+use super::upload::is_silent;
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
@@ -21,7 +22,7 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::journal::{Journal, hidden_from_maps};
+use crate::streams::journal::{Journal, before, hidden_from_maps};
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
 use crate::streams::signals::send_standby;
@@ -113,15 +114,9 @@ fn is_partial(stream: Stream, net: &Network) -> bool {
 }
 
 impl Sources {
-    /// Keeps the log for the readers whose catch-up the loss of the path has interrupted.
-    pub(crate) fn on_path_lost(&mut self, pacer: &Pacer, cx: &Context) {
-        let is_busy = |core| pacer.outbox((core, Stream::Durable)).is_some_and(|outbox| outbox.is_busy());
-        let is_responding = pacer.paced_brokers().into_iter().any(is_busy);
-        self.streams[cx.own_stream(Stream::Durable)].pause_backlog(is_responding, cx.now);
-    }
-
     /// Discards the offers and the responses that belong to this leaf's previous path.
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
+        self.on_path_lost(cx);
         self.lower_readers = Default::default();
         // Readers that were behind still are. New events would take the start of a brief connection from them.
         let held_until = std::mem::take(&mut self.upstreams)[Stream::Durable as usize].held_until;
@@ -233,10 +228,12 @@ impl Sources {
     fn offer_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
         let (own, core) = (net.cx.own_stream(stream), core_of(net));
         let source = &mut self.streams[own];
-        source.resume_backlog(net.cx.now);
         let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
-        if source.sent_up < head {
-            source.note_backlog(source.sent_up, net.cx.now);
+        if stream == Stream::Durable {
+            self.upload.on_offer(&mut net.cx);
+            if source.sent_up < head {
+                self.upload.note_backlog(source.sent_up, &mut net.cx);
+            }
         }
         (source.sent_up, source.evicted_unsent) = (head, 0);
         let is_first = !self.upstreams.iter().any(Upstream::is_offered);
@@ -273,7 +270,9 @@ impl Sources {
         let evicted = source.evicted.unwrap_or_default().at;
         if source.sent_up < evicted {
             // The proxy sees that events are missing, and its readers fetch them.
-            source.note_backlog(source.sent_up, net.cx.now);
+            if stream == Stream::Durable {
+                self.upload.note_backlog(source.sent_up, &mut net.cx);
+            }
             (source.sent_up, upstream.pushed.at, source.evicted_unsent) = (evicted, evicted, 0);
         }
         let index = source.first_unsent();
@@ -301,7 +300,15 @@ impl Sources {
     pub(super) fn push(&mut self, stream: Stream, at: Position, event: Bytes, pacer: &mut Pacer, net: &mut Network) {
         let previous =
             std::mem::replace(&mut self.upstreams[stream as usize].pushed, Moment { at, time: net.cx.now }).at;
-        send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
+        let is_tracked =
+            stream == Stream::Durable && !event.is_empty() && (pacer.is_paced(core_of(net)) || is_silent(pacer, net));
+        let probe = send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
+        if is_tracked {
+            self.upload.on_push(before(at), at);
+            if let Some(number) = probe {
+                self.upload.on_probe(number);
+            }
+        }
     }
 
     /// Tells the proxy how far the stream has advanced without an event for it.
@@ -390,7 +397,7 @@ impl Sources {
             }
             return self.answer_barriers(own.1, outlets, net);
         }
-        self.streams[own].note_backlog(after, net.cx.now);
+        self.note_reader(own, after, &mut net.cx);
         if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
             // The proxy fetches for its readers without a filter.
             response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
@@ -426,11 +433,18 @@ impl Sources {
     }
 }
 
-fn send_pushed(stream: Stream, id: EventId, message: &StreamMessage, pacer: &mut Pacer, net: &mut Network) {
+/// Returns the number of the probe that follows the message, if one does.
+fn send_pushed(
+    stream: Stream,
+    id: EventId,
+    message: &StreamMessage,
+    pacer: &mut Pacer,
+    net: &mut Network,
+) -> Option<u64> {
     let core = core_of(net);
     pacer.measure_base((core, stream), net);
     let body = message.encode(stream, None, pacer.is_paced(core) && net.parent_supports(Capability::Signals));
     let bytes = body.len();
     net.interest.send_stream_frame_up(id, body, &mut net.cx);
-    pacer.count_sent((core, stream), bytes, net);
+    pacer.count_sent((core, stream), bytes, net)
 }

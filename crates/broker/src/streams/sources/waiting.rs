@@ -147,6 +147,9 @@ impl Sources {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
+        if response.to != cx.identity.id {
+            self.note_reader(response.origin, response.at, cx);
+        }
         self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, cx), response);
     }
 

@@ -9,6 +9,8 @@ fn sites(is_wanted_only: bool) -> (World, [BrokerId; 3]) {
     world.config_ext.keep_alive = 60 * SECOND;
     (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (is_wanted_only, true);
     let [north, south] = ["north", "south"].map(|name| start_site(&mut world, name, hub));
+    // Each site confirms the end of the hub's first fetch.
+    world.advance(30 * SECOND);
     (world, [hub, north, south])
 }
 

@@ -28,5 +28,6 @@ mod retrieval;
 mod shared;
 mod skipping;
 mod slow_links;
+mod small_disks;
 mod unwanted;
 mod uplink;

@@ -25,6 +25,7 @@ impl Durables {
         net: &mut Network,
     ) {
         lower.sources.report_skipped_events(upto, lower.pacer, net);
+        lower.sources.confirm_pushes(upto, lower.pacer, net);
         let is_needed = is_needed_elsewhere(upto, &self.sessions, &self.lookups.homes, lower, net);
         let was_full = self.retention.is_full();
         match self.retention.on_due(upto, pressure, is_needed, &mut self.consumers, lower.journal, &mut net.cx) {
