@@ -20,7 +20,7 @@ pub struct enroute_node {
 fn start(runtime: &Runtime, text: String, file: Option<PathBuf>) -> Result<enroute_node, Failure> {
     runtime.run(async move {
         let (config, settings) = match file {
-            Some(file) => read_file(&text, file.parent().unwrap_or(Path::new("")))?,
+            Some(file) => read_file(&text, file.parent().unwrap_or(Path::new(""))).map_err(|it| it.in_file(&file))?,
             None => Settings::from_toml(&text).map_err(Failure::invalid)?,
         };
         let node = Node::builder().config(config).settings(settings).start().await.map_err(Failure::failed)?;

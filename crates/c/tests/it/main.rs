@@ -156,6 +156,10 @@ fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
     site.stderr.take().unwrap().read_to_string(&mut log).unwrap();
     assert!(site.wait().unwrap().success() && log.starts_with("<4>the library has no gateway"), "{log}");
     assert!(status["broker"]["counters"]["published"] == 3 && directory.join("data/log").exists(), "{status}");
+
+    let file = directory.write("enroute.toml", "invitation = 'damaged'");
+    let error = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(error.contains(&file) && error.contains("invitation"), "{error}");
 }
 
 #[test]

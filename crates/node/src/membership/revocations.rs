@@ -34,7 +34,8 @@ pub(crate) fn damage_problem(file: &Path) -> enroute_broker::Problem {
         file.display()
     );
     tracing::warn!("{cause}");
-    let remedy = "check with `enroute status` that the broker has a link, then delete the file and restart the broker";
+    let remedy = "restart the broker after it has had a link; if this remains, remove the invalid lines, and the \
+                  file only if it has no others";
     enroute_broker::Problem::new("revocations_damaged", cause, remedy)
 }
 

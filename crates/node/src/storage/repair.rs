@@ -1,7 +1,7 @@
 //! Checks and repairs the log of a stopped broker.
 
 use super::gaps::{self, Cause, PendingGap};
-use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files, space};
+use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files, space, summaries};
 use crate::storage::data_dir::{LOCK, require_data_dir};
 use crate::{DataDir, NodeError};
 use enroute_broker::Position;
@@ -96,8 +96,8 @@ pub fn check_log(data_dir: impl AsRef<Path>) -> Result<LogReport, NodeError> {
 
 /// Repairs the log of a stopped broker, and reports what was damaged. It blocks. An intact log is left unchanged.
 ///
-/// Every readable entry is kept, and so are the original files if the disk has room for them. The next start reports each lost range to subscribers
-/// as a gap.
+/// Every readable entry is kept, and so are the original files if the disk has room for them. The next start
+/// reports each lost range to subscribers as a gap.
 ///
 /// # Errors
 /// As [`check_log`], and [`NodeError::DataDir`] if a file cannot be written. A failed repair can be run again.
@@ -139,7 +139,11 @@ fn repair(data_dir: &Path) -> Result<LogReport, NodeError> {
         let mut pending = gaps::read(data_dir)?;
         let gap = |lost: &LostRange| PendingGap { cause: Cause::Repair, after: lost.after, until: lost.until };
         pending.extend(report.lost.iter().map(gap));
-        gaps::write(data_dir, &pending)?;
+        if gaps::write(data_dir, &pending).is_err() {
+            // On a full disk, this cache makes room.
+            let _ = std::fs::remove_dir_all(data_dir.join(summaries::DIRECTORY));
+            gaps::write(data_dir, &pending)?;
+        }
     }
     let mut candidates = (1u64..).map(|number| data_dir.join(format!("{LOG_DIRECTORY}.damaged-{number}")));
     let originals = candidates.find(|path| !path.exists()).expect("some number is unused");

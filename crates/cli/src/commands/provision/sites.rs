@@ -65,7 +65,9 @@ pub(crate) struct Options {
 fn mebibytes(text: &str, min: u64) -> Result<u64, String> {
     let bytes: u64 =
         enroute_session::units::size(toml::Value::from(text)).map_err(|error| error.message().to_owned())?;
-    Some(bytes >> 20).filter(|mib| *mib >= min).ok_or_else(|| format!("it must be at least {min}MiB"))
+    Some(bytes >> 20)
+        .filter(|mib| *mib >= min)
+        .ok_or_else(|| format!("that is {bytes} bytes, but it must be at least {min}MiB"))
 }
 
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
