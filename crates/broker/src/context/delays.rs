@@ -76,12 +76,13 @@ impl Delays {
         })
     }
 
-    /// For each source, the earliest position after which one of the selected clients lacks durable events.
-    pub(crate) fn starts(&self, is_selected: impl Fn(ClientId) -> bool) -> BTreeMap<BrokerId, Position> {
+    /// For each source, the earliest position after which one of the selected clients lacks durable events. Only
+    /// the delays that were reported `until` a time count.
+    pub(crate) fn starts(&self, until: Time, is_selected: impl Fn(ClientId) -> bool) -> BTreeMap<BrokerId, Position> {
         let selected = self.open.iter().filter(|(waiter, _)| matches!(waiter, Waiter::Client(it) if is_selected(*it)));
         let mut starts = BTreeMap::new();
-        for (&(source, stream), &Delay { after, .. }) in selected.flat_map(|(_, open)| open) {
-            if stream == Stream::Durable && after.is_entry() {
+        for (&(source, stream), &Delay { after, reported_at, .. }) in selected.flat_map(|(_, open)| open) {
+            if stream == Stream::Durable && after.is_entry() && reported_at <= until {
                 starts.entry(source).and_modify(|start| *start = after.min(*start)).or_insert(after);
             }
         }

@@ -252,9 +252,11 @@ impl LeafStreams {
             outage.phase = Phase::Requested(self.audits.last_request);
             let start = outage.audited_from(stream, net);
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
-            // The events that a delay has held up can be far older than the outage.
-            let mut after =
-                net.cx.delays.starts(|client| stream == Stream::Durable && local.clients.has_subscriptions(client));
+            // The events that a delay has held up can be far older than the outage. A delay from during the outage
+            // starts at the core broker's position, which this leaf may not have reached.
+            let mut after = net.cx.delays.starts(outage.noticed_at, |client| {
+                stream == Stream::Durable && local.clients.has_subscriptions(client)
+            });
             after.extend(arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))));
             let after = after.into_iter().collect();
             // The source measures from the arrival of its fetch.

@@ -21,6 +21,7 @@ pub(super) struct Outage {
     /// Whether that broker has restarted since, and so may not know what it had yet to read.
     pub(super) has_core_restarted: bool,
     start: Time,
+    pub(super) noticed_at: Time,
     /// The time since which that broker had been cut off from some sources without a gap.
     pub(super) partition: Option<Time>,
     provisional: Option<Provisional>,
@@ -61,7 +62,15 @@ impl Outage {
         };
         let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
         let start = if core.is_some() { earliest_start(net) } else { net.cx.started_at };
-        Outage { core, has_core_restarted: false, start, partition: None, provisional, phase: Phase::Offline }
+        Outage {
+            core,
+            has_core_restarted: false,
+            start,
+            noticed_at: net.cx.now,
+            partition: None,
+            provisional,
+            phase: Phase::Offline,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
