@@ -33,7 +33,7 @@ jobs:
   release:
     needs: [test, demo]
     runs-on: ubuntu-22.04
-    timeout-minutes: 240
+    timeout-minutes: 330
     permissions:
       contents: write
       packages: write
@@ -46,6 +46,7 @@ jobs:
       - run: deploy/release start "$GITHUB_REF_NAME"
       - run: deploy/release programs
       - run: deploy/release static
+      - run: deploy/release device
       - run: deploy/release wheels
       - run: deploy/release npm
       - run: deploy/release image

@@ -50,6 +50,8 @@ def repository(workspace, tmp_path, monkeypatch):
         script(f"target/static/{architecture}/enroute", "")
         Path(f"target/static/{architecture}/enroute").write_bytes(program[:18] + bytes([machine]) + program[19:])
     script("deploy/static", "")
+    library = "mkdir -p $lib && touch $lib/libenroute.so.0 && ln -s libenroute.so.0 $lib/libenroute.so"
+    script("deploy/device", f"for architecture; do lib=target/device-tree/$architecture/lib; {library}; done")
     wrap = 'for program in "${@:2}"; do python3 crates/python/tools/wrap.py program "$program" "$1"; done'
     script("crates/python/pack", f'{wrap}\necho wheel >"$1/enroute_pubsub-1.2.3-any.whl"')
     shutil.copytree(REPOSITORY / "crates/python/tools", "crates/python/tools")
@@ -89,9 +91,14 @@ def test_a_release_has_every_artifact_and_its_checksum(repository):
     assert run("buildah", "run", "--isolation=chroot", container, "enroute-bridge") == "enroute-bridge 1.2.3\n"
     for architecture, (_, image_architecture) in STATIC.items():
         check_static_artifacts(architecture, image_architecture)
+    for name in ["enroute-1.2.3-linux-aarch64-device", "enroute-1.2.3-linux-armv7-device"]:
+        assert name in Path("target/artifacts/SHA256SUMS").read_text()
+        with tarfile.open(f"target/artifacts/{name}.tar.gz") as files:
+            assert files.getmember(f"{name}/lib/libenroute.so").issym()
+            assert f"{name}/LICENSE-THIRD-PARTY" in files.getnames()
 
     upload = run("deploy/release", "publish", "v1.2.3")
-    assert upload.count("/target/artifacts/") == 14 and "New." in upload and "Old." not in upload
+    assert upload.count("/target/artifacts/") == 16 and "New." in upload and "Old." not in upload
     archive.write_text("damaged")
     assert "FAILED" in error_of("publish", "v1.2.3")
 
