@@ -13,7 +13,7 @@ import signal
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from systems import Enroute, Event, Nats, Network, Subscriber, wait_for
@@ -22,34 +22,42 @@ from wan import Wan
 REGIONS = 3
 ROUND_TRIP = 0.08
 EVENT_BYTES = 8_000
+PARTS = 8
 NUMBERS = itertools.count()
 LOSS_COUNTERS = ["lost_no_path", "lost_hop_limit", "lost_overflow", "gaps"]
 
 Publish = Callable[[Event], None]
+# The values of the attribute `part` that each subscriber wants.
+Parts = Sequence[Sequence[int]]
 
 
-def copies(network: Network, publish: Publish, subscribers: list[Subscriber], events: int, share: int = 1) -> str:
-    """Publishes 50 events a second. Subscriber `k` must receive those whose number modulo `share` is that of `k`."""
+def copies(network: Network, publish: Publish, subscribers: list[Subscriber], events: int, parts: Parts = ()) -> str:
+    """Publishes 50 events a second. Each subscriber must receive those of its parts, or by default all."""
+    filters = list(zip(subscribers, parts or itertools.repeat(range(PARTS)), strict=False))
 
     def send(count: int) -> None:
         numbers = list(itertools.islice(NUMBERS, count))
         for number in numbers:
-            publish({"n": number, "part": number % share, "text": "x" + random.randbytes(EVENT_BYTES // 2).hex()})
+            publish({"n": number, "part": number % PARTS, "text": "x" + random.randbytes(EVENT_BYTES // 2).hex()})
             time.sleep(0.02)
-        wanted = [(it, n) for index, it in enumerate(subscribers) for n in numbers if n % share == index % share]
+        wanted = [(subscriber, n) for subscriber, own in filters for n in numbers if n % PARTS in own]
         wait_for("all events", lambda: all(number in subscriber.arrivals for subscriber, number in wanted))
 
     # The first events also carry the subscriptions, and start the streams.
-    send(2 * share)
+    send(PARTS)
     before = network.wan.bytes
     send(events)
     return f"{(network.wan.bytes - before) / EVENT_BYTES / events / (REGIONS - 1):.2f}"
 
 
 def enroute_copies(network: Enroute, events: int) -> Iterator[str]:
-    for options, share in [([], 1), (["--reliable"], 1), (["--reliable"], 2), (["--durable"], 1), (["--durable"], 2)]:
-        both = [network.subscribe(place, f"part = {index % share}") for index, place in enumerate(network.remote)]
-        yield copies(network, network.publisher(*options), [subscriber for subscriber, _ in both], events, share)
+    equal = [tuple(range(PARTS))] * len(network.remote)
+    # These halves overlap, so the readers of an event have different predecessors. Each region wants every part.
+    halves = [tuple((first + step) % PARTS for step in (0, 1, 4, 6)) for first in range(len(network.remote))]
+    reliable, durable = ["--reliable"], ["--durable"]
+    for options, parts in [([], equal), (reliable, equal), (reliable, halves), (durable, equal), (durable, halves)]:
+        both = [network.subscribe(place, f"part IN {own}") for place, own in zip(network.remote, parts, strict=True)]
+        yield copies(network, network.publisher(*options), [subscriber for subscriber, _ in both], events, parts)
         for _, process in both:
             process.kill()
 
