@@ -5,7 +5,7 @@ use crate::channels::event_loop::ClientRequest;
 use crate::config::NodeConfig;
 use crate::queues::outbox::Outbox;
 use enroute_broker::{
-    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, RequestId, SetCommand,
+    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SetCommand,
 };
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
