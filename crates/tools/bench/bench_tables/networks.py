@@ -1,5 +1,6 @@
 """The tables of whole networks, mostly from netsim."""
 
+import os
 from statistics import mean
 
 from .cells import markdown
@@ -63,6 +64,13 @@ def fleets(run: Runner) -> list[str]:
 def regions(run: Runner) -> list[str]:
     sizes = ["--brokers=4", "--events=20"] if run.is_quick else []
     return table_in(run.output("python3 crates/tools/bench/regions", f"--enroute={run.programs / 'enroute'}", *sizes))
+
+
+@table("nats-server", "mosquitto", "mosquitto_sub", "device/enroute")
+def device(run: Runner) -> list[str]:
+    sizes = ["--readings=1000", "--idle-seconds=1"] if run.is_quick else []
+    programs = [f"--enroute={run.programs / 'enroute'}", f"--site={os.environ['ENROUTE_DEVICE']}"]
+    return table_in(run.output("python3 crates/tools/bench/device compare", *programs, *sizes))
 
 
 @table("netsim-real", is_timed=False)

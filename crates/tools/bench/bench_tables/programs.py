@@ -20,6 +20,7 @@ PYTHON_MODULES = {"hyperscan", "re2", "confluent_kafka"}
 WORKSPACE_PROGRAMS = {"enroute", "enroute-bench", "netsim", "netsim-real", "examples/devices"}
 # The variable that names each program that is built separately, and the arguments with which cargo builds it.
 OTHER_PROGRAMS = {
+    "device/enroute": ("ENROUTE_DEVICE", ["-penroute-cli", "--profile=device"]),
     "enroute-bench-peers": ("ENROUTE_BENCH_PEERS", [f"--manifest-path={PEERS}/Cargo.toml"]),
     "enroute-bridge": (
         "ENROUTE_BRIDGE",
@@ -41,10 +42,11 @@ def find(server: str) -> str:
 def build(arguments: list[str], program: str) -> Path:
     """Builds with cargo, and returns the path of one of the programs."""
     print(f"building {program}", file=sys.stderr)
-    cargo = ["cargo", "build", "--release", "--locked", "--message-format=json-render-diagnostics"]
+    profile = [] if any(argument.startswith("--profile") for argument in arguments) else ["--release"]
+    cargo = ["cargo", "build", *profile, "--locked", "--message-format=json-render-diagnostics"]
     messages = output_of([*cargo, *arguments])
     built = (json.loads(line).get("executable") for line in messages.splitlines())
-    return next(Path(path) for path in built if path and Path(path).name == program)
+    return next(Path(path) for path in built if path and Path(path).match(program))
 
 
 def executable(path: Path) -> str:

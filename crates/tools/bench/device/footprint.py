@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import subprocess
 import threading
 import time
@@ -16,6 +17,7 @@ SINGLE_READINGS = 200
 # The sensor lets the hub catch up after this many readings.
 BURST = 10_000
 LABELS = [
+    "program, stripped, MB",
     "idle: own memory, MiB",
     "idle: wake-ups a minute",
     "idle: CPU ms a minute",
@@ -48,7 +50,9 @@ class OtherSystem:
 
 def serve(stack: contextlib.ExitStack, program: str, config: Path, text: str, port: int) -> Process:
     config.write_text(text)
-    server = Process(stack, [program, "-c", str(config)], config.with_suffix(".log"))
+    # Debian installs servers in /usr/sbin.
+    path = shutil.which(program) or f"/usr/sbin/{program}"
+    server = Process(stack, [path, "-c", str(config)], config.with_suffix(".log"))
     wait_for(program, lambda: listens(port))
     return server
 
@@ -121,7 +125,8 @@ def measure(system: Fleet | OtherSystem, readings: int, idle_seconds: float) -> 
     meter = Meter(site)
     time.sleep(idle_seconds)
     wake_ups, cpu, _ = meter.per(idle_seconds / 60)
-    figures = [f"{site.own_bytes() / MIB:.1f}", f"{wake_ups:,.0f}", f"{cpu * 1e3:.0f}"]
+    figures = [f"{site.program_bytes() / 1e6:.1f}"]
+    figures += [f"{site.own_bytes() / MIB:.1f}", f"{wake_ups:,.0f}", f"{cpu * 1e3:.0f}"]
 
     meter = Meter(site)
     for _ in range(SINGLE_READINGS):

@@ -68,6 +68,11 @@ class Process(subprocess.Popen[bytes]):
 
         threading.Thread(target=sample, daemon=True).start()
 
+    def program_bytes(self) -> int:
+        stripped = self.log.with_name("stripped")
+        subprocess.run(["strip", "-o", stripped, self.files / "exe"], check=True)
+        return stripped.stat().st_size
+
     def wake_ups(self) -> int:
         return sum(numbers_in(file)["voluntary_ctxt_switches"] for file in self.files.glob("task/*/status"))
 
