@@ -63,7 +63,7 @@ pub(super) struct LeafOrigin {
 pub(crate) enum Overtaking {
     AllExcept(BTreeSet<ClientId>),
     /// A waiting client has disconnected, and may return under another id.
-    Nobody,
+    Disabled,
 }
 
 impl Default for Overtaking {
@@ -85,7 +85,7 @@ impl Overtaking {
 
     pub(super) fn on_disconnected(&mut self, client: ClientId) {
         if !self.allows(client) {
-            *self = Overtaking::Nobody;
+            *self = Overtaking::Disabled;
         }
     }
 }
