@@ -2,7 +2,7 @@
 """Publishes the rows of a PostgreSQL table, and then its changes, as durable events.
 
 The variables of libpq, such as PGHOST and PGDATABASE, select the database. ENROUTE_TOKEN is the gateway's token.
-docs/guides/live.md has the setup and the conditions.
+docs/guides/postgresql.md has the setup and the conditions.
 """
 
 import argparse

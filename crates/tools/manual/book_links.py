@@ -1,6 +1,6 @@
 """An mdBook preprocessor that adapts the manual's links, which are written for a Git host, to the book.
 
-A link that leaves `docs` leads to the file in this clone, or below the URL in `ENROUTE_SOURCE_URL` if that is set.
+A link that leaves the book leads to the file in this clone, or below the URL in `ENROUTE_SOURCE_URL` if that is set.
 """
 
 import json
@@ -13,6 +13,7 @@ from typing import Any
 
 #: Code comes first, so that nothing in it is taken for a link.
 CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?P<anchor>#[^)\s]*)?\)", re.M | re.S)
+OUTSIDE_THE_BOOK = ("docs/design/", "docs/bench/")
 
 
 def rewrite(text: str, page: str, source_url: str) -> str:
@@ -21,7 +22,7 @@ def rewrite(text: str, page: str, source_url: str) -> str:
         if path is None:
             return match[0]
         target = posixpath.normpath(posixpath.join("docs", posixpath.dirname(page), path))
-        if not target.startswith("docs/"):
+        if not target.startswith("docs/") or target.startswith(OUTSIDE_THE_BOOK):
             path = f"{source_url}/{target}"
         elif posixpath.basename(path) == "README.md":
             # mdBook renames these pages, but not the links to them.

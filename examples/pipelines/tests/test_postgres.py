@@ -1,4 +1,4 @@
-"""Mirrors a table of a real PostgreSQL server, with the settings of docs/guides/live.md."""
+"""Mirrors a table of a real PostgreSQL server, with the settings of docs/guides/postgresql.md."""
 
 import json
 import os
@@ -86,14 +86,14 @@ def database(server):
     server.execute("CREATE TABLE customers (id bigint PRIMARY KEY, name text, notes text)")
     # Without compression, notes of a few kilobytes are stored outside of their row.
     server.execute("ALTER TABLE customers ALTER notes SET STORAGE EXTERNAL")
-    server.execute(recipe("live.md", "CREATE ROLE"))
+    server.execute(recipe("postgresql.md", "CREATE ROLE"))
     return server
 
 
 @pytest.fixture
 def mirror(database, broker, spawn, tmp_path):
     """Starts the broker, and returns a function that starts the example."""
-    (tmp_path / "broker.toml").write_text(recipe("live.md", "source.slot = "))
+    (tmp_path / "broker.toml").write_text(recipe("postgresql.md", "source.slot = "))
     broker.start("--config", "broker.toml")
     variables = os.environ | {"PGHOST": database.directory, "PGUSER": "mirror", "PGDATABASE": "postgres"}
     script, options = ROOT / "examples/pipelines/postgres_mirror.py", ["--slot", SLOT, "--url", f"http://{broker.http}"]

@@ -61,10 +61,11 @@ fn page_names(directory: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_page_is_in_the_book() {
+fn the_book_has_exactly_the_pages_for_users() {
     let summary = page("SUMMARY.md");
     for name in page_names("") {
-        assert!(name == "SUMMARY.md" || summary.contains(&format!("]({name})")), "docs/SUMMARY.md lacks {name}");
+        let is_for_users = !["SUMMARY.md", "design/", "bench/"].iter().any(|prefix| name.starts_with(*prefix));
+        assert_eq!(summary.contains(&format!("]({name})")), is_for_users, "whether docs/SUMMARY.md lists {name}");
     }
 }
 

@@ -1,5 +1,4 @@
-//! A replica's data on disk. `docs/reference/data-directory.md` describes the files, and
-//! `docs/design/replicas.md` their encoding.
+//! A replica's data on disk. `docs/design/replicas.md` describes the files and their encoding.
 //!
 //! 1. Nothing is confirmed before it is synced, and after each sync an unsynced state file notes how far the log
 //!    reaches. A log that is shorter than its state file says is damaged. Anything else at its end is a torn write.
