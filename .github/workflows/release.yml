@@ -29,10 +29,14 @@ jobs:
       - run: deploy/release demo
         shell: bash
 
-  # The programs that are not static need the glibc of this system or a newer one.
+  # The programs that are not static need the glibc of this container, 2.35, or a newer one.
   release:
     needs: [test, demo]
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
+    container:
+      image: buildpack-deps:22.04
+      # The runner's gh is static. That of Ubuntu 22.04 lacks --verify-tag.
+      volumes: ["/usr/bin/gh:/usr/local/bin/gh"]
     timeout-minutes: 330
     permissions:
       contents: write

@@ -110,3 +110,8 @@ def test_the_workflow_only_calls_scripts():
     assert commands
     for command in commands:
         assert os.access(REPOSITORY / command.split()[0], os.X_OK) and not set(command) & set("\n;|&"), command
+
+
+def test_the_oldest_supported_glibc_does_not_depend_on_the_runner() -> None:
+    job = yaml.safe_load((REPOSITORY / ".github/workflows/release.yml").read_text())["jobs"]["release"]
+    assert job["container"]["image"] == "buildpack-deps:22.04", "the programs must run with glibc 2.35"
