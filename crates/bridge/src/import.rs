@@ -1,20 +1,26 @@
 //! Publishes the messages of another system as durable events.
 
-use crate::failure::{Failure, Occurrences};
+use crate::failure::{Failure, Occurrences, log};
 use crate::message::{Addressing, Incoming};
 use crate::route::{MAX_RETRY_DELAY, Route};
+use crate::stall::{self, Slowness};
 use crate::{advertisement, connection};
 use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind, WireError};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Once;
+use tokio::time::Instant;
 
 /// The maximum number of messages that share one round trip to the broker's disk.
 pub(crate) const MAX_BATCH: u16 = 256;
 
 /// A connection to a system that delivers messages, and redelivers those that are not acknowledged.
 pub(crate) trait Source {
+    /// Whether other bridges take over when this connection is dropped, and get everything that is unacknowledged.
+    const IS_GROUP_MEMBER: bool = false;
+
     /// Waits for the next messages. This method is cancel safe.
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure>;
     /// Acknowledges everything that has been received.
@@ -119,41 +125,82 @@ async fn forward<S: Source>(
 ) -> Result<Infallible, Failure> {
     let mut source = route.connect(&connect).await?;
     route.log("ready");
-    let mut unseen = Unseen::default();
+    let (mut unseen, mut slowness) = (Unseen::default(), Slowness::default());
+    loop {
+        match consume(source, route, &mut unseen, &mut slowness).await? {
+            End::Failed(failure) => route.back_off(&failure).await?,
+            End::Left => _ = route.unless_stopped(route.client.connected()).await??,
+        }
+        source = route.reconnect(&connect).await?;
+        route.log("reconnected");
+    }
+}
+
+/// The reason why a connection to the source was dropped.
+enum End {
+    Failed(Failure),
+    /// The Enroute broker has stalled, so the import has left its group.
+    Left,
+}
+
+/// Imports the messages of one connection.
+async fn consume<S: Source>(
+    mut source: S,
+    route: &mut Route<'_>,
+    unseen: &mut Unseen,
+    slowness: &mut Slowness,
+) -> Result<End, Failure> {
+    let label = route.label();
+    let leave = |source: S, reason: Failure| {
+        log(&label, format_args!("warning: {reason}"));
+        drop(source);
+        End::Left
+    };
+    let mut unreachable = pin!(stall::unreachable(route.client));
     let mut held: Vec<Unstored> = Vec::new();
     loop {
-        let received = route.unless_stopped(receive(&mut source, !held.is_empty())).await?;
-        let retried = std::mem::take(&mut held).into_iter().map(|it| it.message);
-        let result = match received {
-            Ok(messages) => {
-                let batch: Vec<_> = retried.chain(messages).filter_map(|it| convert(it, route, &mut unseen)).collect();
-                let count = batch.len();
-                let mut unstored = store(batch, route).await?;
-                // Only another message's success tells a forbidden message from a mistake in the bridge's right.
-                if count == 0 || unstored.len() < count {
-                    for it in &unstored {
-                        route.log(format_args!("error: {}; skipped it", it.failure));
-                    }
-                    source.acknowledge().await
-                } else if count <= MAX_BATCH.into() {
-                    route.warn(&unstored[0].failure);
-                    held = unstored;
-                    continue;
-                } else {
-                    // The source redelivers the messages, so they need not stay in memory.
-                    Err(unstored.swap_remove(0).failure)
+        let received = tokio::select! {
+            received = route.unless_stopped(receive(&mut source, !held.is_empty())) => received?,
+            reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason)),
+        };
+        let messages = match received {
+            Ok(messages) => std::mem::take(&mut held).into_iter().map(|it| it.message).chain(messages),
+            Err(failure) => return Ok(End::Failed(failure)),
+        };
+        let batch: Vec<_> = messages.filter_map(|it| convert(it, route, unseen)).collect();
+        let (count, began) = (batch.len(), Instant::now());
+        let mut unstored = {
+            let mut storing = pin!(store(batch, route));
+            tokio::select! {
+                biased;
+                unstored = &mut storing => unstored?,
+                // The batch is given up, because another member may import newer records before the broker returns.
+                reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason)),
+                reason = slowness.overdue(began), if S::IS_GROUP_MEMBER => {
+                    let end = leave(source, reason);
+                    // Only the batch's success shows that a full broker has room again.
+                    storing.await?;
+                    slowness.stored(began, Instant::now());
+                    return Ok(end);
                 }
             }
-            Err(failure) => Err(failure),
         };
-        match result {
-            Ok(()) => route.recovered(),
-            Err(failure) => {
-                drop(source);
-                route.back_off(&failure).await?;
-                source = route.reconnect(&connect).await?;
-                route.log("reconnected");
+        slowness.stored(began, Instant::now());
+        // Only another message's success tells a forbidden message from a mistake in the bridge's right.
+        if count == 0 || unstored.len() < count {
+            for it in &unstored {
+                route.log(format_args!("error: {}; skipped it", it.failure));
             }
+            match source.acknowledge().await {
+                Ok(()) => route.recovered(),
+                Err(failure) => return Ok(End::Failed(failure)),
+            }
+        } else if count <= MAX_BATCH.into() {
+            route.warn(&unstored[0].failure);
+            held = unstored;
+        } else {
+            // The source redelivers the messages, so they need not stay in memory.
+            return Ok(End::Failed(unstored.swap_remove(0).failure));
         }
     }
 }

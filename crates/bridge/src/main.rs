@@ -4,7 +4,7 @@
 //! `import` publishes what a `Source` receives. Both acknowledge a message only after the other side has confirmed it,
 //! so the program keeps no state, and it recovers from any failure by connecting again.
 
-#![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "kafka"), forbid(unsafe_code))]
 
 mod advertisement;
 mod config;
@@ -19,6 +19,7 @@ mod mqtt;
 mod nats;
 mod route;
 mod silence;
+mod stall;
 mod template;
 mod tls;
 mod webhook;
@@ -47,8 +48,8 @@ Options:
 
 /// The time for messages in flight after a signal, and then again for their acknowledgements.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time for Kafka consumers to leave their groups. A name lookup may block its thread for much longer.
-const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for Kafka consumers to commit and leave their groups. A name lookup may block its thread for much longer.
+const THREADS_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();

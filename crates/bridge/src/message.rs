@@ -57,6 +57,8 @@ pub(crate) struct Outgoing {
     pub(crate) is_json: bool,
     #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub(crate) is_envelope: bool,
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
+    pub(crate) is_redelivered: bool,
     /// The values consist of printable ASCII characters.
     pub(crate) headers: Vec<(&'static str, String)>,
 }
@@ -89,7 +91,8 @@ impl Outgoing {
             }
             payload => (payload.clone(), serde_json::from_slice::<&RawValue>(&payload).is_ok()),
         };
-        Some(Outgoing { id, event, body, is_json, is_envelope: options.envelope, headers })
+        let is_redelivered = message.redeliveries() > 0;
+        Some(Outgoing { id, event, body, is_json, is_envelope: options.envelope, is_redelivered, headers })
     }
 }
 
@@ -139,6 +142,8 @@ pub(crate) struct Incoming {
     /// Further attributes, starting with those that identify the message at its source.
     pub(crate) metadata: Vec<(String, Value)>,
     pub(crate) payload: Bytes,
+    /// The bytes of the payload that precede its fields.
+    pub(crate) prefix_bytes: usize,
     pub(crate) options: MessageOptions,
     /// The reason why the source could not read the message.
     pub(crate) defect: Option<String>,
@@ -147,6 +152,10 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
+    fn document(&self) -> &[u8] {
+        &self.payload[self.prefix_bytes..]
+    }
+
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
@@ -165,8 +174,8 @@ impl Incoming {
     /// Returns whether there is a payload that is not JSON, even for the lenient reader of fields.
     pub(crate) fn is_opaque(&self) -> bool {
         !self.payload.is_empty()
-            && serde_json::from_slice::<&RawValue>(&self.payload).is_err()
-            && fields(&self.payload, |_| None).values.is_empty()
+            && serde_json::from_slice::<&RawValue>(self.document()).is_err()
+            && fields(self.document(), |_| None).values.is_empty()
     }
 
     pub(crate) fn has_crossed(&self, bridge: &str) -> bool {
@@ -178,7 +187,7 @@ impl Incoming {
         if let Some(defect) = &self.defect {
             return Err(defect.clone());
         }
-        let (mut own, fields) = (self.attributes(bridge), fields(&self.payload, scalar));
+        let (mut own, fields) = (self.attributes(bridge), fields(self.document(), scalar));
         // The payload's own trace context takes precedence over that of the headers.
         let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
         if let Some(trace) = trace.filter(|_| fields.values.iter().all(|(name, _)| name != TRACEPARENT)) {

@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from servers import TIMEOUT, Case
 
-PRODUCE, OFFSET_COMMIT = 0, 8
+PRODUCE, LIST_OFFSETS, OFFSET_COMMIT = 0, 2, 8
 
 
 class Cluster:
@@ -43,6 +43,8 @@ class Cluster:
         """Returns a `[[kafka]]` table whose group notices a killed member quickly."""
         settings = ["[[kafka]]", f"name = '{name}'", f"brokers = {self.brokers.split(',')}", *lines]
         settings += ["properties.fetch.wait.max.ms = 50", "properties.reconnect.backoff.max.ms = 200"]
+        if not any("auto.commit" in line for line in lines):
+            settings += ["properties.auto.commit.interval.ms = 100"]
         if not any("group.protocol" in line for line in lines):
             settings += [f"properties.'session.timeout.ms' = {self.session_timeout_ms}"]
             settings += ["properties.'heartbeat.interval.ms' = 200"]

@@ -13,7 +13,7 @@ from unittest import mock
 
 import layouts
 from confluent_kafka import KafkaError, Producer, TopicPartition
-from kafka_cluster import OFFSET_COMMIT, PRODUCE, MockCluster, assigned, start_cluster
+from kafka_cluster import LIST_OFFSETS, OFFSET_COMMIT, PRODUCE, MockCluster, assigned, start_cluster
 from servers import BRIDGE, ROOT, TIMEOUT, Bridge, Broker, Case, Mosquitto, Nats, run
 from test_bridges import TRACE, first, table
 from test_refusals import serve
@@ -28,7 +28,7 @@ def stop(bridge):
     assert bridge.process.wait(TIMEOUT) == 0
 
 
-def proxy(case, kafka, wrap=lambda connection: connection, rewrite=lambda response: response):
+def proxy(case, kafka, wrap=lambda connection: connection, rewrite=lambda request, response: response):
     """Puts a proxy in front of a mock cluster of one broker."""
     host, port = kafka.brokers.split(":")
 
@@ -39,8 +39,9 @@ def proxy(case, kafka, wrap=lambda connection: connection, rewrite=lambda respon
                 wrap(self.request) as near,
                 socket.create_connection((host, port)) as far,
             ):
+                request = b""
                 while data := (source := select.select([near, far], [], [])[0][0]).recv(1 << 16):
-                    far.sendall(data) if source is near else near.sendall(rewrite(data))
+                    far.sendall(request := data) if source is near else near.sendall(rewrite(request, data))
 
     kafka.brokers = serve(case, Handler)
     kafka.call("broker_set_host_port", 1, host.encode(), int(kafka.brokers.split(":")[1]))
@@ -53,9 +54,9 @@ class Records(Case):
         self.source, self.target = self.kafka.topic("in"), self.kafka.topic("out")
         self.events = self.broker.subscribe("all", "enroute.via = 'b'")
 
-    def start(self, export):
+    def start(self, export, *lines):
         export = f"export = {{ {export}, topic = '{self.target}' }}"
-        return Bridge(self, self.kafka.table(self.kafka.importing(self.source), export)).ready(2)
+        return Bridge(self, self.kafka.table(self.kafka.importing(self.source), export, *lines)).ready(2)
 
     def test_keys_headers_and_tombstones_pass_in_both_directions(self):
         odd = [("a", b"1"), ("a", b"2"), ("none", None), ("binary", b"\xff"), ("", b"x"), ("list[]", b"y")]
@@ -112,6 +113,32 @@ class Records(Case):
         bridge.wait_for_log("(partition 0, offset 2): its value is not JSON")
         bridge.wait_for_log("(partition 0, offset 3): skipped it")
 
+    def test_the_prefix_of_a_schema_registry_is_skipped_and_exported(self) -> None:
+        values = [b'\0\0\0\1\xff{"n":1}', b'{"n":2}', b'\1\0\0\0\1{"n":3}', b"\0\0\0\0\1Avro", b"\0" * 5, b"\0"]
+        self.kafka.produce(self.source, [{"value": it} for it in values])
+        bridge = self.start("filter = 'kafka.offset >= 0'", "import.skip_schema_prefix = true")
+        self.assertEqual([it.get("n") for it in attributes(bridge, 6, self.events)], [1, 2, None, None, None, None])
+        self.assertEqual([it.value() for it in first(bridge, 6, self.kafka.read(self.target))], values)
+        bridge.wait_for_log("offset 2): its value is not JSON")
+
+    def test_offsets_wait_for_the_timer_or_the_end(self) -> None:
+        bridge = self.start("filter = 'n < 0'", "properties.auto.commit.interval.ms = 3600000")
+        committed = self.kafka.committed(self.source)
+        bridge.wait_for(lambda: committed() == 0, "the start")
+        for n in (1, 2, 3):
+            self.kafka.send(self.source, [{"n": n}])
+            first(bridge, n, self.events)
+        self.assertEqual(committed(), 0)
+        stop(bridge)
+        self.assertEqual(committed(), 3)
+
+    def test_latest_does_not_skip_an_added_partition(self) -> None:
+        self.source = self.kafka.topic("wide", 2)
+        self.kafka.send(self.source, [{"n": 0}, {"n": 1}])
+        self.kafka.consumer("group").commit(offsets=[TopicPartition(self.source, 0, 1)], asynchronous=False)
+        bridge = self.start("filter = 'n < 0'", "import.start = 'latest'")
+        self.assertEqual(attributes(bridge, 1, self.events)[0]["n"], 1)
+
     def test_no_record_returns_to_its_source(self):
         self.target = self.source
         bridge, records = (
@@ -156,7 +183,7 @@ class Refusals(Case):
         return Bridge(self, self.kafka.table(self.kafka.importing(self.topic), *lines), name)
 
     def exporter(self, *lines):
-        return Bridge(self, self.kafka.table(f"export = {{ filter = 'n >= 0', topic = '{self.topic}' }}", *lines))
+        return Bridge(self, self.kafka.table("export.filter = 'n >= 0'", f"export.topic = '{self.topic}'", *lines))
 
     def test_deleted_records_are_reported(self):
         bridge, committed = self.importer().ready(), self.kafka.committed(self.topic)
@@ -180,9 +207,50 @@ class Refusals(Case):
     def test_an_offset_beyond_the_end_is_reported(self):
         self.kafka.consumer("group").commit(offsets=[TopicPartition(self.topic, 0, 50)], asynchronous=False)
         self.kafka.send(self.topic, [{"n": 1}])
-        letter, event = attributes(self.importer().ready(), 2, self.events)
+        letter, event = attributes(bridge := self.importer().ready(), 2, self.events)
         self.assertIn("truncated or recreated", letter["enroute.reason"])
         self.assertEqual(event["n"], 1)
+        committed = self.kafka.committed(self.topic)
+        bridge.wait_for(lambda: committed() == 1, "the lower offset")
+
+    def test_an_offset_in_an_open_transaction_is_valid(self) -> None:
+        shortened = []
+
+        def last_stable_offset(request: bytes, response: bytes) -> bytes:
+            """The mock ignores the isolation level, which follows the replica id -1."""
+            if request[4:6] != LIST_OFFSETS.to_bytes(2) or b"enroute-b\0\xff\xff\xff\xff\1" not in request:
+                return response
+            shortened.append((77).to_bytes(8) in response)
+            return response.replace((77).to_bytes(8), (70).to_bytes(8))
+
+        self.kafka.send(self.topic, ({"n": n} for n in range(77)))
+        self.kafka.consumer("group").commit(offsets=[TopicPartition(self.topic, 0, 76)], asynchronous=False)
+        proxy(self, self.kafka, rewrite=last_stable_offset)
+        self.assertEqual(attributes(self.importer().ready(), 1, self.events)[0].get("n"), 76)
+        self.assertIn(True, shortened)
+
+    def test_latest_does_not_skip_a_recreated_topic(self) -> None:
+        self.kafka.send(self.topic, [{"n": 0}] * 3)
+        bridge, committed = self.importer("import.start = 'latest'").ready(), self.kafka.committed(self.topic)
+        bridge.wait_for(lambda: assigned(bridge.log) and committed() == 3, "the start")
+        bridge.pause()
+        self.kafka.call("topic_delete", self.topic.encode())
+        self.kafka.send(self.kafka.topic("t"), [{"n": 1}])
+        bridge.resume()
+        letter, event = attributes(bridge, 2, self.events)
+        self.assertIn("was recreated", letter["enroute.reason"])
+        self.assertEqual(event["n"], 1)
+
+    def test_latest_applies_to_all_members_despite_a_refused_commit(self) -> None:
+        self.topic = self.kafka.topic("wide", 4)
+        self.kafka.send(self.topic, [{"n": 0}] * 4)
+        self.kafka.call("group_initial_rebalance_delay_ms", 1000)
+        self.kafka.fail(OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED)
+        one, _ = (self.importer("import.start = 'latest'", name=it).ready() for it in ("one", "two"))
+        committed = self.kafka.committed(self.topic)
+        one.wait_for(lambda: committed() == 4, "the start")
+        self.kafka.send(self.topic, [{"n": 1}] * 4)
+        self.assertEqual([it["n"] for it in attributes(one, 4, self.events)], [1] * 4)
 
     def test_the_marker_of_a_transaction_and_a_refused_commit_do_not_hold_back_the_offset(self):
         producer = Producer({**self.kafka.settings, "transactional.id": "t"})
@@ -207,7 +275,7 @@ class Refusals(Case):
         records = [{"headers": {"unreadable": "1"}}, {"value": b"x" * (2 << 20)}, {"key": b"k" * 100_000}]
         for record in [*records, {"value": b'{"n":1}', "timestamp": 2**62}]:
             self.kafka.produce(self.topic, [record], "none")
-        proxy(self, self.kafka, rewrite=lambda data: data.replace(b"unreadable", b"\xff" * 10))
+        proxy(self, self.kafka, rewrite=lambda _, data: data.replace(b"unreadable", b"\xff" * 10))
         bridge = self.importer().ready()
         events = attributes(bridge, 4, self.events)
         self.assertCountEqual([it.get("failed.kafka.offset") for it in events], [0, 1, 2, None])
@@ -224,6 +292,35 @@ class Refusals(Case):
         self.kafka.fail(PRODUCE, KafkaError.INVALID_RECORD)
         self.broker.send([{"n": 6}])
         self.assertEqual([it["failed.n"] for it in attributes(bridge, 2, self.events)], [5, 6])
+
+    def test_a_key_keeps_its_order_through_refusals(self) -> None:
+        self.broker.call("durable", "create", "bridge-b", "n >= 0")
+        for index, limit in enumerate(["batch.num.messages = 2", "batch.size = 4000", "linger.ms = 0"]):
+            with self.subTest(limit):
+                self.topic = self.kafka.topic(f"ordered-{index}", 2)
+                self.broker.send({"n": n, "k": n % 3} for n in range(300))
+                self.kafka.fail(PRODUCE, *[KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.INVALID_RECORD, 0, 0, 0] * 3)
+                bridge = self.exporter("export.key = 'k'", f"properties.{limit}").ready()
+                numbers = first(bridge, 300, self.kafka.read(self.topic, lambda it: json.loads(it.value())["n"]))
+                stop(bridge)
+                for key in range(3):
+                    self.assertEqual([n for n in numbers if n % 3 == key], list(range(key, 300, 3)))
+
+    def test_a_rejected_record_follows_a_newer_one_only_on_request(self) -> None:
+        self.broker.call("durable", "create", "bridge-b", "n >= 0", "--max-attempts", "2")
+        self.broker.send({"n": n, "k": "a"} for n in range(2))
+        self.kafka.fail(PRODUCE, *[KafkaError.MSG_SIZE_TOO_LARGE] * 5)
+        bridge = self.exporter("export.key = 'k'", "export.max_in_flight = 1").ready()
+        self.assertIn("newer record of its key", attributes(bridge, 1, self.events)[0]["enroute.reason"])
+        self.broker.call("durable", "redeliver", "bridge-b")
+        self.assertEqual(first(bridge, 2, self.kafka.read(self.topic, lambda it: json.loads(it.value())["n"])), [1, 0])
+
+    def test_an_export_can_wait_for_its_topic(self) -> None:
+        self.topic = "misspelt"
+        bridge = self.exporter("properties.allow.auto.create.topics = false").start()
+        bridge.wait_for_log("cannot produce to the topic misspelt")
+        self.kafka.create(self.topic, 1)
+        bridge.wait_for_log(": ready")
 
     def test_an_export_outlasts_an_outage_and_a_fatal_error(self):
         bridge = self.exporter().ready()
@@ -293,6 +390,7 @@ class Settings(Case):
         self.enterContext(mock.patch.dict(os.environ, KAFKA_PASSWORD="p"))
         for page in ("kafka", "scaling"):
             blocks = re.findall(r"```toml\n(.*?)```", (ROOT / f"docs/guides/{page}.md").read_text(), re.DOTALL)
+            blocks = [block for block in blocks if "[[kafka]]" in block]
             self.assertTrue(blocks)
             for block in blocks:
                 (self.directory / "example.toml").write_text(block)

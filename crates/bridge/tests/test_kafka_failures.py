@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from kafka_cluster import MockCluster, assigned, follow, start_cluster
-from servers import Bridge, Case
+from servers import Bridge, Broker, Case
 
 EVENTS = int(os.environ.get("BRIDGE_EVENTS", 1000))
 
@@ -75,6 +75,19 @@ class Faults(Case):
             lambda: self.broker.show("bridge-b")["waiting"] == 0,
             lambda _: True,
         )
+
+    def test_a_bridge_leaves_its_group_until_its_broker_returns(self) -> None:
+        numbers, other = self.stored(), Broker(self, "other")
+        table = self.kafka.table(self.kafka.importing(self.topic))
+        stalled = Bridge(self, table, "stalled", broker=other).ready()
+        stalled.wait_for(lambda: assigned(stalled.log) == 8, "the partitions")
+        other.kill()
+        self.kafka.send(self.topic, ({"n": n} for n in range(EVENTS)))
+        stalled.wait_for_log("leaving the consumer group")
+        Bridge(self, table).ready().wait_for(lambda: set(numbers()) == set(range(EVENTS)), "all records")
+        self.assertNotIn("reconnected", stalled.log.read_text())
+        other.start()
+        stalled.wait_for(lambda: assigned(stalled.log) == 4, "its share")
 
     def test_nothing_is_committed_without_a_receipt(self):
         def unread_bytes():

@@ -1,17 +1,30 @@
-//! Produces records to one topic.
+//! Produces records to one topic, in rounds that keep the order of each key.
 
 use super::client::{Blocking, CRASHED, Reporter, WARNING_INTERVAL, look_up};
+use super::flush::flush;
+use super::refusals::Refusals;
+use super::round::{Keyed, Phase, Round};
 use super::{Kafka, Target, properties, record};
 use crate::export::{Destination, Lost, Outcome, Ticket};
 use crate::failure::{Context, Failure, Occurrences};
 use crate::message::Outgoing;
 use crate::template::attribute_text;
+use bytes::Bytes;
+use futures::future::OptionFuture;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::message::{Headers, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, timeout_at};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+/// Upper limits for the lengths and other numbers that the protocol adds.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+const HEADER_OVERHEAD_BYTES: usize = 10;
 
 type Report = (Ticket, KafkaResult<()>);
 
@@ -28,8 +41,12 @@ impl Kafka {
             target,
             producer,
             reports,
-            in_flight: 0,
-            sole: None,
+            round: Round::default(),
+            failures: HashMap::new(),
+            flushing: None,
+            held: None,
+            refusals: Refusals::default(),
+            hasher: RandomState::new(),
             waiting_since: Instant::now(),
             keyless: Occurrences::default(),
         })
@@ -67,13 +84,43 @@ impl ProducerContext for Callbacks {
     }
 }
 
+struct Record {
+    ticket: Ticket,
+    keyed: Option<Keyed>,
+    key: Option<Vec<u8>>,
+    value: Option<Bytes>,
+    headers: OwnedHeaders,
+    is_redelivered: bool,
+}
+
+impl Record {
+    fn bytes(&self) -> usize {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers: usize =
+            self.headers.iter().map(|it| HEADER_OVERHEAD_BYTES + it.key.len() + length(it.value)).sum();
+        RECORD_OVERHEAD_BYTES + length(self.key.as_deref()) + length(self.value.as_deref()) + headers
+    }
+}
+
+/// The record that could not join its round. All later ones stay in the export's window.
+enum Held {
+    Waiting(Record),
+    /// It returns to the window without having been sent.
+    Returned(Ticket, Outcome),
+}
+
 pub(crate) struct Exporter<'a> {
     target: &'a Target,
     producer: Blocking<ThreadedProducer<Callbacks>>,
     reports: UnboundedReceiver<Report>,
-    in_flight: usize,
-    /// A record that has been alone in flight since it was sent, so that it shares its batch with no other.
-    sole: Option<Ticket>,
+    round: Round,
+    /// The failures in this round, by the hash of the key.
+    failures: HashMap<u64, Failure>,
+    flushing: Option<JoinHandle<()>>,
+    held: Option<Held>,
+    refusals: Refusals,
+    hasher: RandomState,
+    /// The start of the round, or the latest report or warning.
     waiting_since: Instant,
     keyless: Occurrences,
 }
@@ -92,50 +139,136 @@ impl Exporter<'_> {
         key.map(String::into_bytes)
     }
 
-    /// librdkafka retries some errors silently, such as a lack of in-sync replicas, so a long wait is logged.
-    async fn report(&mut self) -> Report {
-        loop {
-            let report = timeout_at(self.waiting_since + WARNING_INTERVAL, self.reports.recv()).await;
+    /// Adds a record to the round, or holds it for the next one. The error is the reason why it cannot be sent.
+    fn offer(&mut self, record: Record) -> Result<(), String> {
+        let refusal = record.keyed.and_then(|it| self.refusals.get(it));
+        // An operator's `durable redeliver` counts as a first delivery.
+        if let Some(refusal) = refusal.filter(|it| it.is_overtaken && record.is_redelivered) {
+            return Err(format!("{}, and now has a newer record of its key", refusal.reason));
+        }
+        let (goes_alone, bytes) = (refusal.is_some(), record.bytes());
+        if self.round.in_flight() == 0 {
             self.waiting_since = Instant::now();
-            if let Ok(report) = report {
-                self.in_flight -= 1;
-                return report.expect("the producer holds the sender");
-            }
-            if self.in_flight > 0 {
-                let text = format!("warning: Kafka has confirmed no record for {WARNING_INTERVAL:?}; retrying");
-                self.producer.context().reporter.log(text);
+        } else if goes_alone || !self.round.admits(record.keyed, bytes, self.target.batching.size) {
+            self.round.close();
+            self.held = Some(Held::Waiting(record));
+            return Ok(());
+        }
+        let base = BaseRecord::with_opaque_to(&self.target.topic, Box::new(record.ticket)).headers(record.headers);
+        match self.producer.send(BaseRecord { key: record.key.as_deref(), payload: record.value.as_deref(), ..base }) {
+            Ok(()) => {}
+            Err((error, _)) if concerns_content(&error) => return Err(error.to_string()),
+            Err((error, _)) => {
+                let _ = self.producer.context().reports.send((record.ticket, Err(error)));
+                self.round.close();
             }
         }
+        self.round.add(record.ticket, record.keyed, bytes);
+        if goes_alone {
+            self.round.close();
+        } else if self.round.in_flight() >= self.target.max_in_flight {
+            self.round.seal();
+        }
+        Ok(())
+    }
+
+    /// Sends the round when it is complete or has lingered, and waits for a report. This method is cancel safe.
+    async fn report(&mut self) -> Report {
+        loop {
+            let (is_filling, in_flight) = (self.round.phase() == Phase::Filling, self.round.in_flight());
+            if !is_filling && self.flushing.is_none() && self.reports.is_empty() {
+                self.flushing = Some(self.producer.run(|producer| flush(producer.client())));
+            }
+            // A flush that outlasted its round would split the batches of the next one.
+            let may_report = in_flight > 1 || self.flushing.is_none();
+            let wait = if is_filling { self.target.batching.linger } else { WARNING_INTERVAL };
+            tokio::select! {
+                biased;
+                report = self.reports.recv(), if may_report => {
+                    self.waiting_since = Instant::now();
+                    return report.expect("the producer holds the sender");
+                }
+                Some(_) = OptionFuture::from(self.flushing.as_mut()) => self.flushing = None,
+                () = sleep_until(self.waiting_since + wait), if in_flight > 0 => if is_filling {
+                    self.round.seal();
+                } else {
+                    // librdkafka retries some errors silently, such as a lack of in-sync replicas.
+                    let text = format!("warning: Kafka has confirmed no record for {WARNING_INTERVAL:?}; retrying");
+                    self.producer.context().reporter.log(text);
+                    self.waiting_since = Instant::now();
+                },
+            }
+        }
+    }
+
+    /// Returns the outcome of a record that must follow a failed one of its key.
+    fn after_failure(&self, keyed: Option<Keyed>) -> Option<Outcome> {
+        self.failures.get(&keyed?.key).cloned().map(Outcome::Unavailable)
+    }
+
+    fn stored(&mut self, keyed: Option<Keyed>) -> Outcome {
+        if let Some(keyed) = keyed {
+            self.refusals.stored(keyed);
+        }
+        // If librdkafka has split the batch after all, a repeat makes the newest record of the key the last one again.
+        self.after_failure(keyed).unwrap_or(Outcome::Delivered)
+    }
+
+    fn failed(&mut self, keyed: Option<Keyed>, error: &KafkaError) -> Outcome {
+        let failure = Failure::temporary("Kafka did not store the record").because(error);
+        // Kafka refuses a whole batch for one record. `Unavailable` shrinks the window until that record is alone.
+        let is_at_fault = concerns_content(error) && self.round.is_single();
+        if is_at_fault && !keyed.is_some_and(|it| self.refusals.refused(it, failure.to_string())) {
+            return Outcome::Rejected(failure.to_string());
+        }
+        self.round.close();
+        self.failures.extend(keyed.map(|it| (it.key, failure.clone())));
+        Outcome::Unavailable(failure)
+    }
+
+    fn start_round(&mut self) {
+        self.round = Round::default();
+        if let Some(Held::Waiting(record)) = self.held.take() {
+            let ticket = record.ticket;
+            let outcome = self.after_failure(record.keyed).or_else(|| self.offer(record).err().map(Outcome::Rejected));
+            self.held = outcome.map(|outcome| Held::Returned(ticket, outcome));
+        }
+        self.failures.clear();
     }
 }
 
 impl Destination for Exporter<'_> {
+    fn capacity(&self) -> usize {
+        if self.held.is_some() || self.round.phase() == Phase::Closed { 0 } else { usize::MAX }
+    }
+
     async fn send(&mut self, ticket: Ticket, message: &Outgoing) -> Result<(), String> {
         let key = self.chosen_key(message).or_else(|| record::key(&message.event));
-        let record = BaseRecord::with_opaque_to(&self.target.topic, Box::new(ticket)).headers(record::headers(message));
-        match self.producer.send(BaseRecord { key: key.as_deref(), payload: record::value(message), ..record }) {
-            Ok(()) => {}
-            Err((error, _)) if concerns_content(&error) => return Err(error.to_string()),
-            Err((error, _)) => _ = self.producer.context().reports.send((ticket, Err(error))),
-        }
-        self.sole = (self.in_flight == 0).then_some(ticket);
-        if self.in_flight == 0 {
-            self.waiting_since = Instant::now();
-        }
-        self.in_flight += 1;
-        Ok(())
+        let keyed =
+            key.as_ref().map(|key| Keyed { key: self.hasher.hash_one(key), event: self.hasher.hash_one(&message.id) });
+        let (value, headers) = (record::value(message), record::headers(message));
+        self.offer(Record { ticket, keyed, key, value, headers, is_redelivered: message.is_redelivered })
     }
 
     async fn next(&mut self) -> Result<(Ticket, Outcome), Lost> {
+        if let Some(Held::Returned(ticket, outcome)) = self.held.take_if(|it| matches!(it, Held::Returned(..))) {
+            return Ok((ticket, outcome));
+        }
         let (ticket, result) = self.report().await;
-        let Err(error) = result else { return Ok((ticket, Outcome::Delivered)) };
-        if let Some((_, reason)) = self.producer.client().fatal_error() {
+        if result.is_err()
+            && let Some((_, reason)) = self.producer.client().fatal_error()
+        {
             return Err(Lost { failure: Failure::temporary(reason).at(CRASHED), outcomes: Vec::new() });
         }
-        let failure = Failure::temporary("Kafka did not store the record").because(&error);
-        // Kafka refuses a whole batch for one record. `Unavailable` shrinks the window until that record is alone.
-        let is_at_fault = concerns_content(&error) && self.sole == Some(ticket);
-        Ok((ticket, if is_at_fault { Outcome::Rejected(failure.to_string()) } else { Outcome::Unavailable(failure) }))
+        let keyed = self.round.remove(ticket);
+        let outcome = match result {
+            Ok(()) => self.stored(keyed),
+            Err(error) => self.failed(keyed, &error),
+        };
+        if self.round.in_flight() == 0 {
+            self.start_round();
+        }
+        Ok((ticket, outcome))
     }
 }
 

@@ -1,43 +1,14 @@
-//! Membership in a consumer group: the offset at which each assigned partition starts.
-//!
-//! librdkafka must not reset an offset by itself, because that would hide a loss. Instead, each assignment compares the
-//! committed offsets with those that Kafka has. If an offset becomes invalid later, the import joins the group again.
+//! Membership in a consumer group: assignments, and the offsets that librdkafka commits.
 
-use super::client::{RESPONSE_TIMEOUT, Reporter, lock};
+use super::client::{Reporter, lock};
+use super::offsets::{Offsets, known, to_list};
+use super::starts::{Loss, Starts};
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, RebalanceProtocol};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
-use serde::Deserialize;
-use std::collections::BTreeMap;
-use std::sync::Mutex;
-
-/// The start of a partition for which the group has no offset.
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Start {
-    #[default]
-    Earliest,
-    Latest,
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Partition {
-    pub(super) topic: String,
-    pub(super) number: i32,
-}
-
-/// The offset of the next record of each partition.
-pub(super) type Offsets = BTreeMap<Partition, i64>;
-
-/// Records that the import can no longer read.
-pub(super) struct Loss {
-    pub(super) partition: Partition,
-    /// The committed offset.
-    pub(super) offset: i64,
-    pub(super) reason: String,
-}
+use std::sync::{Arc, Mutex};
 
 /// The results of the rebalances since the last batch.
 #[derive(Default)]
@@ -48,18 +19,18 @@ pub(super) struct Findings {
 
 pub(super) struct Member {
     pub(super) reporter: Reporter,
-    start: Start,
-    /// The first offsets of the assigned partitions that do not start at a committed one.
-    starts: Mutex<Offsets>,
+    starts: Arc<Starts>,
+    /// The first offsets of the assigned partitions that have no valid committed one yet.
+    uncommitted: Mutex<Offsets>,
     findings: Mutex<Findings>,
 }
 
 impl Member {
-    pub(super) fn new(bridge: &str, start: Start) -> Member {
+    pub(super) fn new(bridge: &str, starts: Arc<Starts>) -> Member {
         Member {
             reporter: Reporter::new(bridge, "import"),
-            start,
-            starts: Mutex::default(),
+            starts,
+            uncommitted: Mutex::default(),
             findings: Mutex::default(),
         }
     }
@@ -71,34 +42,38 @@ impl Member {
     /// The offsets to commit once everything that has been polled is stored. They also pass the markers of
     /// transactions, whose later deletion would otherwise look like a loss.
     pub(super) fn positions(&self, consumer: &BaseConsumer<Member>) -> KafkaResult<Offsets> {
-        let mut positions = lock(&self.starts).clone();
-        positions.extend(offsets(&consumer.position()?));
+        let mut positions = lock(&self.uncommitted).clone();
+        positions.extend(known(&consumer.position()?));
         Ok(positions)
     }
 
-    /// Gives a valid offset to each partition whose committed one is missing or out of range.
+    /// Hands offsets to librdkafka, which commits them on its timer, at a rebalance and when the consumer closes.
+    ///
+    /// A partition's start is committed immediately. The timer would omit one that is below the committed offset.
+    pub(super) fn store(&self, consumer: &BaseConsumer<Member>, mut offsets: Offsets) -> KafkaResult<()> {
+        consumer.store_offsets(&to_list(&offsets)?)?;
+        let mut uncommitted = lock(&self.uncommitted);
+        offsets.retain(|partition, _| uncommitted.contains_key(partition));
+        if !offsets.is_empty() {
+            consumer.commit(&to_list(&offsets)?, CommitMode::Sync)?;
+            uncommitted.retain(|partition, _| !offsets.contains_key(partition));
+            self.starts.remember(offsets);
+        }
+        Ok(())
+    }
+
+    pub(super) fn report_commit(&self, error: &KafkaError) {
+        if !matches!(error.rdkafka_error_code(), Some(Code::RebalanceInProgress | Code::NoOffset | Code::State)) {
+            self.reporter.error(error, &format!("cannot commit the offsets: {error}"));
+        }
+    }
+
     fn choose_starts(&self, consumer: &BaseConsumer<Member>, assigned: &mut TopicPartitionList) -> KafkaResult<()> {
-        let edge = |edge| {
-            let mut query = assigned.clone();
-            query.set_all_offsets(edge)?;
-            consumer.offsets_for_times(query, RESPONSE_TIMEOUT).map(|answer| offsets(&answer))
-        };
-        let committed = consumer.committed_offsets(assigned.clone(), RESPONSE_TIMEOUT)?;
-        committed.elements().iter().try_for_each(|it| it.error())?;
-        let (committed, firsts, ends) = (offsets(&committed), edge(Offset::Beginning)?, edge(Offset::End)?);
-        for (partition, first) in firsts {
-            let Some(&end) = ends.get(&partition) else { continue };
-            let start = match (committed.get(&partition), self.start) {
-                (None, Start::Earliest) => first,
-                (None, Start::Latest) => end,
-                (Some(&offset), _) => {
-                    let Some(reason) = loss(partition.number, offset, first, end) else { continue };
-                    lock(&self.findings).losses.push(Loss { partition: partition.clone(), offset, reason });
-                    first
-                }
-            };
+        let (starts, losses) = self.starts.choose(consumer, assigned)?;
+        lock(&self.findings).losses.extend(losses);
+        for (partition, start) in starts {
             assigned.set_partition_offset(&partition.topic, partition.number, Offset::Offset(start))?;
-            lock(&self.starts).insert(partition, start);
+            lock(&self.uncommitted).insert(partition, start);
         }
         Ok(())
     }
@@ -116,7 +91,7 @@ impl Member {
     }
 
     fn revoke(&self, consumer: &BaseConsumer<Member>, revoked: &TopicPartitionList) -> KafkaResult<()> {
-        lock(&self.starts).retain(|it, _| revoked.find_partition(&it.topic, it.number).is_none());
+        lock(&self.uncommitted).retain(|it, _| revoked.find_partition(&it.topic, it.number).is_none());
         if is_cooperative(consumer) { consumer.incremental_unassign(revoked) } else { consumer.unassign() }
     }
 }
@@ -132,6 +107,13 @@ impl ClientContext for Member {
 }
 
 impl ConsumerContext for Member {
+    fn commit_callback(&self, result: KafkaResult<()>, offsets: &TopicPartitionList) {
+        match result.and_then(|()| offsets.elements().iter().try_for_each(|it| it.error())) {
+            Ok(()) => self.starts.remember(known(offsets)),
+            Err(error) => self.report_commit(&error),
+        }
+    }
+
     fn rebalance(&self, consumer: &BaseConsumer<Member>, change: RDKafkaRespErr, partitions: &mut TopicPartitionList) {
         let result = match change {
             RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS => self.assign(consumer, partitions),
@@ -145,29 +127,4 @@ impl ConsumerContext for Member {
 
 fn is_cooperative(consumer: &BaseConsumer<Member>) -> bool {
     matches!(consumer.rebalance_protocol(), RebalanceProtocol::Cooperative)
-}
-
-/// Returns the offsets that are known.
-fn offsets(list: &TopicPartitionList) -> Offsets {
-    let known = list.elements().into_iter().filter_map(|it| match (it.error(), it.offset()) {
-        (Ok(()), Offset::Offset(offset)) => {
-            Some((Partition { topic: it.topic().into(), number: it.partition() }, offset))
-        }
-        _ => None,
-    });
-    known.collect()
-}
-
-/// Describes the loss if the committed offset lies outside the partition.
-fn loss(partition: i32, committed: i64, first: i64, end: i64) -> Option<String> {
-    if committed < first {
-        Some(format!("Kafka deleted offsets {committed} to {} of partition {partition} before their import", first - 1))
-    } else if committed > end {
-        Some(format!(
-            "partition {partition} was truncated or recreated, and ends before the committed offset {committed}; \
-             importing it again from offset {first}"
-        ))
-    } else {
-        None
-    }
 }

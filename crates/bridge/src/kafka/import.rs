@@ -1,17 +1,17 @@
 //! Consumes topics in a consumer group.
 //!
-//! Polling, storing and committing take turns. A rebalance happens only during a poll, so the partitions that this
-//! member gives up have normally been committed. librdkafka fetches ahead in the meantime.
+//! Polling and storing take turns. A rebalance happens only during a poll, so librdkafka normally has the offsets of
+//! all imported records when it gives up a partition. It fetches ahead and commits in the meantime.
 
 use super::client::{Blocking, CRASHED, look_up};
-use super::group::{Member, Offsets};
+use super::group::Member;
+use super::offsets::Offsets;
 use super::{Import, Kafka, properties, record};
 use crate::failure::{Context, Failure};
 use crate::import::{MAX_BATCH, Source};
 use crate::message::Incoming;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
-use rdkafka::{Offset, TopicPartitionList};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -22,17 +22,25 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 impl Kafka {
     pub(crate) async fn importer(&self, import: &Import) -> Result<Importer<'_>, Failure> {
-        let member = Member::new(&self.name, import.start);
+        let member = Member::new(&self.name, import.starts.clone());
         let consumer: BaseConsumer<_> = import.config.create_with_context(member).map_err(properties::invalid)?;
         let consumer = Blocking::new(consumer);
         let topics = import.topics.clone();
         consumer.run(move |consumer| subscribe(consumer, &topics)).await.context(CRASHED)??;
-        Ok(Importer { bridge: &self.name, consumer, polling: None, received: Offsets::new(), failure: None })
+        Ok(Importer {
+            bridge: &self.name,
+            skips_schema_prefix: import.skips_schema_prefix,
+            consumer,
+            polling: None,
+            received: Offsets::new(),
+            failure: None,
+        })
     }
 }
 
 pub(crate) struct Importer<'a> {
     bridge: &'a str,
+    skips_schema_prefix: bool,
     consumer: Blocking<BaseConsumer<Member>>,
     /// A poll outlives a cancelled `receive`.
     polling: Option<JoinHandle<KafkaResult<Batch>>>,
@@ -50,13 +58,16 @@ struct Batch {
 }
 
 impl Source for Importer<'_> {
+    const IS_GROUP_MEMBER: bool = true;
+
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure> {
         loop {
             if let Some(failure) = self.failure.take() {
                 return Err(failure);
             }
-            let bridge = self.bridge.to_owned();
-            let polled = self.polling.get_or_insert_with(|| self.consumer.run(move |it| poll(it, &bridge))).await;
+            let (bridge, skips) = (self.bridge.to_owned(), self.skips_schema_prefix);
+            let polled =
+                self.polling.get_or_insert_with(|| self.consumer.run(move |it| poll(it, &bridge, skips))).await;
             self.polling = None;
             let batch = polled.context(CRASHED)?.context(CRASHED)?;
             self.failure = batch.error.map(|error| Failure::temporary("cannot continue to consume").because(&error));
@@ -69,12 +80,10 @@ impl Source for Importer<'_> {
 
     async fn acknowledge(&mut self) -> Result<(), Failure> {
         let offsets = self.received.clone();
-        if let Err(error) = self.consumer.run(move |consumer| commit(consumer, &offsets)).await.context(CRASHED)? {
+        if let Err(error) = self.consumer.run(move |it| it.context().store(it, offsets)).await.context(CRASHED)? {
             // The next poll now counts as progress, so the commit is repeated for the partitions that remain.
             self.received.clear();
-            if error.rdkafka_error_code() != Some(Code::RebalanceInProgress) {
-                self.consumer.context().reporter.error(&error, &format!("cannot commit the offsets: {error}"));
-            }
+            self.consumer.context().report_commit(&error);
         }
         Ok(())
     }
@@ -92,11 +101,11 @@ fn subscribe(consumer: &BaseConsumer<Member>, topics: &[String]) -> Result<(), F
     consumer.subscribe(&Vec::from_iter(topics.iter().map(String::as_str))).context("cannot subscribe")
 }
 
-fn poll(consumer: &BaseConsumer<Member>, bridge: &str) -> KafkaResult<Batch> {
+fn poll(consumer: &BaseConsumer<Member>, bridge: &str, skips_schema_prefix: bool) -> KafkaResult<Batch> {
     let (mut records, mut error) = (Vec::new(), None);
     while records.len() < MAX_BATCH.into() {
         match consumer.poll(if records.is_empty() { POLL_TIMEOUT } else { Duration::ZERO }) {
-            Some(Ok(message)) => records.push(record::incoming(&message, bridge)),
+            Some(Ok(message)) => records.push(record::incoming(&message, bridge, skips_schema_prefix)),
             Some(Err(reported)) => {
                 error = Some(reported).filter(ends_consumer);
                 break;
@@ -113,12 +122,4 @@ fn poll(consumer: &BaseConsumer<Member>, bridge: &str) -> KafkaResult<Batch> {
 fn ends_consumer(error: &KafkaError) -> bool {
     matches!(error, KafkaError::MessageConsumptionFatal(_))
         || matches!(error.rdkafka_error_code(), Some(Code::AutoOffsetReset | Code::LogTruncation | Code::Fatal))
-}
-
-fn commit(consumer: &BaseConsumer<Member>, offsets: &Offsets) -> KafkaResult<()> {
-    let mut list = TopicPartitionList::new();
-    for (partition, offset) in offsets {
-        list.add_partition_offset(&partition.topic, partition.number, Offset::Offset(*offset))?;
-    }
-    if offsets.is_empty() { Ok(()) } else { consumer.commit(&list, CommitMode::Sync) }
 }

@@ -2,22 +2,28 @@
 
 mod client;
 mod export;
+mod flush;
 mod group;
 mod import;
+mod offsets;
 mod properties;
 mod record;
+mod refusals;
+mod round;
+mod starts;
 
 use crate::config;
 use crate::export::{Export, Selection};
 use crate::failure::Failure;
 use crate::import::MAX_BATCH;
 use enroute_client::Filter;
-use group::Start;
-use properties::{Properties, Property};
+use properties::{Batching, Properties, Property};
 use rdkafka::ClientConfig;
 use serde::Deserialize;
+use starts::{Start, Starts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 const MAX_TOPIC_BYTES: usize = 249;
 
@@ -40,6 +46,8 @@ struct ImportSettings {
     group: Option<String>,
     #[serde(default)]
     start: Start,
+    #[serde(default)]
+    skip_schema_prefix: bool,
     advertise: Option<String>,
 }
 
@@ -63,13 +71,16 @@ pub(crate) struct Kafka {
 pub(crate) struct Import {
     config: ClientConfig,
     topics: Vec<String>,
-    start: Start,
+    starts: Arc<Starts>,
+    skips_schema_prefix: bool,
     pub(crate) advertise: Option<Filter>,
 }
 
 /// The place to which an export writes.
 pub(crate) struct Target {
     config: ClientConfig,
+    batching: Batching,
+    max_in_flight: usize,
     topic: String,
     /// The attribute whose value is a record's key.
     key: Option<String>,
@@ -99,10 +110,12 @@ impl ImportSettings {
         if group.is_empty() || group.contains(char::is_control) {
             return Err(Failure::permanent("`import.group` must be printable and not empty"));
         }
+        let config = properties.of_consumer(&group)?;
         Ok(Import {
-            config: properties.of_consumer(&group)?,
+            starts: Arc::new(Starts::new(self.start, &config)),
+            config,
             topics: Vec::from_iter(self.topics),
-            start: self.start,
+            skips_schema_prefix: self.skip_schema_prefix,
             advertise: config::advertisement(self.advertise.as_deref())?,
         })
     }
@@ -127,7 +140,9 @@ impl ExportSettings {
         };
         let export = config::export(selection, self.max_in_flight.unwrap_or(MAX_BATCH), envelope)?;
         let export = Export { kafka_topic: Some(self.topic.clone()), ..export };
-        Ok((export, Target { config: properties.of_producer()?, topic: self.topic, key: self.key }))
+        let (config, batching) = properties.of_producer()?;
+        let max_in_flight = export.max_in_flight.into();
+        Ok((export, Target { config, batching, max_in_flight, topic: self.topic, key: self.key }))
     }
 }
 

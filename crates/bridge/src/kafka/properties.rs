@@ -1,5 +1,6 @@
 //! The configuration of librdkafka: the user's properties, and those on which the bridge's guarantees depend.
 
+use super::round::Size;
 use crate::config::Secret;
 use crate::failure::Failure;
 use hyper::http::uri::Authority;
@@ -11,8 +12,15 @@ use rdkafka::producer::BaseProducer;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
-const CONSUMER: [(&str, &str); 2] = [("enable.auto.commit", "false"), ("auto.offset.reset", "error")];
+const CONSUMER: [(&str, &str); 3] = [
+    // librdkafka commits only the offsets that the import stores.
+    ("enable.auto.offset.store", "false"),
+    // After a crash, this much is read again, and the broker must still know its idempotency keys.
+    ("auto.commit.interval.ms", "1000"),
+    ("auto.offset.reset", "error"),
+];
 const PRODUCER_DEFAULTS: [(&str, &str); 3] = [
     // With these two, librdkafka's retries neither repeat nor reorder records, however long an outage lasts.
     ("enable.idempotence", "true"),
@@ -20,6 +28,18 @@ const PRODUCER_DEFAULTS: [(&str, &str); 3] = [
     // A key goes to the same partition as with Kafka's Java client.
     ("partitioner", "murmur2_random"),
 ];
+const LINGER: &str = "queue.buffering.max.ms";
+const STICKY_LINGER: &str = "sticky.partitioning.linger.ms";
+const MAX_LINGER_MS: f64 = 900_000.0;
+/// An upper limit for the headers of a request and its batch, without the client's id.
+const REQUEST_OVERHEAD_BYTES: usize = 512;
+
+/// The user's settings for batches, which the export applies itself.
+pub(super) struct Batching {
+    pub(super) linger: Duration,
+    /// Records up to this size are certain to fit into one batch.
+    pub(super) size: Size,
+}
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = r#"expected a string, an integer, a boolean, { file = "PATH" } or { env = "NAME" }"#)]
@@ -92,11 +112,27 @@ impl Properties {
     pub(super) fn of_consumer(&self, group: &str) -> Result<ClientConfig, Failure> {
         let mut config = self.validated::<BaseConsumer>(&CONSUMER)?;
         config.set("group.id", group);
+        // Zero would stop the timer, and leave all offsets uncommitted until the next rebalance.
+        if number(&config, "auto.commit.interval.ms")? == 0.0 {
+            config.set("auto.commit.interval.ms", "1");
+        }
         Ok(config)
     }
 
-    pub(super) fn of_producer(&self) -> Result<ClientConfig, Failure> {
-        self.validated::<BaseProducer>(&PRODUCER_DEFAULTS)
+    /// Configures a producer that holds its records until it is flushed.
+    pub(super) fn of_producer(&self) -> Result<(ClientConfig, Batching), Failure> {
+        let mut config = self.validated::<BaseProducer>(&PRODUCER_DEFAULTS)?;
+        let bytes = number(&config, "batch.size")?.min(number(&config, "message.max.bytes")?) as usize;
+        let bytes = bytes.saturating_sub(REQUEST_OVERHEAD_BYTES + self.values["client.id"].len());
+        let size = Size { records: number(&config, "batch.num.messages")? as usize, bytes };
+        let (linger, timeout) = (number(&config, LINGER)?, number(&config, "message.timeout.ms")?);
+        // librdkafka would derive this default from the longer time below.
+        if config.get(STICKY_LINGER).is_none() {
+            config.set(STICKY_LINGER, (2.0 * linger).min(MAX_LINGER_MS).floor().to_string());
+        }
+        let longest = if timeout > 0.0 { MAX_LINGER_MS.min(timeout - 1.0) } else { MAX_LINGER_MS };
+        config.remove("linger.ms").set(LINGER, longest.to_string());
+        Ok((config, Batching { linger: Duration::from_micros((linger * 1000.0) as u64), size }))
     }
 
     fn validated<C: FromClientConfig>(&self, defaults: &[(&str, &str)]) -> Result<ClientConfig, Failure> {
@@ -111,6 +147,12 @@ impl Properties {
         config.set("bootstrap.servers", &self.brokers);
         Ok(config)
     }
+}
+
+/// Returns a property as librdkafka has understood it, or its default.
+fn number(config: &ClientConfig, name: &str) -> Result<f64, Failure> {
+    let text = config.create_native_config().and_then(|it| it.get(name)).map_err(invalid)?;
+    text.parse().map_err(|_| Failure::permanent(format_args!("the property {name:?} is not a number")))
 }
 
 fn is_address(text: &str) -> bool {

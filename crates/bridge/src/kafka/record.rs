@@ -1,6 +1,6 @@
 //! Conversions between the parts of a Kafka record and the attributes `kafka.*`.
 
-use super::group::Loss;
+use super::starts::Loss;
 use crate::message::{Addressing, Incoming, Outgoing, has_own_handling};
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -27,10 +27,12 @@ const MAX_HEADER_NAME_BYTES: usize = 200;
 const MAX_HEADER_ATTRIBUTES: usize = 256;
 /// A longer topic is hashed, so that an idempotency key stays within its 255 bytes.
 const MAX_KEYED_TOPIC_BYTES: usize = 100;
+/// A zero and the id of a schema.
+const SCHEMA_PREFIX_BYTES: usize = 5;
 
 type RecordHeader<'a> = Header<'a, &'a [u8]>;
 
-pub(super) fn incoming(record: &BorrowedMessage<'_>, bridge: &str) -> Incoming {
+pub(super) fn incoming(record: &BorrowedMessage<'_>, bridge: &str, skips_schema_prefix: bool) -> Incoming {
     let mut message = at_position(record.topic(), record.partition(), record.offset());
     message.key = Some(idempotency_key(record, bridge));
     let millis = record.timestamp().to_millis().and_then(|millis| u64::try_from(millis).ok());
@@ -44,6 +46,9 @@ pub(super) fn incoming(record: &BorrowedMessage<'_>, bridge: &str) -> Incoming {
         Some(value) => message.payload = Bytes::copy_from_slice(value),
         None => message.metadata.push((TOMBSTONE.into(), true.into())),
     }
+    if skips_schema_prefix && is_prefixed_object(&message.payload) {
+        message.prefix_bytes = SCHEMA_PREFIX_BYTES;
+    }
     let Some(headers) = read_headers(record) else {
         return Incoming { defect: Some("the name of a header is not UTF-8".into()), ..message };
     };
@@ -51,6 +56,11 @@ pub(super) fn incoming(record: &BorrowedMessage<'_>, bridge: &str) -> Incoming {
     message.headers = own.iter().filter_map(|header| Some((header.key.into(), text(header)?.into()))).collect();
     message.metadata.extend(header_attributes(&others));
     message
+}
+
+/// Avro and Protobuf have the same prefix, and must not be mistaken for plain text.
+fn is_prefixed_object(value: &[u8]) -> bool {
+    matches!(value.split_at_checked(SCHEMA_PREFIX_BYTES), Some(([0, ..], rest)) if rest.trim_ascii().starts_with(b"{"))
 }
 
 /// Returns a message that becomes the dead letter of deleted records.
@@ -65,6 +75,7 @@ fn at_position(topic: &str, partition: i32, offset: i64) -> Incoming {
         headers: Vec::new(),
         metadata: vec![(PARTITION.into(), i64::from(partition).into()), (OFFSET.into(), offset.into())],
         payload: Bytes::new(),
+        prefix_bytes: 0,
         options: Default::default(),
         defect: None,
         key: None,
@@ -125,15 +136,15 @@ pub(super) fn key(event: &Event) -> Option<Vec<u8>> {
 }
 
 /// Returns `None` for a tombstone.
-pub(super) fn value(message: &Outgoing) -> Option<&[u8]> {
+pub(super) fn value(message: &Outgoing) -> Option<Bytes> {
     let event = &message.event;
     if message.is_envelope {
-        Some(&message.body)
+        Some(message.body.clone())
     } else if event.get(TOMBSTONE).and_then(ValueRef::as_bool) == Some(true) {
         None
     } else {
         let is_empty_record = event.payload().is_empty() && event.get(OFFSET).is_some() && !has_fields(event);
-        Some(if is_empty_record { &[] } else { &message.body })
+        Some(if is_empty_record { Bytes::new() } else { message.body.clone() })
     }
 }
 

@@ -133,6 +133,7 @@ impl Importer<'_> {
                 headers,
                 metadata: Vec::new(),
                 payload,
+                prefix_bytes: 0,
                 options,
                 defect,
                 key: None,

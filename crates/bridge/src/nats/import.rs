@@ -102,6 +102,7 @@ impl Source for Importer<'_> {
                 metadata: Vec::new(),
                 payload: message.payload,
                 options: Default::default(),
+                prefix_bytes: 0,
                 defect: None,
                 key: position.map(|position| format!("bridge-{}/{position}", self.bridge.name)),
             });
