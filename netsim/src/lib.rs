@@ -17,6 +17,9 @@
 //! that had not started to leave at the break return to the broker, except for a random number that the transport had
 //! already accepted. After a normal close, both ends read the connection to its end.
 //!
+//! With `links.compression` in a scenario, the channels instead share the link's rate, and carry the bytes of a real
+//! connection under its send window.
+//!
 //! # Leaves
 //!
 //! A leaf dials its uplinks in turn until one accepts it, and again after it loses that one. Lease renewals do not
@@ -50,16 +53,21 @@ mod oracle;
 mod process;
 mod report;
 mod scenario;
+mod wire;
 mod world;
 
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
+#[doc(hidden)]
+pub use experiment::fail_each::Ranking;
 pub use experiment::fail_each::{Failure, Failures, fail_each};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
 pub use oracle::history::Verdict;
 pub use report::diff::{Change, Difference, diff};
 pub use report::extended::Extended;
+#[doc(hidden)]
+pub use report::findings::Findings;
 pub use report::incidents::Incident;
 pub use report::latency::{Delays, Histogram};
 pub use report::metrics::{Count, LinkTally};
@@ -67,6 +75,8 @@ pub use report::{ClientLine, LinkLine, Moment, Report, Settle, TableLine};
 pub use report::{export, html};
 pub use scenario::action::{Action, Order};
 pub use scenario::chaos::Chaos;
+#[doc(hidden)]
+pub use scenario::compression::Compression;
 pub use scenario::error::ScenarioError;
 pub use scenario::link_plan::LinkPlan;
 pub use scenario::names::Names;

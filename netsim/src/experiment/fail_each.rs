@@ -2,12 +2,32 @@
 
 use crate::experiment::in_parallel;
 use crate::oracle::paths::parts;
+use crate::report::findings::join;
+use crate::report::latency::Subscriber;
 use crate::report::print::{milliseconds, table};
-use crate::{Delays, Report, Run, Scenario, ScenarioError, Step};
-use serde::Serialize;
+use crate::{Delays, Histogram, Report, Run, Scenario, ScenarioError, Step, World};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// A delivery is late if it takes this much longer than its subscriber's slowest one without a failure.
+const LATE_US: u64 = 100_000;
+
+/// The headings of the table of failures.
+pub(crate) const HEAD: [&str; 10] = [
+    "failure",
+    "isolates",
+    "missing",
+    "missing (%)",
+    "late",
+    "lost",
+    "outage (ms)",
+    "p50 (ms)",
+    "p99 (ms)",
+    "max (ms)",
+];
 
 /// The results of all runs.
 #[derive(Clone, Debug, Serialize)]
@@ -43,34 +63,119 @@ pub struct Failure {
     pub complaints: Vec<String>,
 }
 
+/// The deliveries that a failure costs, against the run without a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct Impact {
+    pub(crate) missing: u64,
+    pub(crate) late: Option<u64>,
+}
+
+type Deliveries = BTreeMap<Subscriber, Histogram>;
+
+impl Impact {
+    fn of(intact: &Deliveries, failed: &Deliveries) -> Impact {
+        let (mut missing, mut late, none) = (0, 0, Histogram::default());
+        for (subscriber, usual) in intact {
+            let (usual, now) = (usual.delays(), failed.get(subscriber).unwrap_or(&none));
+            missing += usual.deliveries.saturating_sub(now.delays().deliveries);
+            late += now.count_above(usual.max_us + LATE_US);
+        }
+        Impact { missing, late: Some(late) }
+    }
+}
+
+/// [`Failures`] with the impact of each. Only this project's programs use this type, and it may change.
+#[derive(Clone, Debug)]
+pub struct Ranking {
+    failures: Failures,
+    impacts: Vec<Impact>,
+}
+
 /// Runs a scenario without a failure, and once for each link or core broker. The failure happens during the first
 /// publishing step after the first `settle`.
 ///
 /// # Errors
 /// If the scenario is invalid or publishes nothing.
 pub fn fail_each(
-    mut scenario: Scenario,
+    scenario: Scenario,
     seed: u64,
     brokers: bool,
     progress: impl Fn(usize, usize) + Sync,
 ) -> Result<Failures, ScenarioError> {
-    Run::new(scenario.clone(), seed)?;
-    // The expected counts hold only for the intact network.
-    scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
-    let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
-    let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
-    let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
-    let place =
-        place.ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
-    let after_ms = quarter_ms(&scenario.steps[place]);
-    let world = Run::new(scenario.clone(), seed)?.world;
+    Ranking::of(scenario, seed, brokers, progress).map(|ranking| ranking.failures)
+}
+
+impl Ranking {
+    /// See [`fail_each`].
+    ///
+    /// # Errors
+    /// If the scenario is invalid or publishes nothing.
+    pub fn of(
+        mut scenario: Scenario,
+        seed: u64,
+        brokers: bool,
+        progress: impl Fn(usize, usize) + Sync,
+    ) -> Result<Ranking, ScenarioError> {
+        let cases = cases(&Run::new(scenario.clone(), seed)?.world, brokers);
+        // The expected counts hold only for the intact network.
+        scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
+        let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
+        let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
+        let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
+        let place = place
+            .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
+        let (whole, intact) = run(scenario.clone(), seed)?;
+        progress(1, cases.len() + 1);
+        let after_ms = duration_us(&whole, place) / 4_000;
+        let fail = |number: usize| {
+            let (mut scenario, (what, cut_off)) = (scenario.clone(), cases[number].clone());
+            let step = match &what[..] {
+                [from, to] => Step::Cut { link: [from.clone(), to.clone()] },
+                broker => Step::Crash { broker: broker.concat() },
+            };
+            scenario.steps.insert(place, Step::Later { after_ms, step: Box::new(step) });
+            // The report is not kept, because it is about as large as its network.
+            let (report, deliveries) = run(scenario, seed)?;
+            let mut failure = Failure::of(what, cut_off, &report);
+            if failure.lost <= whole.total.lost() {
+                // These losses also occur without the failure.
+                failure.outage_us = 0;
+            }
+            Ok((failure, Impact::of(&intact, &deliveries)))
+        };
+        let results = in_parallel(cases.len(), fail, |done, all| progress(done + 1, all + 1));
+        let mut results = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
+        results.sort_by_key(|(it, impact)| Reverse((it.complaints.len(), *impact, it.outage_us, it.delays.p99_us)));
+        let (failures, impacts) = results.into_iter().unzip();
+        Ok(Ranking { failures: Failures { name: scenario.name, seed, whole, failures }, impacts })
+    }
+
+    /// Whether no run had a violation.
+    pub fn is_good(&self) -> bool {
+        self.failures.is_good()
+    }
+
+    /// Renders it as an HTML page.
+    pub fn page(&self) -> String {
+        crate::html::ranking_page(&self.failures, &self.impacts)
+    }
+}
+
+fn run(scenario: Scenario, seed: u64) -> Result<(Report, Deliveries), ScenarioError> {
+    let mut run = Run::new(scenario, seed)?;
+    run.world.metrics.latency.subscribers = Some(Deliveries::new());
+    run.run_and_keep().map(|(report, world)| (report, world.metrics.latency.subscribers.unwrap_or_default()))
+}
+
+/// Each link or core broker, with the brokers that its failure isolates.
+fn cases(world: &World, brokers: bool) -> Vec<(Vec<String>, Vec<String>)> {
     let names: Vec<String> = world.hosts.iter().map(|host| host.name.to_string()).collect();
     let links: Vec<[usize; 2]> = world.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| edge.hosts).collect();
     let whole = parts(names.len(), links.iter().copied());
     let off = |without: &dyn Fn(&[usize; 2]) -> bool| {
         cut_off(&whole, &parts(names.len(), links.iter().copied().filter(|link| !without(link))))
     };
-    let mut cases = vec![(Vec::new(), Vec::new())];
+    let mut cases = Vec::new();
     if brokers {
         let core = (0..names.len()).filter(|&host| !world.net.is_leaf(host));
         cases.extend(core.map(|host| {
@@ -83,44 +188,16 @@ pub fn fail_each(
         let each = links.iter().filter(|link| seen.insert([link[0].min(link[1]), link[0].max(link[1])]));
         cases.extend(each.map(|link| (link.to_vec(), off(&|other| other == link))));
     }
-    drop(world);
-    let run = |number: usize| {
-        let mut scenario = scenario.clone();
-        let what: Vec<String> = cases[number].0.iter().map(|&host| names[host].clone()).collect();
-        let step = match &what[..] {
-            [from, to] => Some(Step::Cut { link: [from.clone(), to.clone()] }),
-            [broker] => Some(Step::Crash { broker: broker.clone() }),
-            _ => None,
-        };
-        scenario.steps.splice(place..place, step.map(|step| Step::Later { after_ms, step: Box::new(step) }));
-        Run::new(scenario, seed).and_then(Run::run).map(|report| (what, report))
-    };
-
-    let kept = |number: usize| {
-        run(number).map(|(what, report)| {
-            let failure = Failure::of(what, cases[number].1.iter().map(|&host| names[host].clone()).collect(), &report);
-            // Keep only the first report, because each one is about as large as its network.
-            (failure, (number == 0).then_some(report))
-        })
-    };
-    let mut results = in_parallel(cases.len(), kept, progress).into_iter();
-    let whole = results.next().transpose()?.and_then(|(_, report)| report).unwrap_or_default();
-    let mut failures = results.map(|result| Ok(result?.0)).collect::<Result<Vec<Failure>, ScenarioError>>()?;
-    for failure in failures.iter_mut().filter(|failure| failure.lost <= whole.total.lost()) {
-        // These losses also occur without the failure.
-        failure.outage_us = 0;
-    }
-    failures.sort_by_key(|it| Reverse((it.complaints.len(), it.lost, it.outage_us, it.delays.p99_us)));
-    Ok(Failures { name: scenario.name, seed, whole, failures })
+    let named = |hosts: Vec<usize>| hosts.into_iter().map(|host| names[host].clone()).collect();
+    cases.into_iter().map(|(what, cut_off)| (named(what), named(cut_off))).collect()
 }
 
-/// A quarter of a publishing step's duration, or 0 if that is unknown.
-fn quarter_ms(step: &Step) -> u64 {
-    match step {
-        Step::Publish { count, gap_us, .. } => count.saturating_mul(*gap_us) / 4_000,
-        Step::Traffic(traffic) => (traffic.seconds * 250.0) as u64,
-        Step::Replay { limit: Some(limit), gap_us, .. } => gap_us.saturating_mul(*limit as u64) / 4_000,
-        _ => 0,
+/// The duration of a publishing step. A burst takes no time, so it counts until its last delivery.
+fn duration_us(report: &Report, step: usize) -> u64 {
+    let start = |step: usize| report.steps.get(step).map_or(report.virtual_time_us, |moment| moment.at_us);
+    match start(step + 1) - start(step) {
+        0 => report.delays.max_us,
+        duration => duration,
     }
 }
 
@@ -141,8 +218,8 @@ fn cut_off(before: &[usize], after: &[usize]) -> Vec<usize> {
 
 impl Failure {
     fn of(what: Vec<String>, cut_off: Vec<String>, report: &Report) -> Failure {
-        let verb = if what.len() == 2 { "cut" } else { "crash" };
-        let fault = report.incidents.iter().find(|incident| incident.what.starts_with(verb));
+        let name = format!("{} {}", if what.len() == 2 { "cut" } else { "crash" }, what.join(" - "));
+        let fault = report.incidents.iter().find(|incident| incident.what == name);
         Failure {
             what,
             cut_off,
@@ -160,7 +237,7 @@ impl Failure {
         self.what.join(" - ")
     }
 
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self, Impact { missing, late }: Impact, deliveries: u64) -> Vec<String> {
         let Delays { p50_us, p99_us, max_us, .. } = self.delays;
         let name = if self.what.is_empty() { "none".to_owned() } else { self.name() };
         let off = match &self.cut_off[..] {
@@ -168,9 +245,10 @@ impl Failure {
             [one] => one.clone(),
             [one, more @ ..] => format!("{one} and {} more", more.len()),
         };
-        let share = format!("{:.2}", 100.0 * self.lost as f64 / self.expected.max(1) as f64);
+        let share = format!("{:.2}", 100.0 * missing as f64 / deliveries.max(1) as f64);
+        let late = late.map_or_else(|| "-".to_owned(), |late| late.to_string());
         let numbers = [self.outage_us, p50_us, p99_us, max_us].map(milliseconds);
-        [name, off, self.lost.to_string(), share].into_iter().chain(numbers).collect()
+        [name, off, missing.to_string(), share, late, self.lost.to_string()].into_iter().chain(numbers).collect()
     }
 }
 
@@ -179,16 +257,25 @@ impl Failures {
     pub fn is_good(&self) -> bool {
         self.whole.is_good() && self.failures.iter().all(|failure| failure.complaints.is_empty())
     }
-}
 
-impl fmt::Display for Failures {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// The impacts as far as the totals show them.
+    pub(crate) fn estimated_impacts(&self) -> Vec<Impact> {
+        let missing = |it: &Failure| self.whole.delays.deliveries.saturating_sub(it.delays.deliveries);
+        self.failures.iter().map(|failure| Impact { missing: missing(failure), late: None }).collect()
+    }
+
+    /// The rows below [`HEAD`], beginning with the run without a failure.
+    pub(crate) fn rows(&self, impacts: &[Impact]) -> impl Iterator<Item = Vec<String>> {
+        let none = Failure::of(Vec::new(), Vec::new(), &self.whole).cells(Impact { missing: 0, late: Some(0) }, 1);
+        let others = self.failures.iter().zip(impacts);
+        [none].into_iter().chain(others.map(|(failure, impact)| failure.cells(*impact, self.whole.delays.deliveries)))
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, impacts: &[Impact]) -> fmt::Result {
         let (brokers, runs) = (self.whole.brokers, self.failures.len());
         writeln!(f, "{}: {brokers} brokers, seed {}; {runs} runs with one failure each\n", self.name, self.seed)?;
-        let head = ["failure", "isolates", "lost", "lost (%)", "outage (ms)", "p50 (ms)", "p99 (ms)", "max (ms)"];
+        table(f, &HEAD, &self.rows(impacts).collect::<Vec<_>>())?;
         let whole = Failure::of(Vec::new(), Vec::new(), &self.whole);
-        let lines: Vec<Vec<String>> = [&whole].into_iter().chain(&self.failures).map(Failure::cells).collect();
-        table(f, &head, &lines)?;
         let parting = self.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();
         writeln!(f, "\n{parting} of {runs} failures partition the network")?;
         let wrong: Vec<String> = [&whole]
@@ -198,6 +285,29 @@ impl fmt::Display for Failures {
             .collect();
         writeln!(f, "\nviolations: {}", wrong.len())?;
         wrong.iter().take(40).try_for_each(|line| writeln!(f, "  {line}"))
+    }
+}
+
+impl fmt::Display for Failures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &self.estimated_impacts())
+    }
+}
+
+impl fmt::Display for Ranking {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.failures.write(f, &self.impacts)
+    }
+}
+
+impl Serialize for Ranking {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (Failures { name, seed, whole, failures }, mut map) = (&self.failures, serializer.serialize_map(None)?);
+        map.serialize_entry("name", name)?;
+        map.serialize_entry("seed", seed)?;
+        map.serialize_entry("whole", whole)?;
+        map.serialize_entry("failures", &join(failures, &self.impacts))?;
+        map.end()
     }
 }
 

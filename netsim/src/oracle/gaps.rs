@@ -187,7 +187,7 @@ pub(super) mod tests {
         let gaps = [Gap::unreachable(id(1)), Gap { after: id(1), until: id(2) }];
         let explained = |world: &World| gaps.map(|gap| world.has_cause(1, ClientId(1), 0, gap));
         world.start_all();
-        world.settle_at(0, Duration::from_secs(60));
+        world.settle_at(0, Some(Duration::from_secs(60)));
         assert_eq!(explained(&world), [false, false]);
         world.crash(0);
         assert_eq!(explained(&world), [true, false]);

@@ -27,7 +27,7 @@ pub struct Change {
 }
 
 /// The time series and histograms, whose individual entries are not worth comparing.
-const TIME_SERIES: [&str; 4] = ["seconds", "load", "steps", "delay_counts"];
+const TIME_SERIES: [&str; 5] = ["seconds", "load", "backlog", "steps", "delay_counts"];
 
 /// Compares two reports.
 pub fn diff(before: &Value, after: &Value) -> Difference {

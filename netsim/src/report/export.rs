@@ -1,6 +1,6 @@
 //! Writes a report as CSV files, one per table, for pandas and spreadsheets.
 
-use crate::{ClientLine, Delays, LinkLine, LinkTally, Report, TableLine, Verdict};
+use crate::{ClientLine, Delays, Findings, LinkLine, LinkTally, Report, TableLine, Verdict};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -118,6 +118,28 @@ fn load(report: &Report, folder: &Path) -> io::Result<()> {
         }
     }
     table(folder.join("load.csv"), "time_us,from,to,bytes,bytes_a_second", rows)
+}
+
+/// Writes the usage of each link, and a row for each direction and interval with a backlog.
+pub(super) fn usage(findings: &Findings, folder: &Path) -> io::Result<()> {
+    fn cell(value: Option<impl ToString>) -> String {
+        value.map(|value| value.to_string()).unwrap_or_default()
+    }
+    let (span, mut links, mut backlogs) = (findings.report().load_span_us, Vec::new(), Vec::new());
+    for (LinkLine { ends: [from, to], .. }, it) in findings.links() {
+        let bytes = [0, 1].map(|side| cell(it.wire_bytes.map(|pair| pair[side])));
+        let shares = [0, 1].map(|side| cell(it.utilisation.map(|pair| pair[side])));
+        let others = [it.max_backlog, it.drain_us, it.month_bytes, it.month_bytes_with_headers].map(cell);
+        links.push([&cells(&[from, to])[..], &bytes, &shares, &others].concat());
+        for (interval, events) in (0u64..).zip(&it.backlog) {
+            let directions = [[from, to], [to, from]].into_iter().zip(events).filter(|it| *it.1 > 0);
+            backlogs.extend(directions.map(|([from, to], events)| cells(&[&(interval * span), from, to, events])));
+        }
+    }
+    let head = "from,to,wire_bytes_there,wire_bytes_back,utilisation_there,utilisation_back,\
+                max_backlog,drain_us,month_bytes,month_bytes_with_headers";
+    table(folder.join("usage.csv"), head, links)?;
+    table(folder.join("backlog.csv"), "time_us,from,to,events", backlogs)
 }
 
 /// Writes the steps, faults, convergence times and latencies.

@@ -24,6 +24,20 @@ pub struct Extended<R> {
     pub(crate) failed_kinds: BTreeMap<&'static str, Vec<u64>>,
 }
 
+impl<R> Extended<R> {
+    /// Adds the figures of a finished world.
+    pub(crate) fn of(report: R, world: crate::World) -> Extended<R> {
+        let history = world.oracle.history;
+        Extended { report, undetectable: history.undetectable, exercised: history.exercised, failed_kinds: [].into() }
+    }
+
+    /// The further figures alone, beside another report.
+    pub(crate) fn with<T>(&self, report: T) -> Extended<T> {
+        let (exercised, failed_kinds) = (self.exercised.clone(), self.failed_kinds.clone());
+        Extended { report, undetectable: self.undetectable, exercised, failed_kinds }
+    }
+}
+
 impl<R: fmt::Display> fmt::Display for Extended<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.report.fmt(f)?;

@@ -4,7 +4,8 @@ use crate::oracle::history::number_of;
 use enroute_broker::{Delivery, EventId, Time};
 use enroute_filter::{Event, Limits};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The significant bits that a histogram keeps, which gives an error below 1 %.
 const BITS: u32 = 8;
@@ -45,6 +46,11 @@ impl Histogram {
         &self.counts
     }
 
+    /// The number of durations whose bucket lies above a limit.
+    pub(crate) fn count_above(&self, microseconds: u64) -> u64 {
+        self.counts.range(microseconds.saturating_add(1)..).map(|(_, count)| count).sum()
+    }
+
     /// The summary statistics.
     pub fn delays(&self) -> Delays {
         if self.count == 0 {
@@ -78,16 +84,33 @@ pub struct Delays {
     pub max_us: u64,
 }
 
+/// The party for which an event is meant, whichever consumer receives it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subscriber {
+    /// The plain subscriptions of a client.
+    Client(usize),
+    /// A durable subscription or a reader at a broker.
+    Named(usize, Arc<str>),
+    Group(Arc<str>),
+}
+
 /// Measures delivery latencies from the recorded publication times.
 #[derive(Debug, Default)]
 pub(crate) struct LatencyTracker {
     /// The time of each publication that may still be in flight, by number.
     published: BTreeMap<usize, Time>,
-    /// The same times by event id, for events that have been delivered.
-    known: BTreeMap<EventId, Time>,
+    /// The times of the earlier publications, because durable events can wait for longer.
+    earlier: Vec<Option<Time>>,
+    /// The numbers and times by event id, for events that have been delivered since the last convergence.
+    known: BTreeMap<EventId, (usize, Time)>,
+    /// The publications that each subscriber with acknowledgements has had, so that a redelivery is not measured.
+    consumed: BTreeMap<Subscriber, BTreeSet<usize>>,
+    pub(crate) last_delivery: Time,
     pub(crate) all: Histogram,
     /// The histogram of each client that has received an event.
     pub(crate) clients: BTreeMap<usize, Histogram>,
+    /// The same for each subscriber, if it is wanted.
+    pub(crate) subscribers: Option<BTreeMap<Subscriber, Histogram>>,
 }
 
 impl LatencyTracker {
@@ -103,31 +126,49 @@ impl LatencyTracker {
         self.published.get(&number).copied()
     }
 
+    /// The number and the time of any publication.
+    pub(crate) fn publication(&self, event: &Event) -> Option<(usize, Time)> {
+        let number = number_of(event)?;
+        Some((number, self.moment(number).or_else(|| *self.earlier.get(number)?)?))
+    }
+
     /// The number of publications that are not yet judged.
     pub(crate) fn in_flight(&self) -> usize {
         self.published.len()
     }
 
-    /// Records a delivery, and returns the time of the event's publication.
-    pub(crate) fn delivered(&mut self, client: usize, delivery: &Delivery, at: Time) -> Option<Time> {
-        let published = match self.known.get(&delivery.id) {
-            Some(&published) => published,
+    /// Records a delivery, and returns the time of the event's publication unless it is a redelivery.
+    pub(crate) fn delivered(
+        &mut self,
+        subscriber: Subscriber,
+        client: Option<usize>,
+        delivery: &Delivery,
+        at: Time,
+    ) -> Option<Time> {
+        let (number, published) = match self.known.get(&delivery.id) {
+            Some(&known) => known,
             None => {
-                let event = Event::from_bytes(delivery.event.clone(), &Limits::default()).ok()?;
-                let published = self.moment(number_of(&event)?)?;
-                self.known.insert(delivery.id, published);
-                published
+                let found = self.publication(&Event::from_bytes(delivery.event.clone(), &Limits::default()).ok()?)?;
+                *self.known.entry(delivery.id).or_insert(found)
             }
         };
-        let took = at.since(published).as_micros() as u64;
-        self.all.add(took);
-        self.clients.entry(client).or_default().add(took);
+        let is_plain = matches!(subscriber, Subscriber::Client(_));
+        if !is_plain && !self.consumed.entry(subscriber.clone()).or_default().insert(number) {
+            return None;
+        }
+        self.last_delivery = self.last_delivery.max(at);
+        let of_client = client.map(|client| self.clients.entry(client).or_default());
+        let of_subscriber = self.subscribers.as_mut().map(|all| all.entry(subscriber).or_default());
+        for histogram in [Some(&mut self.all), of_client, of_subscriber].into_iter().flatten() {
+            histogram.add(at.since(published).as_micros() as u64);
+        }
         Some(published)
     }
 
-    /// Forgets the publication times after the network has converged.
-    pub(crate) fn forget(&mut self) {
-        self.published.clear();
+    /// Starts a new period after the network has converged, when the oracle has numbered so many publications.
+    pub(crate) fn end_period(&mut self, publications: usize) {
+        let published = std::mem::take(&mut self.published);
+        self.earlier.extend((self.earlier.len()..publications).map(|number| published.get(&number).copied()));
         self.known.clear();
     }
 }

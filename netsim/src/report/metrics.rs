@@ -1,12 +1,17 @@
 //! The measurements that a world takes while it runs.
 
 use super::incidents::Incidents;
-use super::latency::LatencyTracker;
+use super::latency::{LatencyTracker, Subscriber};
 use super::load::Load;
+use super::usage::Usage;
+use crate::wire::Volume;
+use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
-use enroute_broker::{LeafMessage, Message, Payload, RoutedBody, Time};
+use enroute_broker::{Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, event_of, is_parcel};
+use enroute_filter::Limits;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Messages and their bytes.
@@ -64,6 +69,8 @@ pub(crate) struct Metrics {
     /// The number of closed connections, by reason.
     pub(crate) closes: BTreeMap<String, u64>,
     pub(crate) load: Load,
+    /// The figures for planning, if they are wanted.
+    pub(crate) usage: Option<Usage>,
     pub(crate) latency: LatencyTracker,
     pub(crate) incidents: Incidents,
     /// The publications of converged periods, and their link crossings.
@@ -106,12 +113,63 @@ impl Metrics {
         self.links[link].event_bytes += bytes;
     }
 
+    /// Counts bytes for messages that leave one side of a link.
+    pub(crate) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
+        self.load.add(link, side, at, volume.bytes);
+        self.usage.iter_mut().for_each(|usage| usage.count_traffic(link, side, at, volume));
+    }
+
+    /// The same for heartbeats and pings.
+    pub(crate) fn count_upkeep(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
+        self.load.add(link, side, at, volume.bytes);
+        self.usage.iter_mut().for_each(|usage| usage.count_upkeep(link, side, volume));
+    }
+
+    /// Records the time that a frame spends in a link's queue.
+    pub(crate) fn count_wait(
+        &mut self,
+        (link, edge): (usize, &Edge),
+        side: usize,
+        frame: &EventFrame,
+        wait: Range<Time>,
+    ) {
+        let longest = &mut self.links[link].longest_wait_us;
+        *longest = wait.end.0.saturating_sub(wait.start.0).max(*longest);
+        if let Some(usage) = self.usage.as_mut().filter(|_| !can_wait_in_broker(edge, side, frame)) {
+            usage.count_wait(link, side, wait);
+        }
+    }
+
+    /// Records the arrival of a frame from one side of a link.
+    pub(crate) fn count_arrival(&mut self, (link, edge): (usize, &Edge), side: usize, frame: &EventFrame, now: Time) {
+        if let Some(usage) = self.usage.as_mut().filter(|_| can_wait_in_broker(edge, side, frame))
+            && let Some(event) = event_of(&frame.event, &Limits::default())
+            && let Some((number, published)) = self.latency.publication(&event)
+            && usage.reach(edge.hosts[1 - side], number, now)
+        {
+            let left = Time(now.0.saturating_sub(edge.delay));
+            usage.count_wait(link, side, usage.reached(edge.hosts[side], number).unwrap_or(published)..left);
+        }
+    }
+
+    pub(crate) fn count_delivery(&mut self, to: Subscriber, client: Option<usize>, delivery: &Delivery, at: Time) {
+        if let Some(published) = self.latency.delivered(to, client, delivery, at) {
+            self.incidents.delivered(published, at);
+            self.extend_period(at);
+        }
+    }
+
+    /// Makes the period of the workload include a time.
+    pub(crate) fn extend_period(&mut self, at: Time) {
+        self.usage.iter_mut().for_each(|usage| usage.extend_period(at));
+    }
+
     /// Attributes the missing publications of a period to its faults, and starts the next period.
-    pub(crate) fn end_period(&mut self, missing: Vec<usize>) {
+    pub(crate) fn end_period(&mut self, missing: Vec<usize>, publications: usize) {
         for published in missing.into_iter().filter_map(|number| self.latency.moment(number)) {
             self.incidents.lost(published);
         }
-        self.latency.forget();
+        self.latency.end_period(publications);
         self.incidents.settled();
     }
 
@@ -131,6 +189,11 @@ impl Metrics {
             self.seconds[second][1] += bytes[1];
         }
     }
+}
+
+/// Whether an event can wait for a link outside the link's queue: in a stream, in a log or in a leaf's offline buffer.
+fn can_wait_in_broker(edge: &Edge, side: usize, frame: &EventFrame) -> bool {
+    is_parcel(&frame.event) || edge.uplink && side == 0
 }
 
 /// The name of a control message's kind. A batch of different kinds is called "letters".

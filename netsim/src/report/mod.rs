@@ -3,12 +3,14 @@
 pub(crate) mod diff;
 pub mod export;
 pub(crate) mod extended;
+pub(crate) mod findings;
 pub mod html;
 pub(crate) mod incidents;
 pub(crate) mod latency;
 pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod print;
+pub(crate) mod usage;
 
 use crate::world::network::link::Edge;
 use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};
@@ -226,11 +228,7 @@ impl Report {
             verdict: world.verdict(number),
             delays: world.metrics.latency.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
         });
-        // A dial that has failed is not a link.
-        let is_listed = |(link, edge): &(usize, &Edge)| {
-            !edge.is_loop() && (edge.dials != [false; 2] || world.metrics.links[*link].control.messages > 0)
-        };
-        let links = world.net.edges.iter().enumerate().filter(is_listed).map(|(link, edge)| LinkLine {
+        let links = listed_links(world).map(|(link, edge)| LinkLine {
             ends: edge.hosts.map(broker),
             delay_us: edge.delay,
             bandwidth: edge.bandwidth,
@@ -274,6 +272,13 @@ impl Report {
             complaints: world.complaints().to_vec(),
         }
     }
+}
+
+/// The links of a report, with their indices. A dial that has failed is not a link.
+fn listed_links(world: &World) -> impl Iterator<Item = (usize, &Edge)> {
+    world.net.edges.iter().enumerate().filter(|(link, edge)| {
+        !edge.is_loop() && (edge.dials != [false; 2] || world.metrics.links[*link].control.messages > 0)
+    })
 }
 
 fn table_lines(world: &mut World) -> Vec<TableLine> {

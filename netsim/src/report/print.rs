@@ -4,10 +4,21 @@ use crate::{Count, Delays, Incident, LinkLine, LinkTally, Report, Settle, TableL
 use std::fmt;
 
 /// The most rows per table. The JSON report has all.
-const MAX_ROWS: usize = 40;
+pub(super) const MAX_ROWS: usize = 40;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, |_| Ok(()))
+    }
+}
+
+impl Report {
+    /// Writes the report, with a further section after its links.
+    pub(super) fn write(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        section: impl FnOnce(&mut fmt::Formatter<'_>) -> fmt::Result,
+    ) -> fmt::Result {
         let links = self.links.len();
         writeln!(f, "{}: {} brokers, {links} links, seed {}", self.name, self.brokers, self.seed)?;
         let time = if self.real { "real processes" } else { "virtual time" };
@@ -22,6 +33,7 @@ impl fmt::Display for Report {
         self.write_clients(f)?;
         self.write_incidents(f)?;
         self.write_links(f)?;
+        section(f)?;
         self.write_control(f)?;
         self.write_tables(f)?;
         let overloaded = self.overloaded();
@@ -33,9 +45,7 @@ impl fmt::Display for Report {
         writeln!(f, "\nviolations: {}", self.complaints.len().max(usize::from(!self.is_good())))?;
         self.complaints.iter().try_for_each(|complaint| writeln!(f, "  {complaint}"))
     }
-}
 
-impl Report {
     /// The comparison with the shortest paths. It is `None` if no event crossed a link of a converged network.
     pub(crate) fn path_comparison(&self) -> Option<String> {
         let Report { calm_publications, calm_crossings, calm_shortest, calm_shared_tree, .. } = self;

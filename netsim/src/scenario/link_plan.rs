@@ -130,7 +130,7 @@ pub(crate) fn settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<cra
         }
 
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<crate::LinkSettings, A::Error> {
-            crate::LinkSettings::deserialize(MapAccessDeserializer::new(map))
+            super::compression::read_links(map)
         }
     }
     deserializer.deserialize_any(SettingsOrLinks)

@@ -2,6 +2,7 @@
 
 pub(crate) mod action;
 pub(crate) mod chaos;
+pub(crate) mod compression;
 pub(crate) mod error;
 mod expressions;
 pub(crate) mod link_plan;
@@ -22,10 +23,13 @@ pub(crate) mod topology;
 pub(crate) mod traffic;
 pub(crate) mod units;
 
-use crate::{Capacity, Domain, Leaves, Lines, LinkSettings, Population, ScenarioError, Step, Topology, read_text};
+use crate::{
+    Capacity, Domain, Leaves, Lines, LinkPlan, LinkSettings, Population, ScenarioError, Step, Topology, read_text,
+};
 use enroute_broker::Config;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use setup::MAX_CLIENTS;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,7 +56,7 @@ pub struct Scenario {
     #[serde(default, rename = "clone", skip_serializing_if = "Vec::is_empty")]
     pub clones: Vec<ClonePlan>,
     /// The defaults for all links, or a list of individual links.
-    #[serde(default, deserialize_with = "crate::scenario::link_plan::settings")]
+    #[serde(default, deserialize_with = "link_plan::settings", serialize_with = "compression::write_links")]
     pub links: LinkSettings,
     /// The CPU cost of events. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,7 +107,7 @@ pub struct Scenario {
     #[serde(default)]
     pub publish_on_answers: bool,
     /// The steps, in order. All brokers are started before the first one.
-    #[serde(rename = "step", with = "crate::scenario::step_ext")]
+    #[serde(default, rename = "step", with = "crate::scenario::step_ext")]
     pub steps: Vec<Step>,
     /// The directory of the file, against which other paths are resolved.
     #[serde(skip)]
@@ -130,7 +134,7 @@ pub struct Times {
     pub resend_ms: Option<u64>,
     pub resend_max_ms: Option<u64>,
     pub stream_age_ms: Option<u64>,
-    /// The keepalive interval of real brokers. The simulator has no keepalives.
+    /// The interval between heartbeats. The brokers give up a link that is stalled for three intervals.
     pub keep_alive_ms: Option<u64>,
 }
 
@@ -225,18 +229,25 @@ impl Scenario {
     /// # Errors
     /// If a link names an unknown broker or has an invalid value.
     pub fn network(&self) -> Result<Topology, ScenarioError> {
-        let own = self.topology.links.len();
-        let topology =
-            Topology { links: [&self.topology.links[..], &self.links.each].concat(), ..self.topology.clone() };
-        let place = |place: usize| match place.checked_sub(own) {
-            None => ("topology", place, ""),
-            Some(place) => ("links", place, ""),
-        };
+        let count = self.leaves.as_ref().map_or(0, |leaves| leaves.count);
+        error::ensure(count <= MAX_CLIENTS, format!("leaves.count must be at most {MAX_CLIENTS}"))?;
+        let named = self.leaf_plans.iter().map(|leaf| leaf.name.clone());
+        let leaves: BTreeSet<String> = self.leaves.iter().flat_map(Leaves::names).chain(named).collect();
+        let core = self.listed_links().filter(|(_, plan)| !plan.ends.iter().any(|end| leaves.contains(end)));
+        let (fields, links): (Vec<_>, _) = core.map(|(field, plan)| (field, plan.clone())).unzip();
+        let topology = Topology { links, ..self.topology.clone() };
         match topology.named() {
-            Err((Some(link), error)) => Err(self.lines.name(place(link), error)),
+            Err((Some(link), error)) => Err(self.lines.name(fields[link], error)),
             Err((None, error)) => Err(error),
             Ok(_) => Ok(topology),
         }
+    }
+
+    /// The individual links, each with its place in the file.
+    fn listed_links(&self) -> impl Iterator<Item = (parse::Field<'static>, &LinkPlan)> {
+        let in_list = |list| move |(place, plan)| ((list, place, ""), plan);
+        let of_topology = self.topology.links.iter().enumerate().map(in_list("topology"));
+        of_topology.chain(self.links.listed().enumerate().map(in_list("links")))
     }
 
     /// Reads a scenario from a file.

@@ -1,8 +1,8 @@
 //! Runs a scenario.
 
-use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
+use crate::report::usage::Usage;
 use crate::scenario::setup::network;
-use crate::{Moment, Report, Scenario, ScenarioError, Script, Step, StepExt, World};
+use crate::{Extended, Findings, Moment, Report, Scenario, ScenarioError, Script, Step, StepExt, World};
 
 /// A scenario that is ready to run.
 pub struct Run {
@@ -21,6 +21,7 @@ impl Run {
         let settings = network(&scenario, seed)?;
         let script = Script::over(&scenario, &settings)?;
         let mut world = World::new(settings);
+        world.net.transport.keep_alive_ms = scenario.times.keep_alive_ms;
         for step in scenario.steps.iter().filter_map(Step::extension) {
             if let StepExt::FailOver { broker, .. } = step {
                 world.hosts[script.names.broker(&broker)?].is_replicated = true;
@@ -51,15 +52,18 @@ impl Run {
     ///
     /// # Errors
     /// As [`Run::run`].
-    pub fn run_extended(self) -> Result<crate::Extended<Report>, ScenarioError> {
-        let (report, world) = self.run_and_keep()?;
-        let history = world.oracle.history;
-        Ok(crate::Extended {
-            report,
-            undetectable: history.undetectable,
-            exercised: history.exercised,
-            failed_kinds: Default::default(),
-        })
+    pub fn run_extended(self) -> Result<Extended<Report>, ScenarioError> {
+        self.run_and_keep().map(|(report, world)| Extended::of(report, world))
+    }
+
+    /// Like [`Run::run_extended`], with the usage of each link.
+    ///
+    /// # Errors
+    /// As [`Run::run`].
+    #[doc(hidden)]
+    pub fn run_with_usage(mut self) -> Result<Findings, ScenarioError> {
+        self.world.metrics.usage = Some(Usage::default());
+        self.run_and_keep().map(|(report, world)| Findings::of(report, world))
     }
 
     /// Like [`Run::run`], but also returns the final world.
@@ -75,12 +79,21 @@ impl Run {
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {
             moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
-            world.play(number, script.read(number, step)?);
+            match step {
+                Step::Settle { within_ms: None } => world.settle_at(number, None),
+                Step::Wait { .. } | Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) => {
+                    world.metrics.extend_period(world.now);
+                    world.play(number, script.read(number, step)?);
+                    world.metrics.extend_period(world.now);
+                }
+                step => world.play(number, script.read(number, step)?),
+            }
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
-            world.settle_at(end, DEFAULT_SETTLE_TIMEOUT);
+            world.settle_at(end, None);
         }
+        world.catch_up_wires();
         Ok((Report::of(&mut world, &scenario, seed, moments), world))
     }
 }

@@ -184,7 +184,7 @@ impl Script {
                 ensure(is_fault, format!("`later` accepts only faults and repairs: {DEFERRABLE_STEPS}"))?;
                 let actions: Vec<Action> = self.read(number, *step)?.collect();
                 let order: Order = Box::new(move |world| world.play(number, actions));
-                simulator_only(move |world| world.later(Duration::from_millis(after_ms), order))
+                simulator_only(move |world| world.plan(Duration::from_millis(after_ms), order))
             }
             Step::Cut { .. } => Action::Cut(link),
             Step::Heal { .. } => Action::Heal(link),

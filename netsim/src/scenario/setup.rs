@@ -3,9 +3,10 @@
 use super::error::ensure;
 use crate::scenario::parse::Field;
 use crate::scenario::population;
-use crate::{Bounds, Scenario, ScenarioError, Settings, read_filter, seeded};
+use crate::{Bounds, LinkPlan, Scenario, ScenarioError, Settings, read_filter, seeded};
 use enroute_broker::{Bound, Config, MergingConfig};
 use enroute_filter::Filter;
+use enroute_link::keep_alive::KEEP_ALIVE_MS;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,13 +28,14 @@ pub(crate) struct ClientSpec {
 /// The settings of a scenario's world.
 pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, ScenarioError> {
     scenario.links.check()?;
+    let keep_alive_ms = scenario.links.compression().and(scenario.times.keep_alive_ms);
+    ensure(keep_alive_ms.is_none_or(|it| KEEP_ALIVE_MS.contains(&it)), "times.keep_alive_ms must be from 50 to 60000")?;
     scenario.capacity.as_ref().map_or(Ok(()), |capacity| capacity.check())?;
     let topology = scenario.network()?;
     let mut brokers = topology.names()?;
     let mut uplinks = BTreeMap::new();
     if let Some(leaves) = &scenario.leaves {
         let core = brokers.len();
-        ensure(leaves.count <= MAX_CLIENTS, format!("leaves.count must be at most {MAX_CLIENTS}"))?;
         uplinks.extend((core..).zip(leaves.uplinks(core, &mut seeded(seed, "leaves"))));
         brokers.extend(leaves.names());
     }
@@ -55,6 +57,13 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
     for (number, leaf) in scenario.leaf_plans.iter().enumerate() {
         let above = leaf.uplinks.iter().map(|uplink| place(uplink, ("leaf", number, "uplinks")));
         uplinks.insert(place(&leaf.name, ("leaf", number, "name"))?, above.collect::<Result<_, _>>()?);
+    }
+    let mut own = topology.own()?;
+    for (field, plan) in scenario.listed_links() {
+        let ends = [place(&plan.ends[0], field)?, place(&plan.ends[1], field)?];
+        if ends.iter().any(|end| uplinks.contains_key(end)) {
+            describe_uplink(plan, ends, &uplinks, &mut own).map_err(|error| scenario.lines.name(field, error))?;
+        }
     }
     for (number, clone) in scenario.clones.iter().enumerate() {
         let own = place(&clone.name, ("clone", number, "name"))?;
@@ -79,7 +88,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         brokers,
         uplinks,
         links,
-        own: topology.own()?,
+        own,
         clones,
         link: scenario.links.clone(),
         capacity: scenario.capacity.clone(),
@@ -90,6 +99,22 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         domain: scenario.domain,
         seed,
     })
+}
+
+/// Gives one of a leaf's uplinks its own properties.
+fn describe_uplink(
+    plan: &LinkPlan,
+    [a, b]: [usize; 2],
+    uplinks: &BTreeMap<usize, Vec<usize>>,
+    own: &mut BTreeMap<[usize; 2], LinkPlan>,
+) -> Result<(), ScenarioError> {
+    let ([from, to], dials) = (plan.ends.clone(), |leaf, to| uplinks.get(&leaf).is_some_and(|it| it.contains(&to)));
+    ensure(dials(a, b) || dials(b, a), format!("link {from} - {to}: a leaf has links only to its `uplinks`"))?;
+    plan.check()?;
+    match !plan.is_plain() && own.insert([a.min(b), a.max(b)], plan.clone()).is_some() {
+        true => Err(ScenarioError::LinkTwice { from, to }),
+        false => Ok(()),
+    }
 }
 
 /// The initial clients, in the order in which they connect.

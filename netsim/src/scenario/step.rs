@@ -34,7 +34,8 @@ pub struct Stream {
 pub enum Step {
     /// Wait until the network has converged, then run all checks.
     Settle {
-        /// The time limit, whose excess is a violation. Default: one minute.
+        /// The time limit, whose excess is a violation. Default: one minute after the last `later` step, and after
+        /// the last delivery of a backlog.
         within_ms: Option<u64>,
     },
     /// Let time pass.

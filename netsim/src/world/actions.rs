@@ -20,7 +20,7 @@ impl World {
     fn play_one(&mut self, step: usize, action: Action) {
         match action {
             Action::Come { name, broker } => _ = self.add_client(&name, broker),
-            Action::Settle(within) => self.settle_at(step, within),
+            Action::Settle(within) => self.settle_at(step, Some(within)),
             Action::Wait(span) => self.run_for(span),
             Action::Subscribe { client, name, filter, wait } => {
                 let ticket = self.subscribe(client, &name, filter).filter(|_| wait);
@@ -68,6 +68,12 @@ impl World {
     /// Schedules an operation while other steps continue. The network does not converge before it has run.
     pub(crate) fn later(&mut self, after: Duration, order: Order) {
         self.scheduler.defer(self.now + after, order);
+    }
+
+    /// Schedules the operation of a `later` step.
+    pub(crate) fn plan(&mut self, after: Duration, order: Order) {
+        self.scheduler.planned_until = self.scheduler.planned_until.max(self.now + after);
+        self.later(after, order);
     }
 
     /// Counts the outputs of all brokers, and crashes the broker that emits this one right after it. The broker

@@ -5,6 +5,7 @@ use crate::oracle::GroundTruth;
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Graph;
 use crate::oracle::reliable::{Home, ReliableEvent};
+use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
 use crate::world::Host;
 use crate::world::network::Network;
 use crate::{Ticket, World};
@@ -107,8 +108,18 @@ impl World {
     /// # Errors
     /// [`Unsettled`] if the network has not converged within `bound` of virtual time.
     pub fn settle(&mut self, quiet: Duration, bound: Duration) -> Result<Duration, Unsettled> {
-        let start = self.now;
-        let deadline = start + bound;
+        self.converge(quiet, Some(bound))
+    }
+
+    /// Like [`World::settle`]. The default limit counts from the last `later` step. Where links or CPUs are limited, it
+    /// also starts again with each new delivery, because a backlog that drains is no fault.
+    fn converge(&mut self, quiet: Duration, within: Option<Duration>) -> Result<Duration, Unsettled> {
+        let (start, bound) = (self.now, within.unwrap_or(DEFAULT_SETTLE_TIMEOUT));
+        let deadline = |world: &World| {
+            let progress = if world.has_limited_rates() { world.metrics.latency.last_delivery } else { start };
+            within.map_or(start.max(progress).max(world.scheduler.planned_until), |_| start) + bound
+        };
+        let mut due = start + bound;
         loop {
             let next = self.scheduler.next_time();
             if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.can_leaf_attach() {
@@ -122,9 +133,10 @@ impl World {
             }
             match next {
                 None => return Err(Unsettled::Stuck { open: self.clients.open.len() }),
-                Some(next) if next > deadline => return Err(self.busy(bound)),
-                Some(_) => self.step(),
-            };
+                Some(next) if next <= due => _ = self.step(),
+                Some(_) if deadline(self) > due => due = deadline(self),
+                Some(_) => return Err(self.busy(bound)),
+            }
         }
         let took = self.scheduler.last_activity.since(start);
         self.judge();
@@ -133,14 +145,20 @@ impl World {
         Ok(took)
     }
 
+    fn has_limited_rates(&self) -> bool {
+        self.settings.capacity.is_some()
+            || self.net.edges.iter().any(|edge| edge.impairments.bandwidth.or(edge.bandwidth).is_some())
+    }
+
     /// Runs a `settle` step and records its result. Exceeding `within` is a violation.
-    pub(crate) fn settle_at(&mut self, step: usize, within: Duration) {
+    pub(crate) fn settle_at(&mut self, step: usize, within: Option<Duration>) {
         if let Some(timeout) = self.restore_detection_time() {
             self.run_for(timeout);
         }
         // Retries on distant links wait for several round trips, but the wait must stay a small part of the limit.
-        let (begin, quiet) = (self.now, QUIET_PERIOD.max(self.net.propagation_time().min(within / 25)));
-        let settled = self.settle(quiet, within).or_else(|unsettled| {
+        let longest = within.unwrap_or(DEFAULT_SETTLE_TIMEOUT) / 25;
+        let (begin, quiet) = (self.now, QUIET_PERIOD.max(self.net.propagation_time().min(longest)));
+        let settled = self.converge(quiet, within).or_else(|unsettled| {
             self.complain(format!("step {step}: {unsettled}"));
             let late = self.now.since(begin);
             self.settle(quiet, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
@@ -188,7 +206,7 @@ impl World {
         let truth = GroundTruth { paths, homes: &homes, brokers: &brokers, leaves, park };
         let crossed = self.oracle.judge(truth);
         self.advance_gap_horizons();
-        self.metrics.end_period(self.oracle.history.take_missing());
+        self.metrics.end_period(self.oracle.history.take_missing(), self.oracle.publications());
         self.check_settled();
         self.check_leaves();
         self.check_forgotten();

@@ -4,8 +4,10 @@ use crate::oracle::durable::Attempt;
 use crate::oracle::reliable::Recipient;
 use crate::oracle::replays::REPLAY;
 
+use crate::report::latency::Subscriber;
+use crate::wire::{Channel, PACKET_BYTES, Volume};
 use crate::world::SimEvent;
-use crate::world::network::link::{Channel, Connection, End, EndState, Transmission, draw};
+use crate::world::network::link::{Connection, End, EndState, Transmission, draw};
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
 use enroute_broker::output::Output;
@@ -49,9 +51,6 @@ struct Outgoing {
     leaves: Time,
 }
 
-/// The size of a packet.
-const PACKET_BYTES: u64 = 1_400;
-
 /// Draws the number of retransmission rounds for a message at a packet loss rate.
 pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
     let mut packets = if loss > 0.0 { bytes.div_ceil(PACKET_BYTES) } else { 0 };
@@ -76,6 +75,7 @@ impl World {
         if let Output::Gap { client, gap } = output {
             self.check_gap_has_cause(host, client, gap);
         }
+        self.time_consumption(host, &output);
         match output {
             Output::ReplyExt { client, .. }
             | Output::Reply { client, .. }
@@ -113,9 +113,7 @@ impl World {
             Output::Deliver { client, delivery } => match self.clients.of(client) {
                 Some(number) => {
                     let at = self.charge_output(host);
-                    if let Some(published) = self.metrics.latency.delivered(number, &delivery, at) {
-                        self.metrics.incidents.delivered(published, at);
-                    }
+                    self.metrics.count_delivery(Subscriber::Client(number), Some(number), &delivery, at);
                     let to = Recipient { client: number, host, connection: client.0, on_leaf: self.net.is_leaf(host) };
                     self.oracle.delivered(to, &delivery, self.now);
                     if let Some(workload) = &mut self.workload {
@@ -203,6 +201,21 @@ impl World {
         }
     }
 
+    /// Measures a delivery to a reader, a durable subscription or a group. A client's replay has no latency.
+    fn time_consumption(&mut self, host: usize, output: &Output) {
+        let (client, delivery) = match output {
+            Output::DeliverDurably { client, delivery, .. } => (self.clients.of(*client), delivery),
+            Output::Deliver { client, delivery } if self.readers.owns(*client) => (None, delivery),
+            _ => return,
+        };
+        let subscriber = match delivery.subscriptions.first().cloned().unwrap_or_default() {
+            name if client.is_some() && *name == *REPLAY => return,
+            name if self.oracle.groups.is_group(&name) => Subscriber::Group(name),
+            name => Subscriber::Named(host, name),
+        };
+        self.metrics.count_delivery(subscriber, client, delivery, self.now);
+    }
+
     /// Limits the open gap of a restore or a dismissal to the ids that exist now, so that it excuses no later loss.
     fn bounded(&self, gap: Gap) -> Vec<Gap> {
         if gap.until.incarnation != Gap::OPEN_INCARNATION {
@@ -260,6 +273,12 @@ impl World {
         self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
         self.send_to_deposed(link, |link| Input::Message { link, message: message.clone() });
         let idle = is_lease(&message);
+        if let Some(passage) = self.drive_wire(number, |wire, now, sink| wire.send_control(side, bytes, now, sink)) {
+            let Some(Connection { ends, broken: None, .. }) = self.net.connections.get_mut(&number) else { return };
+            let not_before = ends[1 - side].up_at;
+            let (at, channel) = (ends[side].control.push(message, passage, not_before), Channel::Control);
+            return self.schedule(at, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });
+        }
         let parcel = Outgoing { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
         self.pass(parcel, |end, transmission| end.control.send(message, transmission));
     }
@@ -287,11 +306,19 @@ impl World {
         }
         self.send_to_deposed(link, |link| Input::Event { link, frame: frame.clone() });
         self.metrics.count_event(self.now, edge, side, bytes);
+        let connection = &self.net.connections[&number];
+        if connection.wire.is_some() {
+            self.drive_wire(number, |wire, _, _| wire.send_event(side, frame, leaves));
+            return;
+        }
+        let queued_at = leaves.max(self.net.edges[edge].impairments.stalled_until);
+        let start = queued_at + connection.ends[side].events.backlog(queued_at);
+        self.metrics.count_wait((edge, &self.net.edges[edge]), side, &frame, self.now..start);
         let parcel = Outgoing { number, side, channel: Channel::Events, idle: false, bytes, leaves };
         self.pass(parcel, |end, transmission| end.events.send(frame, transmission));
     }
 
-    /// Queues a message on a connection and schedules its arrival.
+    /// Queues a message on a connection that has no wire, and schedules its arrival.
     fn pass(&mut self, parcel: Outgoing, send: impl FnOnce(&mut End, Transmission) -> Time) {
         let Outgoing { number, side, channel, idle, bytes, leaves } = parcel;
         let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);
@@ -306,11 +333,7 @@ impl World {
             not_before: connection.ends[1 - side].up_at,
         };
         let waits = transmission.now + connection.ends[side].backlog_of(channel, transmission.now);
-        self.metrics.load.add(connection.edge, side, waits, bytes);
-        if channel == Channel::Events {
-            let tally = &mut self.metrics.links[connection.edge];
-            tally.longest_wait_us = tally.longest_wait_us.max(waits.since(self.now).as_micros() as u64);
-        }
+        self.metrics.count_traffic(connection.edge, side, waits, Volume { bytes, packets: 0 });
         let arrival = send(&mut connection.ends[side], transmission);
         if connection.broken.is_none() {
             self.schedule(arrival, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });

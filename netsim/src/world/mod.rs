@@ -28,6 +28,7 @@ use crate::experiment::compare::workload::Workload;
 use crate::oracle::Oracle;
 use crate::process::Process;
 use crate::report::metrics::Metrics;
+use crate::wire::Channel;
 use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, seeded};
 use clients::Clients;
 use clients::probes::Probes;
@@ -40,7 +41,7 @@ use invariants::InvariantChecks;
 use mqtt::Mqtt;
 use network::Network;
 use network::leaf::Uplinks;
-use network::link::{Channel, Connection, EndState, draw};
+use network::link::{Connection, EndState, draw};
 use profile::Profile;
 use readers::Readers;
 use scheduler::Scheduler;
@@ -391,6 +392,8 @@ impl World {
         match event {
             SimEvent::Wake { host, generation } => self.on_wake(host, generation, at),
             SimEvent::Arrival { connection, side, channel, idle: _ } => self.on_arrival(connection, side, channel),
+            SimEvent::Transmit { connection } => self.on_transmit(connection),
+            SimEvent::SilenceEnds { edge } => self.on_silence_ends(edge),
             SimEvent::Up { connection, side } => self.on_up(connection, side),
             SimEvent::Down { connection, side } => self.on_down(connection, side),
             SimEvent::Ended { connection, side } => self.on_ended(connection, side),
@@ -446,6 +449,7 @@ impl World {
             self.net.connections.remove(&number);
         }
         if let Some(Input::Event { frame, .. }) = &input {
+            self.metrics.count_arrival((edge, &self.net.edges[edge]), 1 - side, frame, self.now);
             if let Some(workload) = &mut self.workload {
                 workload.crossed(frame, [from, host]);
             }
@@ -491,6 +495,7 @@ impl World {
             Input::LinkUp { .. } | Input::LinkDown { .. } => self.trace(host, &input),
             Input::PublishAs { event, .. } => {
                 self.metrics.latency.published(event, self.now);
+                self.metrics.extend_period(self.now);
                 self.charge_input(host, event.as_bytes().len());
             }
             Input::Event { frame, .. } => self.charge_input(host, frame.event.len()),

@@ -29,7 +29,9 @@ impl World {
         config.remote_filter_bytes = broker.profile.remote_filter_bytes;
         config.placement = self.placement(broker.id).cloned().unwrap_or_default();
         config.run.take_if(|_| broker.profile.legacy);
-        if broker.profile.metered {
+        if self.net.transport.compression.is_some() {
+            config.keep_alive = self.keep_alive_of(host);
+        } else if broker.profile.metered {
             config.keep_alive = METERED_KEEP_ALIVE;
         }
         config

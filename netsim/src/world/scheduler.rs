@@ -1,8 +1,8 @@
 //! The queue of scheduled events, which takes the place of sockets and timers.
 
 use super::network::impairments::Flap;
-use super::network::link::Channel;
 use crate::Order;
+use crate::wire::Channel;
 use enroute_broker::{ClientId, EventId, Time};
 use std::collections::BTreeMap;
 
@@ -19,6 +19,10 @@ pub(crate) enum SimEvent {
         /// Whether the message only renews a lease.
         idle: bool,
     },
+    /// The timer of a connection's wire fires.
+    Transmit { connection: u64 },
+    /// A stall ends that has made the brokers give up their link.
+    SilenceEnds { edge: usize },
     /// One side of a connection completes its handshake.
     Up { connection: u64, side: usize },
     /// One side of a broken connection detects the failure.
@@ -64,7 +68,7 @@ impl SimEvent {
             SimEvent::Wake { .. } | SimEvent::Probe { .. } | SimEvent::LinkTrusted | SimEvent::Retention { .. } => {
                 false
             }
-            SimEvent::SlowDial { .. } | SimEvent::Decide { .. } => false,
+            SimEvent::SlowDial { .. } | SimEvent::Decide { .. } | SimEvent::SilenceEnds { .. } => false,
             SimEvent::Arrival { idle, .. } => !idle,
             SimEvent::DialUplink { slow, .. } => !slow,
             _ => true,
@@ -85,6 +89,8 @@ pub(super) struct Scheduler {
     work: usize,
     /// The time of the last activity other than idle timers.
     pub(super) last_activity: Time,
+    /// The time of the last of the `later` steps so far.
+    pub(super) planned_until: Time,
     /// The operations of the queued [`SimEvent::Order`] events.
     pub(super) deferred: BTreeMap<u64, Order>,
 }

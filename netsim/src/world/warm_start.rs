@@ -197,7 +197,8 @@ impl World {
             let dial = self.hosts[hosts[dialler]].dials;
             let told = hosts.map(|host| self.hosts[host].incarnation);
             let ends = [0, 1].map(|_| End { state: EndState::Up, ..End::new(self.now) });
-            let connection = Connection { edge, dialler, dial, told, broken: None, ends };
+            let wire = self.new_wire(edge, dialler, self.now);
+            let connection = Connection { edge, dialler, dial, told, broken: None, ends, wire };
             for side in 0..2 {
                 let link = Connection::link(self.net.next_connection, side);
                 links[hosts[side]].push((link, self.neighbour(&connection, side)));

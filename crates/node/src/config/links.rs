@@ -2,19 +2,6 @@
 
 use enroute_wire::LinkFeatures;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
-
-/// From this keep-alive interval, the brokers take turns. A shorter one leaves too little time for a late heartbeat.
-pub(crate) const LONG_KEEP_ALIVE: Duration = Duration::from_secs(30);
-
-/// The keep-alive intervals of one link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeepAlive {
-    /// The interval at which this broker expects heartbeats.
-    pub(crate) expected: Duration,
-    /// The shorter of that interval and the neighbour's, which both brokers use for sending.
-    pub(crate) heartbeat: Duration,
-}
 
 /// When the events on a link between brokers are compressed. If the two brokers differ, `Off` overrides `On`, and `On`
 /// overrides `Auto`. The result holds for both directions.

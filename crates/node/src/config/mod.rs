@@ -8,23 +8,17 @@ pub(crate) mod settings;
 
 pub(crate) use enroute_session::units;
 
-use crate::config::links::{KeepAlive, LONG_KEEP_ALIVE};
 use crate::{NodeError, Settings};
 use enroute_broker::{Budget, MergingConfig, Role};
+use enroute_link::keep_alive::{self, DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, LONG_KEEP_ALIVE};
 use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, check_address, parse_address};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The valid range of [`NodeConfig::keep_alive_ms`].
-const KEEP_ALIVE_MS: RangeInclusive<u64> = 50..=60_000;
-
-const DEFAULT_KEEP_ALIVE_MS: u64 = 1_000;
 
 /// A set of defaults for the kind of network that a broker's links use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,9 +36,9 @@ pub enum LinkProfile {
 impl LinkProfile {
     /// The keep-alive interval of a configuration with this profile, which replaces only the default.
     pub(crate) fn keep_alive_ms(self, config: &NodeConfig) -> u64 {
-        match (self, config.keep_alive_ms) {
-            (LinkProfile::Metered, DEFAULT_KEEP_ALIVE_MS) => *KEEP_ALIVE_MS.end(),
-            (_, configured) => configured,
+        match self {
+            LinkProfile::Metered => keep_alive::metered_ms(config.keep_alive_ms),
+            LinkProfile::Standard => config.keep_alive_ms,
         }
     }
 }
@@ -278,15 +272,13 @@ impl NodeConfig {
         }
     }
 
-    /// The intervals of a link. `wanted_ms` is the neighbour's own interval, or 0 if it sent none. A parent adopts a
-    /// leaf's longer interval, because only the leaf knows what its uplink costs.
+    /// The intervals of a link. `wanted_ms` is the neighbour's own interval, or 0 if it sent none.
     pub(crate) fn keep_alive_with(&self, neighbour: Role, wanted_ms: u32) -> KeepAlive {
         let wanted = match wanted_ms {
             0 => self.keep_alive(),
             _ => Duration::from_millis(u64::from(wanted_ms).clamp(*KEEP_ALIVE_MS.start(), *KEEP_ALIVE_MS.end())),
         };
-        let expected = if neighbour == Role::Leaf { wanted.max(self.keep_alive()) } else { self.keep_alive() };
-        KeepAlive { expected, heartbeat: expected.min(wanted) }
+        KeepAlive::new(self.keep_alive(), wanted, neighbour == Role::Leaf)
     }
 
     /// Whether heartbeats are so rare that any other periodic traffic would cost more than they do.

@@ -2,7 +2,6 @@
 
 use crate::endpoints::compression::CompressionState;
 use crate::endpoints::liveness::Liveness;
-use crate::endpoints::window::Window;
 use crate::local::broker_label;
 use crate::queues::backlog::Queued;
 use crate::queues::batches::BatchSizer;
@@ -11,12 +10,14 @@ use crate::queues::event_queue::EventQueue;
 use crate::security::access::LeafGate;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, EventFrame, LinkId, Message, Neighbour};
+use enroute_link::window::Window;
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, Goodbye};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// The state of a link that its tasks share with the event loop.
 pub(crate) struct Link {
@@ -28,7 +29,7 @@ pub(crate) struct Link {
     pub(crate) control: ControlQueue,
     pub(crate) events: EventQueue,
     /// Present if the neighbour acknowledges probes.
-    pub(crate) window: Option<parking_lot::Mutex<Window>>,
+    pub(crate) window: Option<parking_lot::Mutex<Window<Instant>>>,
     pub(crate) compression: CompressionState,
     pub(crate) batch_sizer: BatchSizer,
     /// Present on a link to a leaf broker.

@@ -1,15 +1,10 @@
 //! Heartbeats, the detection of a dead link, and the measurement of a link's round trip and rates.
 //!
-//! 1. A link is alive while it carries bytes, even if they complete no frame. It is dead after three keep-alive
-//!    intervals and two round trips without any.
-//! 2. Each broker sends a heartbeat when it has sent no control message for an interval. With long intervals the brokers
-//!    take turns, so that one packet crosses the link in each interval.
-//! 3. A ping measures the round trip, and confirms that all earlier bytes have arrived. A link whose interval is longer
-//!    than the default is **quiet**: it is pinged only after traffic.
+//! The rules are those of [`enroute_link::keep_alive`].
 
-use crate::config::links::{KeepAlive, LONG_KEEP_ALIVE};
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
+use enroute_link::keep_alive::{CHECK_INTERVAL, KeepAlive, PING_AFTER_BYTES, PING_PAUSE};
 use enroute_session::LinkTraffic;
 use enroute_transport::ConnectionMeter;
 use parking_lot::Mutex;
@@ -19,37 +14,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-const MAX_MISSED_HEARTBEATS: u32 = 3;
-/// The longest interval between two checks. It equals the default keep-alive interval.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most that a slow round trip counts for timeouts, so that a neighbour cannot stretch them at will.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
-/// The interval between pings on a link that is not quiet.
-const PING_INTERVAL: Duration = Duration::from_secs(15);
-/// Any link is pinged when it has carried this many bytes, at most once in [`RATE_INTERVAL`]. That costs at most 2 %.
-const PING_AFTER_BYTES: u64 = 16 << 10;
 /// Fewer unconfirmed bytes than [`PING_AFTER_BYTES`] cross a link of 16 kbit/s within this time.
 const TRANSIT_TIME: Duration = Duration::from_secs(10);
 /// Fewer unconfirmed bytes than this are not a backlog.
 const MIN_BACKLOG_BYTES: u64 = 4 << 10;
 /// The time over which rates are averaged.
 const RATE_INTERVAL: Duration = Duration::from_secs(5);
-
-impl KeepAlive {
-    /// The time of the next heartbeat, given the last control messages in both directions.
-    fn heartbeat_due(self, has_dialled: bool, sent_at: Instant, heard_at: Instant) -> Instant {
-        if self.heartbeat < LONG_KEEP_ALIVE {
-            return sent_at + self.heartbeat;
-        }
-        // This is before the dialler's next turn, and after a leaf's lease request, whose response replaces it.
-        let latest = sent_at + self.heartbeat * 197 / 100;
-        if has_dialled { latest.min(sent_at.max(heard_at) + self.heartbeat) } else { latest }
-    }
-
-    fn is_quiet(self) -> bool {
-        self.heartbeat > CHECK_INTERVAL
-    }
-}
 
 /// See the [module documentation](self).
 pub(crate) struct Liveness {
@@ -192,22 +164,20 @@ impl Link {
     /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
     pub(crate) async fn silence(&self) {
         let Liveness { keep_alive, meter, reads, state, .. } = &self.liveness;
-        let period = keep_alive.expected.min(CHECK_INTERVAL);
+        let period = keep_alive.check_period();
         let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.tick().await;
         loop {
             let reads: u64 = reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
             let progress = reads + meter.as_ref().map_or(0, ConnectionMeter::progress);
-            // Whole checks only, so that the round trip of a fast link adds none.
-            let round_trips = period * (2 * self.liveness.round_trip()).div_duration_f64(period) as u32;
             let silence = {
                 let mut state = state.lock();
                 state.silence = if progress == state.progress { state.silence + period } else { Duration::ZERO };
                 state.progress = progress;
                 state.silence
             };
-            if silence >= keep_alive.expected * MAX_MISSED_HEARTBEATS + round_trips {
+            if silence >= keep_alive.timeout(self.liveness.round_trip()) {
                 return;
             }
             self.sample_traffic();
@@ -248,9 +218,9 @@ impl Link {
             // After a failure, the next round opens the stream.
             let _ = pinger.renew().await;
             loop {
-                tokio::time::sleep(RATE_INTERVAL).await; // sleep: the pause between pings
-                let is_busy = self.bytes().iter().zip(bytes).any(|(now, before)| now - before >= PING_AFTER_BYTES);
-                if is_busy || !self.liveness.keep_alive.is_quiet() && answered_at.elapsed() >= PING_INTERVAL {
+                tokio::time::sleep(PING_PAUSE).await; // sleep: the pause between pings
+                let carried = [0, 1].map(|direction| self.bytes()[direction] - bytes[direction]);
+                if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), carried) {
                     break;
                 }
             }
@@ -278,32 +248,5 @@ impl Link {
         self.confirm(bytes[0], best_effort);
         report(took).await;
         bytes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The seconds at which the dialler and the other broker send their heartbeats on an idle link.
-    fn heartbeats(interval_seconds: u64, until_seconds: u64) -> [Vec<u64>; 2] {
-        let (interval, start) = (Duration::from_secs(interval_seconds), Instant::now());
-        let keep_alive = KeepAlive { expected: interval, heartbeat: interval };
-        let (mut sent_at, mut times) = ([start; 2], [Vec::new(), Vec::new()]);
-        loop {
-            let due = [0, 1].map(|side| keep_alive.heartbeat_due(side == 0, sent_at[side], sent_at[1 - side]));
-            let side = usize::from(due[1] < due[0]);
-            if due[side] > start + Duration::from_secs(until_seconds) {
-                return times;
-            }
-            sent_at[side] = due[side];
-            times[side].push((due[side] - start).as_secs());
-        }
-    }
-
-    #[test]
-    fn the_brokers_take_turns_only_with_a_long_interval() {
-        assert_eq!(heartbeats(2, 6), [[2, 4, 6], [2, 4, 6]]);
-        assert_eq!(heartbeats(60, 360), [[60, 178, 296], [118, 236, 354]]);
     }
 }

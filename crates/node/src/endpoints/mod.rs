@@ -5,4 +5,3 @@ pub(crate) mod compression;
 pub(crate) mod link;
 pub(crate) mod liveness;
 pub(crate) mod ping;
-pub(crate) mod window;

@@ -2,9 +2,9 @@
 //! renewals, and expands compressed blocks. The reader of a stream sees only ordinary frames.
 
 use crate::config::links::Compression;
-use crate::endpoints::compression::Decompressor;
 use crate::endpoints::link::Link;
 use bytes::Bytes;
+use enroute_link::compression::Decompressor;
 use enroute_wire::{Frame, FrameReader, Kind, LinkFrame, Traffic, WireError};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl LinkFrames {
                 link.events.wake();
             }
             LinkFrame::Compressed(block) if link.compression.mode != Compression::Off => {
-                let decompressor = self.decompressor.get_or_insert_with(Decompressor::new);
+                let decompressor = self.decompressor.get_or_insert_default();
                 link.compression.received.add(decompressor.decompress(&block, &mut self.expanded)?, block.len());
             }
             LinkFrame::Renewal(invitation) => _ = link.renewals.try_send(Bytes::copy_from_slice(&invitation)),

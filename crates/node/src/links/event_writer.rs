@@ -1,26 +1,26 @@
-//! The task that writes a link's events. It follows the link's [window](crate::endpoints::window), and
+//! The task that writes a link's events. It follows the link's [window](enroute_link::window), and
 //! compresses when that pays.
 
 use crate::config::links::Compression;
-use crate::endpoints::compression::Compressor;
 use crate::endpoints::link::{Link, add};
-use crate::endpoints::window::Allowance;
 use crate::links::{TaskEnd, finish};
 use crate::queues::event_queue::Fill;
 use bytes::BytesMut;
 use enroute_broker::Role;
+use enroute_link::compression::{Compressor, MIN_FIRST_COMPRESSED_BYTES};
+use enroute_link::window::Allowance;
 use enroute_wire::LinkFrame;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// In automatic mode, only a write of this size creates the compression context. A parent that sends its many leaf
-/// brokers little but acknowledgements then needs no memory for it.
-const MIN_FIRST_COMPRESSED_BYTES: usize = 1 << 10;
+/// Limits the links to leaves that have their own context, because those would take most of a large hub's memory.
+static LEAF_CONTEXTS: Semaphore = Semaphore::const_new(64);
 
 pub(super) async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, writer: W) -> TaskEnd {
-    let mut writer = EventWriter { link: &link, writer, compressor: None };
+    let mut writer = EventWriter { link: &link, writer, compressor: None, leaf_context: None };
     match writer.run().await {
         Ok(()) => finish(writer.writer).await,
         Err(error) => TaskEnd::Broken(error.to_string()),
@@ -31,6 +31,7 @@ struct EventWriter<'a, W> {
     link: &'a Link,
     writer: W,
     compressor: Option<Compressor>,
+    leaf_context: Option<SemaphorePermit<'static>>,
 }
 
 impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
@@ -79,7 +80,14 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
 
     async fn write_compressed(&mut self, frames: &[u8]) -> io::Result<()> {
         let mut blocks = BytesMut::new();
-        let new = if self.link.neighbour.role == Role::Leaf { Compressor::for_leaf } else { Compressor::new };
+        let new = || {
+            let is_leaf = self.link.neighbour.role == Role::Leaf;
+            self.leaf_context = is_leaf.then(|| LEAF_CONTEXTS.try_acquire().ok()).flatten();
+            match is_leaf && self.leaf_context.is_none() {
+                true => Compressor::with_shared_context(),
+                false => Compressor::with_own_context(),
+            }
+        };
         self.compressor.get_or_insert_with(new).compress(frames, &mut blocks)?;
         self.link.compression.sent.add(frames.len(), blocks.len());
         self.count_sent(frames.len(), frames.len());

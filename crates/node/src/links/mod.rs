@@ -18,7 +18,6 @@ use crate::endpoints::compression::CompressionState;
 use crate::endpoints::link::{Counts, Link, add};
 use crate::endpoints::liveness::Liveness;
 use crate::endpoints::ping::Pinger;
-use crate::endpoints::window::Window;
 use crate::frames::{FramedReader, ReadError, write};
 use crate::invitation::Invitation;
 use crate::links::event_writer::write_events;
@@ -38,6 +37,7 @@ use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
 use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of, is_housekeeping};
+use enroute_link::window::Window;
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use libp2p::PeerId;
@@ -136,7 +136,7 @@ pub(crate) async fn run(
         liveness: Liveness::new(keep_alive, round_trip, [control.reads(), data.reads()], meter),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
-        window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
+        window: features.contains(LinkFeatures::PROBES).then(|| Window::default().into()),
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         gate,
         renewals,

@@ -56,7 +56,7 @@ pub(crate) enum Command {
         #[arg(long)]
         unit: Option<String>,
     },
-    /// Fail each link in turn, and report the losses and latencies.
+    /// Fail each link in turn, and rank the failures by the deliveries that are missing or late.
     ///
     /// The exit codes are those of `run`.
     FailEach {

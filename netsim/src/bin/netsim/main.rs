@@ -7,7 +7,7 @@ use clap::Parser;
 use enroute_netsim::fleet::{Plan, simulate};
 use enroute_netsim::import::Import;
 use enroute_netsim::{
-    Comparison, Difference, Explore, Explored, Extended, Failures, Report, Run, Scenario, ScenarioError, ScheduleKind,
+    Comparison, Difference, Explore, Explored, Extended, Findings, Ranking, Run, Scenario, ScenarioError, ScheduleKind,
     Sweep, Swept, WideArea,
 };
 use serde::Serialize;
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
             Err(failure) => Err(failure),
         },
         Command::Run { file, seed, leaves, json, trace, html, csv } => match Plan::read(&file, leaves, seed) {
-            Ok(None) => run(file, seed, trace, html, csv).map(|it| print(&it, json, it.report.is_good())),
+            Ok(None) => run(file, seed, trace, html, csv).map(|it| print(&it, json, it.is_good())),
             Ok(Some(_)) if trace.is_some() || html.is_some() || csv.is_some() => Err(Failure::FleetOutput),
             Ok(Some(plan)) => {
                 let report = simulate(&plan);
@@ -141,13 +141,13 @@ fn import(file: &Path, import: &Import) -> Result<(), Failure> {
     Ok(())
 }
 
-fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf>) -> Result<Failures, Failure> {
+fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf>) -> Result<Ranking, Failure> {
     let wrong = |error| Failure::Scenario { path: file.to_owned(), error };
     let scenario = Scenario::read(file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
-    let failures = progress(|told| enroute_netsim::fail_each(scenario, seed, brokers, told)).map_err(wrong)?;
+    let failures = progress(|told| Ranking::of(scenario, seed, brokers, told)).map_err(wrong)?;
     if let Some(path) = html {
-        write(path, |path| std::fs::write(path, enroute_netsim::html::failures_page(&failures)))?;
+        write(path, |path| std::fs::write(path, failures.page()))?;
     }
     Ok(failures)
 }
@@ -192,7 +192,7 @@ fn run(
     trace: Option<PathBuf>,
     html: Option<PathBuf>,
     csv: Option<PathBuf>,
-) -> Result<Extended<Report>, Failure> {
+) -> Result<Findings, Failure> {
     let wrong = |error| Failure::Scenario { path: file.clone(), error };
     let scenario = Scenario::read(&file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
@@ -204,14 +204,14 @@ fn run(
     run.world_mut().set_progress(Box::new(|time, publications| {
         show_progress(format_args!("{:.1} s of virtual time, {publications} publications", time.0 as f64 / 1e6));
     }));
-    let report = run.run_extended();
+    let report = run.run_with_usage();
     show_progress("");
     let report = report.map_err(wrong)?;
     if let Some(path) = html {
-        write(path, |path| std::fs::write(path, enroute_netsim::html::page(&report.report)))?;
+        write(path, |path| std::fs::write(path, report.page()))?;
     }
     if let Some(folder) = csv {
-        write(folder, |folder| enroute_netsim::export::write(&report.report, folder))?;
+        write(folder, |folder| report.export(folder))?;
     }
     Ok(report)
 }

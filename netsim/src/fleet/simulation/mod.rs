@@ -2,6 +2,7 @@
 //!
 //! A [`World`](crate::World) compares each step with the whole network, and its tiny log segments provoke faults. This
 //! simulation predicts costs instead. It drives the same core as the daemon would, and checks only what clients see.
+//! Both count the bytes of a link with the same [model](crate::wire).
 
 mod clock;
 mod gateway;
@@ -13,6 +14,7 @@ mod network;
 use super::plan::Usage;
 use super::report::Month;
 use super::{Action, DRAIN_TIMEOUT, FleetReport, Measurement, Plan, script};
+use crate::report::usage::HOURS_PER_MONTH;
 use enroute_broker::{EventFrame, Input, InputExt, Message};
 use network::Network;
 use std::time::Duration;
@@ -22,9 +24,6 @@ const STAGGER: Duration = Duration::from_millis(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The monthly estimate simulates at most so many sites.
 const ESTIMATED_SITES: usize = 10;
-const HOURS_PER_MONTH: f64 = 30.0 * 24.0;
-/// The IPv4 and TCP headers of a packet and of its acknowledgement.
-const PACKET_HEADER_BYTES: u64 = 2 * 52;
 
 /// A message on a link.
 enum Frame {
@@ -63,7 +62,7 @@ fn estimate(plan: &Plan, usage: Usage, violations: &mut Vec<String>) -> Month {
     let [before, after] = [join.chain(hour.clone()).collect(), hour].map(|actions| {
         let log_bytes = measure(&mut network, "hour", actions).hubs[0].log_bytes;
         let traffic = network.traffic();
-        let with_headers = traffic.iter().map(|it| it.bytes + it.packets * PACKET_HEADER_BYTES).sum();
+        let with_headers = traffic.iter().map(|it| it.with_headers()).sum();
         [traffic.iter().map(|it| it.bytes).sum(), with_headers, log_bytes]
     });
     violations.extend(network.ledger.outcome(Vec::new()).violations);

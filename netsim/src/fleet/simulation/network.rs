@@ -4,10 +4,11 @@ use super::clock::WallClock;
 use super::gateway::Gateway;
 use super::invitation::Invitation;
 use super::log::Log;
-use super::meter::{Meter, Traffic};
+use super::meter::Meter;
 use super::{Frame, Stimulus};
 use crate::fleet::{ClockError, Gaps, HUBS, HubUsage, Ledger, Plan, name};
 use crate::process::Process;
+use crate::wire::Volume;
 use crate::{Random, seeded};
 use enroute_broker::output::Output;
 use enroute_broker::{
@@ -220,7 +221,7 @@ impl<'a> Network<'a> {
     }
 
     /// The traffic of each measured uplink so far.
-    pub(super) fn traffic(&mut self) -> Vec<Traffic> {
+    pub(super) fn traffic(&mut self) -> Vec<Volume> {
         self.hosts.iter_mut().filter_map(|host| Some(host.meter.as_mut()?.read(self.now))).collect()
     }
 
@@ -346,7 +347,7 @@ impl Network<'_> {
         let (link, delay) = (LinkId(self.last_number), self.delay(dialler));
         self.links.insert(link, [dialler, hub]);
         if let Some(meter) = &mut self.hosts[dialler].meter {
-            meter.connect(self.plan.is_closed(), self.now);
+            meter.connect(self.plan, self.now);
         }
         for (own, other, role) in [(dialler, hub, roles[0]), (hub, dialler, roles[1])] {
             let neighbour = Neighbour {

@@ -1,8 +1,8 @@
 //! The map of the network.
 
 use super::escape;
+use crate::Report;
 use crate::report::html::layout::{Point, layout};
-use crate::{LinkLine, Report};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -16,8 +16,8 @@ const MARGIN: f64 = 40.0;
 const MAX_LABELS: usize = 150;
 const MAX_LABELS_IF_CROWDED: usize = 30;
 
-/// Draws brokers and links. `weigh` returns a link's emphasis and its tooltip.
-pub(super) fn draw_map(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLine) -> (f64, String)) {
+/// Draws brokers and links. Each link has a weight and a tooltip. The scale ends at the largest weight, or at 1.
+pub(super) fn draw_map(page: &mut String, report: &Report, weights: &[(f64, String)]) {
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
     for name in report.tables.iter().map(|line| &line.broker).chain(report.links.iter().flat_map(|line| &line.ends)) {
         let next = places.len();
@@ -34,7 +34,7 @@ pub(super) fn draw_map(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkL
         degrees[end] += 1;
     }
     let _ = write!(page, "<svg viewBox=\"0 0 {} {}\">", SIZE[0], SIZE[1]);
-    draw_links(page, report, &links, &points, weigh);
+    draw_links(page, report, &links, &points, weights);
     let radius = (9.0 - (places.len() as f64).ln()).clamp(1.5, 6.0);
     let mut names: Vec<(&str, usize)> = places.into_iter().collect();
     for &(name, place) in &names {
@@ -51,15 +51,8 @@ pub(super) fn draw_map(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkL
     page.push_str("</svg>\n");
 }
 
-fn draw_links(
-    page: &mut String,
-    report: &Report,
-    links: &[[usize; 2]],
-    points: &[Point],
-    weigh: &dyn Fn(&LinkLine) -> (f64, String),
-) {
-    let weights: Vec<(f64, String)> = report.links.iter().map(weigh).collect();
-    let most = weights.iter().map(|(weight, _)| *weight).fold(1e-9, f64::max);
+fn draw_links(page: &mut String, report: &Report, links: &[[usize; 2]], points: &[Point], weights: &[(f64, String)]) {
+    let most = weights.iter().map(|(weight, _)| *weight).fold(1.0, f64::max);
     let thin = (5.0 - (links.len() as f64).ln() * 0.55).clamp(0.4, 2.0);
     // Draw the emphasised links on top.
     let mut order: Vec<usize> = (0..links.len()).collect();

@@ -5,12 +5,13 @@ mod failures;
 mod layout;
 mod map;
 mod plots;
+mod usage;
 
 pub use failures::page as failures_page;
+pub(crate) use failures::render as ranking_page;
 
 use crate::report::print::milliseconds;
-use crate::{LinkLine, Report};
-use map::draw_map;
+use crate::{Findings, LinkLine, Report};
 use plots::{Row, bars, delays, over_time};
 use std::fmt::Write;
 
@@ -18,6 +19,11 @@ const STYLE: &str = include_str!("style.css");
 
 /// Renders a report as an HTML page.
 pub fn page(report: &Report) -> String {
+    render(report, None)
+}
+
+/// The same with the usage of the links, if it was measured.
+pub(super) fn render(report: &Report, findings: Option<&Findings>) -> String {
     let verdict = if report.is_good() { "all checks passed" } else { "checks failed" };
     let mut page = begin(&report.name, verdict);
     let time = if report.real { "real time" } else { "virtual time" };
@@ -33,18 +39,15 @@ pub fn page(report: &Report) -> String {
     tiles(&mut page, &summary(report));
     list(&mut page, "wrong", &report.complaints);
     list(&mut page, "overloaded", &report.overloaded());
-    let bytes = |line: &LinkLine| line.tally.event_bytes;
-    heading(
-        &mut page,
-        "Network",
-        "Wider and redder links carried more event traffic. Hover over a link or broker for its figures.",
-    );
-    draw_map(&mut page, report, &|line| (bytes(line) as f64, format!("{} event bytes", bytes(line))));
+    usage::network(&mut page, report, findings);
+    if let Some(findings) = findings {
+        usage::links(&mut page, findings);
+    }
     busiest(&mut page, report);
     heading(
         &mut page,
         "Traffic over time",
-        "Total traffic on all links. Red areas are outages after faults. The scenario's steps are below the axis.",
+        "The uncompressed frames on all links. Red areas are outages after faults. The scenario's steps are below the axis.",
     );
     over_time(&mut page, report);
     heading(&mut page, "Latency", "The time from publication to delivery.");
@@ -98,6 +101,16 @@ fn list(page: &mut String, class: &str, lines: &[String]) {
         let items: String = lines.iter().map(|line| format!("<li>{}</li>", escape(line))).collect();
         let _ = writeln!(page, "<ul class=\"{class}\">{items}</ul>");
     }
+}
+
+fn table(page: &mut String, class: &str, head: &[&str], rows: &[Vec<String>]) {
+    let head: String = head.iter().map(|cell| format!("<th>{cell}</th>")).collect();
+    let _ = writeln!(page, "<table class=\"{class}\"><tr>{head}</tr>");
+    for row in rows {
+        let cells: String = row.iter().map(|cell| format!("<td>{}</td>", escape(cell))).collect();
+        let _ = writeln!(page, "<tr>{cells}</tr>");
+    }
+    page.push_str("</table>\n");
 }
 
 fn heading(page: &mut String, title: &str, note: &str) {
@@ -203,16 +216,17 @@ mod tests {
         let text = "
             name = 'a <b> & c'
             topology = { names = ['<i>', 'b', 'c', 'd'], shape = 'ring' }
+            links = { bandwidth = 2_000, compression = 'off' }
             clients_per_broker = 1
             subscriptions_per_client = 1
             step = [{ do = 'settle' }, { do = 'publish', count = 50, gap_us = 10000 }, { do = 'settle' }]";
         let scenario = Scenario::parse(text).expect("a scenario");
         let run = Run::new(scenario.clone(), 1).expect("a good scenario");
-        let page = page(&run.run().expect("a good scenario"));
+        let page = run.run_with_usage().expect("a good scenario").page();
         check(&page);
         assert!(page.matches("<rect").count() > 30 && page.contains("1.00 times the shortest"), "{page}");
         assert!(!page.contains("<i>&lt;") && page.contains("&lt;i&gt;"), "{page}");
-        for title in ["time (s)", "latency (ms, logarithmic)", "deliveries", "events", "filters"] {
+        for title in ["time (s)", "latency (ms, logarithmic)", "deliveries", "events", "filters", "waiting"] {
             assert!(page.contains(&format!(">{title}</text>")), "no axis is titled {title}");
         }
         let failures = fail_each(scenario, 1, false, |_, _| {}).expect("a good scenario");

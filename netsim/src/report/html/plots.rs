@@ -3,11 +3,12 @@
 use super::axes::{self, Tick, linear_ticks, round_numbers};
 use super::escape;
 use crate::Report;
+use crate::report::findings::size;
 use crate::report::print::milliseconds;
 use std::fmt::Write;
 
 /// The widths of a plot and of its bar labels, in pixels.
-const WIDTH: f64 = 1040.0;
+pub(super) const WIDTH: f64 = 1040.0;
 const LABEL_WIDTH: f64 = 260.0;
 /// The width of the longest bar, which leaves room for its figures.
 const BAR_WIDTH: f64 = WIDTH - LABEL_WIDTH - 190.0;
@@ -76,7 +77,7 @@ pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize, title: &s
 }
 
 /// The ticks of an axis of counts. `place` gives the coordinate of a value.
-fn whole_ticks(max: f64, place: impl Fn(f64) -> f64) -> Vec<Tick> {
+pub(super) fn whole_ticks(max: f64, place: impl Fn(f64) -> f64) -> Vec<Tick> {
     linear_ticks(max).into_iter().map(|value| (place(value), grouped(value as u64))).collect()
 }
 
@@ -97,13 +98,6 @@ pub(super) fn grouped(number: u64) -> String {
     digits.chars().enumerate().flat_map(comma).collect()
 }
 
-/// Formats bytes per second with a suitable unit.
-fn rate(bytes: f64) -> String {
-    let (unit, size) =
-        [("GB/s", 1e9), ("MB/s", 1e6), ("kB/s", 1e3)].into_iter().find(|it| bytes >= it.1).unwrap_or(("B/s", 1.0));
-    format!("{:.1} {unit}", bytes / size)
-}
-
 /// The most steps that get a label.
 const MAX_LABELS: usize = 24;
 
@@ -119,23 +113,23 @@ pub(super) fn over_time(page: &mut String, report: &Report) {
         "<p class=\"key\"><span><i class=\"b0\"></i>control</span><span><i class=\"b3\"></i>events</span></p><svg viewBox=\"0 0 {WIDTH} {height}\">"
     );
     outages(page, report, &at, [top, bottom]);
-    for series in 0..2 {
+    for (series, colour) in [(0, 0), (1, 3)] {
         let point = |(second, bytes): (usize, &[u64; 2])| {
             let y = bottom - bytes[series] as f64 / most * (bottom - top);
             format!("{:.1},{y:.1}", at(second as f64 + 0.5))
         };
         let points: Vec<String> = report.seconds.iter().enumerate().map(point).collect();
-        let _ = write!(page, "<polyline class=\"l{series}\" points=\"{}\"/>", points.join(" "));
+        let _ = write!(page, "<polyline class=\"l{colour}\" points=\"{}\"/>", points.join(" "));
     }
     axes::horizontal(page, [left, at(end)], bottom, &whole_ticks(end, at), "time (s)");
-    let tick = |bytes: f64| (bottom - bytes / most * (bottom - top), rate(bytes));
+    let tick = |bytes: f64| (bottom - bytes / most * (bottom - top), format!("{}/s", size(bytes as u64)));
     axes::vertical(page, left, [top, bottom], &linear_ticks(most).into_iter().map(tick).collect::<Vec<_>>(), "traffic");
     steps(page, report, &at, bottom + axes::HEIGHT);
     page.push_str("</svg>\n");
 }
 
 /// Shades the outage after each fault.
-fn outages(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, [top, bottom]: [f64; 2]) {
+pub(super) fn outages(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, [top, bottom]: [f64; 2]) {
     for incident in &report.incidents {
         let from = at(incident.at_us as f64 / 1e6);
         let width = at((incident.at_us + incident.outage_us) as f64 / 1e6) - from;

@@ -1,8 +1,9 @@
 //! Temporary impairments of a link: extra delay, less bandwidth, stalls and flapping.
 
+use super::round_trip::round_trip;
 use crate::World;
+use crate::wire::Channel;
 use crate::world::SimEvent;
-use crate::world::network::link::Channel;
 use enroute_broker::Time;
 use std::time::Duration;
 
@@ -15,8 +16,21 @@ pub(crate) struct Impairments {
     pub(crate) bandwidth: Option<u64>,
     /// Nothing is sent before this time.
     pub(crate) stalled_until: Time,
+    /// The start of the stalls that last until then without a pause.
+    stalled_since: Time,
+    /// Set during a stall that outlasts the heartbeat timeout. The link then counts as cut.
+    pub(crate) silence: Option<Silence>,
     /// Counts the starts and stops of flapping, so that a superseded `Flap` is ignored.
     flapping: u64,
+}
+
+/// The faults of a silent link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Silence {
+    /// It works again when the stall ends.
+    Stalled,
+    /// It has also been cut.
+    Cut,
 }
 
 impl Impairments {
@@ -47,16 +61,47 @@ impl World {
         self.net.slowest = self.net.slowest.max(delay[0]).max(delay[1]);
         self.trace_link(link, &("slow", delay, bandwidth));
         self.note_incident(link, "slow");
+        self.update_wires(link);
     }
 
-    /// Blocks a link for a while without closing it.
+    /// Blocks a link for a while without closing it. If the scenario has heartbeats, the brokers give up a link that is
+    /// blocked for too long.
     pub fn stall(&mut self, link: usize, span: Duration) {
-        let until = self.now + span;
-        self.net.edges[link].impairments.stalled_until = self.net.edges[link].impairments.stalled_until.max(until);
-        self.net.stalled_until = self.net.stalled_until.max(until);
+        let (until, impairments) = (self.now + span, &mut self.net.edges[link].impairments);
+        if impairments.stalled_until < self.now {
+            impairments.stalled_since = self.now;
+        }
+        impairments.stalled_until = impairments.stalled_until.max(until);
+        let Impairments { stalled_since, stalled_until, .. } = *impairments;
         self.trace_link(link, &("stalled", span));
         self.note_incident(link, "stall");
+        let timeout = |side| self.keep_alive_at(link, side).timeout(round_trip(&self.net.edges[link]));
+        let noticed = [0, 1].map(|side| (stalled_since + timeout(side)).min(stalled_until));
+        if self.net.transport.has_heartbeats() && noticed != [stalled_until; 2] {
+            return self.silence(link, noticed);
+        }
+        self.update_wires(link);
+        self.net.stalled_until = self.net.stalled_until.max(until);
         self.schedule(until + self.net.propagation_time(), SimEvent::LinkTrusted);
+    }
+
+    /// Treats a stall as a cut that the ends notice at these times, and that is repaired when the stall ends.
+    fn silence(&mut self, link: usize, noticed: [Time; 2]) {
+        let edge = &mut self.net.edges[link];
+        let was_cut = std::mem::replace(&mut edge.cut, true);
+        edge.impairments.silence.get_or_insert(if was_cut { Silence::Cut } else { Silence::Stalled });
+        let until = edge.impairments.stalled_until;
+        self.oracle.disturb();
+        self.note_cuts();
+        self.break_connections(|_, connection| connection.edge == link, Some(noticed));
+        self.schedule(until, SimEvent::SilenceEnds { edge: link });
+    }
+
+    pub(crate) fn on_silence_ends(&mut self, link: usize) {
+        let impairments = &mut self.net.edges[link].impairments;
+        if impairments.stalled_until <= self.now && impairments.silence.take() == Some(Silence::Stalled) {
+            self.repair(link);
+        }
     }
 
     /// Cuts and heals a link `times` times while the simulation continues.
@@ -93,8 +138,10 @@ impl World {
 
     /// Ends a link's slowness and flapping. A stall continues until its end.
     pub(crate) fn lift_impairments(&mut self, link: usize) {
-        let Impairments { stalled_until, flapping, .. } = self.net.edges[link].impairments;
-        self.net.edges[link].impairments =
-            Impairments { stalled_until, flapping: flapping + 1, ..Impairments::default() };
+        let impairments = &mut self.net.edges[link].impairments;
+        impairments.flapping += 1;
+        if (std::mem::take(&mut impairments.delay), impairments.bandwidth.take()) != ([0; 2], None) {
+            self.update_wires(link);
+        }
     }
 }

@@ -5,6 +5,7 @@ use crate::oracle::loss::Cause;
 use crate::oracle::requests::belongs_to_request;
 use crate::process::Process;
 use crate::world::SimEvent;
+use crate::world::network::impairments::Silence;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
 use crate::world::storage::is_clock_set;
@@ -219,13 +220,13 @@ impl World {
         let answered = self.after([delay, 2 * delay]);
         let comes = answered + Duration::from_micros(delay);
         let ends = [0, 1].map(|end| End::new(if end == side { comes } else { answered }));
-        let number = self.net.next_connection;
+        let (wire, number) = (self.new_wire(edge, side, comes), self.net.next_connection);
         self.net.next_connection += 1;
         for (side, end) in ends.iter().enumerate() {
             self.schedule(end.up_at, SimEvent::Up { connection: number, side });
         }
         let told = self.net.edges[edge].hosts.map(|host| self.hosts[host].incarnation);
-        self.net.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends });
+        self.net.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends, wire });
     }
 
     pub(crate) fn on_up(&mut self, number: u64, side: usize) {
@@ -276,6 +277,7 @@ impl World {
     /// Closes one end of a connection at its broker's request.
     pub(crate) fn close_end(&mut self, number: u64, side: usize, again: bool) {
         self.invalidate_links();
+        self.drive_wire(number, |wire, now, sink| wire.finish(side, now, sink));
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         connection.ends[side].state = EndState::Closed;
         let edge = connection.edge;
@@ -292,6 +294,7 @@ impl World {
 
     pub(crate) fn on_ended(&mut self, number: u64, side: usize) {
         self.invalidate_links();
+        self.drive_wire(number, |wire, now, sink| wire.finish(side, now, sink));
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         if connection.broken.is_some() {
             return;
@@ -336,13 +339,15 @@ impl World {
     /// Cuts a link. Messages in flight are lost, each end detects the failure after its own delay, and dials fail until
     /// [`World::heal`].
     pub fn cut(&mut self, link: usize) {
-        if !self.net.edges[link].cut {
+        if let Some(silence) = &mut self.net.edges[link].impairments.silence {
+            *silence = Silence::Cut;
+        } else if !self.net.edges[link].cut {
             self.oracle.disturb();
             self.trace_link(link, &"cut");
             self.note_incident(link, "cut");
             self.net.edges[link].cut = true;
             self.note_cuts();
-            self.break_connections(|_, connection| connection.edge == link);
+            self.break_connections(|_, connection| connection.edge == link, None);
         }
     }
 
@@ -353,6 +358,10 @@ impl World {
     }
 
     pub(crate) fn repair(&mut self, link: usize) {
+        if let Some(silence) = &mut self.net.edges[link].impairments.silence {
+            *silence = Silence::Stalled;
+            return;
+        }
         if !self.net.edges[link].cut {
             return;
         }
@@ -445,7 +454,7 @@ impl World {
 
     fn break_ends(&mut self, ends: &[(u64, usize)]) {
         let numbers: BTreeSet<u64> = ends.iter().map(|&(number, _)| number).collect();
-        self.break_connections(|number, _| numbers.contains(&number));
+        self.break_connections(|number, _| numbers.contains(&number), None);
     }
 
     /// Discards the end of a crashed broker, with its messages in flight.
@@ -455,8 +464,8 @@ impl World {
         connection.ends[side].state = EndState::Gone;
         connection.ends[side].control.clear();
         let (begun, untouched) = connection.ends[side].events.break_at(Time(0));
-        let edge = connection.edge;
-        for frame in begun.into_iter().chain(untouched) {
+        let (edge, queued) = (connection.edge, connection.wire.as_mut().map(|it| it.wire.take_unsent(side)));
+        for frame in begun.into_iter().chain(untouched).chain(queued.unwrap_or_default()) {
             self.lose_event(edge, side, &frame);
         }
     }
@@ -471,8 +480,8 @@ impl World {
         }
     }
 
-    /// Breaks the intact connections that `which` selects.
-    fn break_connections(&mut self, which: impl Fn(u64, &Connection) -> bool) {
+    /// Breaks the intact connections that `which` selects. Their ends notice that at the given times, or at drawn ones.
+    pub(super) fn break_connections(&mut self, which: impl Fn(u64, &Connection) -> bool, noticed: Option<[Time; 2]>) {
         let whole = |(&number, connection): (&u64, &Connection)| {
             (connection.broken.is_none() && which(number, connection)).then_some(number)
         };
@@ -480,12 +489,13 @@ impl World {
         self.invalidate_links();
         for number in numbers {
             for side in 0..2 {
-                let at = self.after(self.settings.link.detection_us);
+                let at = noticed.map_or_else(|| self.after(self.settings.link.detection_us), |at| at[side]);
                 self.schedule(at, SimEvent::Down { connection: number, side });
             }
             if let Some(connection) = self.net.connections.get_mut(&number) {
                 connection.broken = Some(self.now);
             }
+            self.drive_wire(number, |wire, now, sink| wire.set_line(None, now, sink));
         }
         self.net.record_reachability(self.now);
     }
@@ -500,11 +510,15 @@ impl World {
         connection.ends[side].state = EndState::Gone;
         connection.ends[side].control.clear();
         let (mut lost, mut unsent) = connection.ends[side].events.break_at(broken);
+        // The transport had accepted some events that never left the machine. A wire knows which.
+        let taken = match connection.wire {
+            Some(_) => unsent.len(),
+            None => crate::world::network::link::draw(&mut self.random, [0, unsent.len() as u64]) as usize,
+        };
+        unsent.extend(connection.wire.iter_mut().flat_map(|it| it.wire.take_unsent(side)));
         if connection.is_over() {
             self.net.connections.remove(&number);
         }
-        // The transport had accepted some events that never left the machine.
-        let taken = crate::world::network::link::draw(&mut self.random, [0, unsent.len() as u64]) as usize;
         let kept = if state == EndState::Up { unsent.split_off(taken) } else { Vec::new() };
         lost.append(&mut unsent);
         for frame in &lost {

@@ -8,7 +8,9 @@
 use crate::scenario::error::ensure;
 use crate::scenario::link_plan::MAX_DELAY_US;
 use crate::scenario::units::{rate, whole};
+use crate::wire::{Channel, Passage};
 use crate::world::network::impairments::Impairments;
+use crate::world::network::transport::TimedWire;
 use crate::{LinkPlan, Random, ScenarioError};
 use enroute_broker::{EventFrame, LinkId, Message, Time};
 use rand::RngExt;
@@ -169,13 +171,6 @@ impl Edge {
     }
 }
 
-/// The two streams of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Channel {
-    Control,
-    Events,
-}
-
 /// The state of one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EndState {
@@ -202,6 +197,8 @@ pub(crate) struct Connection {
     /// The time at which it broke.
     pub(crate) broken: Option<Time>,
     pub(crate) ends: [End; 2],
+    /// Present if the scenario counts the bytes on the wire. The pipes then hold only what it has written.
+    pub(crate) wire: Option<Box<TimedWire>>,
 }
 
 /// One end of a connection, with the messages that it has in flight.
@@ -303,7 +300,12 @@ impl<T> Pipe<T> {
         };
         self.free_at = Time(start.0.saturating_add(duration));
         let arrival = Time(self.free_at.0.saturating_add(transmission.delay));
-        self.last_arrival = arrival.max(transmission.not_before).max(self.last_arrival);
+        self.push(what, Passage { start, arrival }, transmission.not_before)
+    }
+
+    /// Like [`Pipe::send`], for a message whose passage is known.
+    pub(crate) fn push(&mut self, what: T, Passage { start, arrival }: Passage, not_before: Time) -> Time {
+        self.last_arrival = arrival.max(not_before).max(self.last_arrival);
         self.in_flight.push_back((start, what));
         self.last_arrival
     }

@@ -8,6 +8,7 @@ pub(crate) mod mesh;
 mod round_trip;
 mod signatures;
 mod spoofing;
+pub(crate) mod transport;
 
 use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
@@ -37,6 +38,7 @@ pub(crate) struct Network {
     pub(crate) stalled_until: Time,
     /// Set if the brokers choose their links.
     pub(crate) mesh: Option<mesh::Mesh>,
+    pub(crate) transport: transport::Transport,
 }
 
 impl Network {
@@ -51,6 +53,7 @@ impl Network {
             slowest: edges.iter().map(|edge| edge.delay).max().unwrap_or(0).saturating_sub(max_default_delay),
             max_default_delay,
             edges,
+            transport: transport::Transport { compression: settings.link.compression(), keep_alive_ms: None },
             ..Network::default()
         }
     }
@@ -159,6 +162,9 @@ impl Network {
     pub(super) fn is_full(&self, number: u64, side: usize, bytes: u64, now: Time) -> bool {
         let connection = &self.connections[&number];
         let edge = &self.edges[connection.edge];
+        if let Some(queued) = connection.wire.as_ref().map(|it| it.wire.queued_bytes(side)) {
+            return queued > 0 && queued + bytes > edge.queue;
+        }
         let Some(bandwidth) = edge.impairments.bandwidth.or(edge.bandwidth) else { return false };
         let backlog = connection.ends[side].events.backlog(now).as_secs_f64();
         backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64

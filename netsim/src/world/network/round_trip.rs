@@ -1,8 +1,9 @@
 //! Round-trip measurements, as the driver makes them.
 
 use crate::World;
+use crate::wire::Channel;
 use crate::world::SimEvent;
-use crate::world::network::link::{Channel, Connection, Edge, EndState};
+use crate::world::network::link::{Connection, Edge, EndState};
 use enroute_broker::{Input, cost_of};
 use std::time::Duration;
 

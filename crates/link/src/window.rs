@@ -12,9 +12,9 @@
 //! 5. The link is **slow** from the moment that events wait for a distant acknowledgement. It is fast again when it has
 //!    shown a high rate, or when one of the two brokers turns out to be the bottleneck.
 
+use crate::Moment;
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The smallest block. The headers of the transport and of DEFLATE add about 5 % to it.
 const MIN_BLOCK_BYTES: u64 = 2 << 10;
@@ -45,24 +45,25 @@ const BASE_LIFETIME_HORIZONS: u32 = 30;
 
 /// The size and the treatment of the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     /// The number of bytes on the wire to aim for.
-    pub(crate) bytes: usize,
-    pub(crate) is_slow: bool,
+    pub bytes: usize,
+    /// Whether the link is the bottleneck.
+    pub is_slow: bool,
 }
 
 impl Allowance {
     /// The allowance on a link to a broker that does not acknowledge probes.
-    pub(crate) const UNLIMITED: Allowance = Allowance { bytes: usize::MAX, is_slow: false };
+    pub const UNLIMITED: Allowance = Allowance { bytes: usize::MAX, is_slow: false };
 }
 
 /// An unacknowledged probe.
 #[derive(Debug)]
-struct Probe {
+struct Probe<T> {
     /// The bytes between the previous probe and this one, and the time when the first of them was sent.
     block: u64,
-    block_started: Instant,
-    sent_at: Instant,
+    block_started: T,
+    sent_at: T,
     /// The unacknowledged bytes when it was sent, and the time that sending them had taken.
     in_flight: u64,
     sending_time: Duration,
@@ -72,16 +73,16 @@ struct Probe {
 
 /// The state of one direction of a link. It has no clock of its own.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub struct Window<T> {
     size: u64,
     in_flight: u64,
-    probes: VecDeque<Probe>,
+    probes: VecDeque<Probe<T>>,
     /// The bytes since the last probe, and the time when the first of them was sent.
-    unprobed: Option<(u64, Instant)>,
+    unprobed: Option<(u64, T)>,
     /// `None` while it is being measured.
     base: Option<Duration>,
-    base_measured_at: Option<Instant>,
-    late_since: Option<Instant>,
+    base_measured_at: Option<T>,
+    late_since: Option<T>,
     /// Whether events are waiting for an acknowledgement.
     is_blocked: bool,
     is_slow: bool,
@@ -89,8 +90,8 @@ pub(crate) struct Window {
     sent_without_waiting: u64,
 }
 
-impl Window {
-    pub(crate) fn new() -> Window {
+impl<T> Default for Window<T> {
+    fn default() -> Window<T> {
         Window {
             size: MIN_WINDOW,
             in_flight: 0,
@@ -104,13 +105,16 @@ impl Window {
             sent_without_waiting: 0,
         }
     }
+}
 
-    pub(crate) fn allowance(&self) -> Allowance {
+impl<T: Moment> Window<T> {
+    /// The allowance of the next write.
+    pub fn allowance(&self) -> Allowance {
         Allowance { bytes: self.block_size() as usize, is_slow: self.is_slow }
     }
 
     /// Whether waiting events may be sent now. If not, a probe is in flight whose acknowledgement may change that.
-    pub(crate) fn try_send(&mut self) -> bool {
+    pub fn try_send(&mut self) -> bool {
         self.is_blocked = !self.probes.is_empty() && (self.in_flight >= self.size || self.base.is_none());
         if self.is_blocked {
             self.sent_without_waiting = 0;
@@ -119,7 +123,7 @@ impl Window {
     }
 
     /// Records a write, after which more events may be waiting. Returns whether a probe must follow it.
-    pub(crate) fn on_write(&mut self, bytes: usize, has_backlog: bool, now: Instant) -> bool {
+    pub fn on_write(&mut self, bytes: usize, has_backlog: bool, now: T) -> bool {
         let bytes = bytes as u64;
         self.in_flight += bytes;
         self.sent_without_waiting = if has_backlog { self.sent_without_waiting + bytes } else { 0 };
@@ -143,7 +147,7 @@ impl Window {
     }
 
     /// Handles the acknowledgement of the oldest probe. Returns false if there is none.
-    pub(crate) fn on_ack(&mut self, is_receiver_behind: bool, now: Instant) -> bool {
+    pub fn on_ack(&mut self, is_receiver_behind: bool, now: T) -> bool {
         let Some(probe) = self.probes.pop_front() else { return false };
         self.in_flight -= probe.block;
         let round_trip = now - probe.sent_at;
@@ -177,7 +181,7 @@ impl Window {
         true
     }
 
-    fn resize(&mut self, probe: &Probe, base: Duration, horizon: Duration, now: Instant) {
+    fn resize(&mut self, probe: &Probe<T>, base: Duration, horizon: Duration, now: T) {
         let round_trip = now - probe.sent_at;
         let has_met_queue = round_trip > base + base / 8;
         let span = if has_met_queue { horizon } else { horizon.max(base.mul_f64(STARTUP_GAIN)) };
@@ -207,17 +211,17 @@ mod tests {
 
     /// A link with an unlimited buffer, in virtual time, whose writer always has events.
     struct Path {
-        window: Window,
-        now: Instant,
+        window: Window<Duration>,
+        now: Duration,
         /// The time when the link has sent all that it was given.
-        free_at: Instant,
-        acks: VecDeque<Instant>,
+        free_at: Duration,
+        acks: VecDeque<Duration>,
     }
 
     impl Path {
         fn new(round_trip: Duration) -> Path {
-            let now = Instant::now();
-            let mut window = Window::new();
+            let now = Duration::ZERO;
+            let mut window = Window::default();
             assert!(window.on_write(0, false, now), "a link starts with a probe");
             Path { window, now, free_at: now, acks: [now + round_trip].into() }
         }
@@ -232,7 +236,7 @@ mod tests {
                     let sending_time = Duration::from_secs_f64(bytes as f64 * 8.0 / bits_per_second);
                     if self.now >= half {
                         busy += sending_time;
-                        queued += self.free_at.saturating_duration_since(self.now);
+                        queued += self.free_at.saturating_sub(self.now);
                         writes += 1;
                     }
                     self.free_at = self.free_at.max(self.now) + sending_time;
