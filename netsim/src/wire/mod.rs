@@ -25,10 +25,10 @@ use std::time::Duration;
 /// Each end's part of TLS, the negotiation of protocols, the identification, the hellos and the first pings, fitted to
 /// real runs.
 pub(crate) const HANDSHAKE: Volume = Volume { bytes: 3_680, packets: 13 };
-/// Each end's part of a ping, with the negotiation and the end of its stream.
-const PING: Volume = Volume { bytes: 190, packets: 3 };
+/// Each end's part of a ping, with the negotiation and the end of its stream, also fitted.
+const PING: Volume = Volume { bytes: 164, packets: 3 };
 /// The multiplexer's own pings and responses in each [`PING_PAUSE`], unless the link is quiet.
-const MULTIPLEXER_PINGS: Volume = Volume { bytes: 34, packets: 1 };
+const MULTIPLEXER_PINGS: Volume = Volume { bytes: 23, packets: 1 };
 /// The header and the tag of a TLS record, and the multiplexer's header for a write to one stream.
 const RECORD_BYTES: u64 = 22;
 const STREAM_BYTES: u64 = 12;

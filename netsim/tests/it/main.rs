@@ -20,6 +20,7 @@ mod mesh;
 mod mqtt;
 mod operations;
 mod ordinary;
+mod planning;
 mod random;
 mod replays;
 mod reports;

@@ -31,7 +31,9 @@ fn an_end_counts_like_a_settle() {
 #[test]
 fn a_late_convergence_is_counted_and_reported() {
     let slow = format!("{PAIR}\nlinks = {{ bandwidth = 1_000 }}");
-    let report = two(&slow, &format!("{{ do = 'settle' }}, {}, {{ do = 'settle' }}", publish(2_000, 100)));
+    let steps = format!("{{ do = 'settle' }}, {}", publish(2_000, 100));
+    assert!(two(&slow, &steps).is_good(), "without a limit, a backlog may drain");
+    let report = two(&slow, &format!("{steps}, {{ do = 'settle', within_ms = 60_000 }}"));
     assert_eq!((report.total.expected, report.total.received), (2_000, 2_000), "{report}");
     let [complaint] = &report.complaints[..] else { panic!("{report}") };
     assert!(complaint.contains("not converged after 60 s") && complaint.contains("the link to b"), "{complaint}");

@@ -60,6 +60,12 @@ def fleets(run: Runner) -> list[str]:
     return markdown(["phase", *(f"bytes per uplink, {leaves:,} leaves" for leaves in sizes)], rows)
 
 
+@table("netsim-real")
+def accuracy(run: Runner) -> list[str]:
+    scenarios = ["flights"] if run.is_quick else []
+    return table_in(run.output("python3 crates/tools/bench/accuracy", f"--programs={run.programs}", *scenarios))
+
+
 @table("nats-server")
 def regions(run: Runner) -> list[str]:
     sizes = ["--brokers=4", "--events=20"] if run.is_quick else []

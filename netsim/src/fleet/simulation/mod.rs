@@ -24,6 +24,8 @@ const STAGGER: Duration = Duration::from_millis(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The monthly estimate simulates at most so many sites.
 const ESTIMATED_SITES: usize = 10;
+/// It measures so many hours, because a quiet uplink is pinged only every few.
+const ESTIMATED_HOURS: usize = 6;
 
 /// A message on a link.
 enum Frame {
@@ -53,13 +55,15 @@ pub fn simulate(plan: &Plan) -> FleetReport {
     FleetReport { leaves: plan.leaves().len(), simulated, real: None, month }
 }
 
-/// Extrapolates from the second hour of a few sites.
+/// Extrapolates from a few sites, after their first hour.
 fn estimate(plan: &Plan, usage: Usage, violations: &mut Vec<String>) -> Month {
     let mut sample = Plan { phases: Vec::new(), ..plan.clone() };
     sample.fleet.leaves = plan.fleet.leaves.min(ESTIMATED_SITES);
     let (mut network, hour) = (Network::new(&sample), script::hour(&sample, usage));
     let join = script(&sample).into_iter().flat_map(|(_, actions)| actions);
-    let [before, after] = [join.chain(hour.clone()).collect(), hour].map(|actions| {
+    let hours = std::iter::repeat_n(hour.clone(), ESTIMATED_HOURS).flatten().collect();
+    let site_hours = (sample.fleet.leaves * ESTIMATED_HOURS) as f64;
+    let [before, after] = [join.chain(hour).collect(), hours].map(|actions| {
         let log_bytes = measure(&mut network, "hour", actions).hubs[0].log_bytes;
         let traffic = network.traffic();
         let with_headers = traffic.iter().map(|it| it.with_headers()).sum();
@@ -67,7 +71,7 @@ fn estimate(plan: &Plan, usage: Usage, violations: &mut Vec<String>) -> Month {
     });
     violations.extend(network.ledger.outcome(Vec::new()).violations);
     let [site_megabytes, site_megabytes_with_headers, log_per_site] =
-        std::array::from_fn(|it| (after[it] - before[it]) as f64 * HOURS_PER_MONTH / 1e6 / sample.fleet.leaves as f64);
+        std::array::from_fn(|it| (after[it] - before[it]) as f64 * HOURS_PER_MONTH / 1e6 / site_hours);
     let hub_log_megabytes = log_per_site * plan.fleet.leaves as f64;
     Month { usage, site_megabytes, site_megabytes_with_headers, hub_log_megabytes }
 }

@@ -54,8 +54,8 @@ pub(crate) fn render(failures: &Failures, impacts: &[Impact]) -> String {
         (worst as f64, format!("{worst} deliveries missing or late"))
     });
     draw_map(&mut page, whole, &weights.collect::<Vec<_>>());
-    let note = "The worst is first. Deliveries are missing or late against the run without a failure. Lost ones would \
-                not arrive after a repair either. An outage is the time during which published events were lost.";
+    let note = "The worst is first. Deliveries are missing or late against the run without a failure. An outage is \
+                the time during which events were lost on their way to a connected subscriber.";
     heading(&mut page, "All failures", note);
     table(&mut page, "failures", &HEAD, &failures.rows(impacts).take(MAX_ROWS + 1).collect::<Vec<_>>());
     if let more @ 1.. = runs.saturating_sub(MAX_ROWS) {

@@ -80,6 +80,11 @@ impl World {
         if self.net.transport.has_heartbeats() && noticed != [stalled_until; 2] {
             return self.silence(link, noticed);
         }
+        let longest_answer = stalled_until.since(stalled_since) + self.net.propagation_time();
+        if self.net.transport.has_heartbeats() && longest_answer >= self.settings.config.publish_wait {
+            // A publisher may stop waiting for the subscriptions behind this link, as its receipt then says.
+            self.oracle.disturb();
+        }
         self.update_wires(link);
         self.net.stalled_until = self.net.stalled_until.max(until);
         self.schedule(until + self.net.propagation_time(), SimEvent::LinkTrusted);
