@@ -196,7 +196,7 @@ fn cases(world: &World, brokers: bool) -> Vec<(Vec<String>, Vec<String>)> {
 fn duration_us(report: &Report, step: usize) -> u64 {
     let start = |step: usize| report.steps.get(step).map_or(report.virtual_time_us, |moment| moment.at_us);
     match start(step + 1) - start(step) {
-        0 => report.delays.max_us,
+        0 => report.settles.iter().find(|it| it.step > step).map_or(0, |it| it.took_us).min(report.delays.max_us),
         duration => duration,
     }
 }

@@ -116,7 +116,7 @@ impl Metrics {
     /// Counts bytes for messages that leave one side of a link.
     pub(crate) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
         self.load.add(link, side, at, volume.bytes);
-        self.usage.iter_mut().for_each(|usage| usage.count_traffic(link, side, at, volume));
+        self.usage.iter_mut().for_each(|usage| usage.count_traffic(link, side, volume));
     }
 
     /// The same for heartbeats and pings.
@@ -141,14 +141,20 @@ impl Metrics {
     }
 
     /// Records the arrival of a frame from one side of a link.
-    pub(crate) fn count_arrival(&mut self, (link, edge): (usize, &Edge), side: usize, frame: &EventFrame, now: Time) {
+    pub(crate) fn count_arrival(
+        &mut self,
+        (link, edge): (usize, &Edge),
+        side: usize,
+        frame: &EventFrame,
+        transit: Range<Time>,
+    ) {
         if let Some(usage) = self.usage.as_mut().filter(|_| can_wait_in_broker(edge, side, frame))
             && let Some(event) = event_of(&frame.event, &Limits::default())
             && let Some((number, published)) = self.latency.publication(&event)
-            && usage.reach(edge.hosts[1 - side], number, now)
+            && usage.reach(edge.hosts[1 - side], number, transit.end)
         {
-            let left = Time(now.0.saturating_sub(edge.delay));
-            usage.count_wait(link, side, usage.reached(edge.hosts[side], number).unwrap_or(published)..left);
+            usage.extend_period(transit.end);
+            usage.count_wait(link, side, usage.reached(edge.hosts[side], number).unwrap_or(published)..transit.start);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The figures that a planner needs of each link: its utilisation, its backlog and its volume in a month.
 //!
-//! Rates refer to the **period of the workload**, which leaves out the start of the network and the wait for its final
+//! Rates refer to the **period of the workload**, which leaves out the start of the network and the waits for
 //! convergence. A link's **backlog** consists of the events that its sender has, and that cross the link later.
 
 use crate::wire::Volume;
@@ -21,7 +21,7 @@ const MIN_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct LinkUsage {
     /// The TCP payload of the whole run, if it was counted.
     pub(crate) wire_bytes: Option<[u64; 2]>,
-    /// The share of the bandwidth that the workload takes, if the bandwidth is limited.
+    /// The share of the workload's time in which it sends, if the bandwidth is limited.
     pub(crate) utilisation: Option<[f64; 2]>,
     /// The most waiting events in each interval of the report's load. Trailing empty intervals are omitted.
     pub(crate) backlog: Vec<[u64; 2]>,
@@ -44,17 +44,30 @@ impl LinkUsage {
 #[derive(Clone, Debug, Default)]
 struct Direction {
     bytes: u64,
-    /// The messages since the start of the workload.
+    /// The messages of the workload.
     traffic: Volume,
+    /// The later messages, which belong to it if it goes on, and the end that it had when they were sent.
+    pending: (Volume, Time),
     /// The heartbeats and pings of the whole run.
     upkeep: Volume,
     waits: Vec<Range<Time>>,
+}
+
+impl Direction {
+    /// Adds the pending messages to a workload that has gone on until `end`.
+    fn extend(&mut self, end: Time) {
+        if self.pending.1 < end {
+            self.traffic += std::mem::replace(&mut self.pending, (Volume::default(), end)).0;
+        }
+    }
 }
 
 /// The measurements during a run.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     period: Option<Range<Time>>,
+    /// The times at which the scenario has only waited for convergence.
+    pauses: Vec<Range<Time>>,
     links: Vec<[Direction; 2]>,
     /// The time at which a publication first reached a broker over a link.
     reached: HashMap<(usize, usize), Time>,
@@ -71,14 +84,23 @@ impl Usage {
         period.end = period.end.max(at);
     }
 
-    pub(super) fn period(&self) -> Duration {
-        self.period.as_ref().map_or(Duration::ZERO, |period| period.end.since(period.start))
+    /// Leaves a `settle` step out of the workload, from its last delivery on.
+    pub(crate) fn pause(&mut self, step: Range<Time>) {
+        self.pauses.extend(self.period.as_ref().map(|period| period.end.max(step.start)..step.end));
     }
 
-    pub(super) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
-        self.link(link)[side].bytes += volume.bytes;
-        if self.period.as_ref().is_some_and(|period| period.start <= at) {
-            self.link(link)[side].traffic += volume;
+    pub(super) fn period(&self) -> Duration {
+        let Some(period) = &self.period else { return Duration::ZERO };
+        let pauses = self.pauses.iter().map(|pause| pause.end.min(period.end).since(pause.start));
+        period.end.since(period.start).saturating_sub(pauses.sum())
+    }
+
+    pub(super) fn count_traffic(&mut self, link: usize, side: usize, volume: Volume) {
+        let (end, direction) = (self.period.as_ref().map(|period| period.end), &mut self.link(link)[side]);
+        direction.bytes += volume.bytes;
+        if let Some(end) = end {
+            direction.extend(end);
+            direction.pending.0 += volume;
         }
     }
 
@@ -104,7 +126,10 @@ impl Usage {
 
     /// The figures of a link after a run that ended at `end`, whose load has intervals of `span_us`.
     pub(super) fn of(&mut self, link: usize, bandwidth: Option<u64>, end: Time, span_us: u64) -> LinkUsage {
-        let (period, directions) = (self.period(), std::mem::take(self.link(link)));
+        let (period, mut directions) = (self.period(), std::mem::take(self.link(link)));
+        for direction in &mut directions {
+            direction.extend(self.period.as_ref().map_or(Time(0), |period| period.end));
+        }
         let rates = |size: fn(Volume) -> u64| {
             let rate = |volume, span: Duration| size(volume) as f64 / span.as_secs_f64();
             directions.each_ref().map(|it| rate(it.traffic, period) + rate(it.upkeep, end.since(Time(0))))
@@ -112,13 +137,14 @@ impl Usage {
         let month = |size: fn(Volume) -> u64| {
             (period >= MIN_PERIOD).then(|| (rates(size).iter().sum::<f64>() * HOURS_PER_MONTH * 3_600.0) as u64)
         };
-        let share = |bandwidth: u64| rates(|it| it.bytes).map(|rate| (rate / bandwidth.max(1) as f64).min(1.0));
+        let shares = || rates(|it| it.time.as_nanos() as u64).map(|nanoseconds| (nanoseconds / 1e9).min(1.0));
+        let is_limited = bandwidth.is_some() || directions.iter().any(|it| !it.traffic.time.is_zero());
         let [there, back] = directions.each_ref().map(|it| Backlog::of(&it.waits, span_us));
         let in_interval = |at| [&there, &back].map(|it| it.intervals.get(at).copied().unwrap_or(0));
         let (drain_us, max_backlog) = (there.drain_us, there.peak).max((back.drain_us, back.peak));
         LinkUsage {
             wire_bytes: Some(directions.each_ref().map(|it| it.bytes)),
-            utilisation: bandwidth.filter(|_| !period.is_zero()).map(share),
+            utilisation: (is_limited && !period.is_zero()).then(shares),
             backlog: (0..there.intervals.len().max(back.intervals.len())).map(in_interval).collect(),
             max_backlog: Some(max_backlog),
             drain_us: Some(drain_us),

@@ -24,11 +24,11 @@ use std::time::Duration;
 
 /// Each end's part of TLS, the negotiation of protocols, the identification, the hellos and the first pings, fitted to
 /// real runs.
-pub(crate) const HANDSHAKE: Volume = Volume { bytes: 3_680, packets: 13 };
+pub(crate) const HANDSHAKE: Volume = Volume::new(3_680, 13);
 /// Each end's part of a ping, with the negotiation and the end of its stream, also fitted.
-const PING: Volume = Volume { bytes: 164, packets: 3 };
+const PING: Volume = Volume::new(164, 3);
 /// The multiplexer's own pings and responses in each [`PING_PAUSE`], unless the link is quiet.
-const MULTIPLEXER_PINGS: Volume = Volume { bytes: 23, packets: 1 };
+const MULTIPLEXER_PINGS: Volume = Volume::new(23, 1);
 /// The header and the tag of a TLS record, and the multiplexer's header for a write to one stream.
 const RECORD_BYTES: u64 = 22;
 const STREAM_BYTES: u64 = 12;
@@ -48,9 +48,21 @@ const WRITE_TIME: Duration = Duration::from_micros(50);
 pub(crate) struct Volume {
     pub(crate) bytes: u64,
     pub(crate) packets: u64,
+    /// The time for which it occupies its line.
+    pub(crate) time: Duration,
 }
 
 impl Volume {
+    pub(crate) const fn new(bytes: u64, packets: u64) -> Volume {
+        Volume { bytes, packets, time: Duration::ZERO }
+    }
+
+    /// The same amount on a line with so many bytes per second.
+    pub(crate) fn at(self, bandwidth: Option<u64>) -> Volume {
+        let time = |bandwidth: u64| Duration::from_secs_f64(self.bytes as f64 / bandwidth.max(1) as f64);
+        Volume { time: bandwidth.map_or(Duration::ZERO, time), ..self }
+    }
+
     /// The most bytes that a network can charge for it.
     pub(crate) fn with_headers(self) -> u64 {
         self.bytes + self.packets * PACKET_HEADER_BYTES
@@ -59,7 +71,9 @@ impl Volume {
 
 impl AddAssign for Volume {
     fn add_assign(&mut self, more: Volume) {
-        *self = Volume { bytes: self.bytes + more.bytes, packets: self.packets + more.packets };
+        self.bytes += more.bytes;
+        self.packets += more.packets;
+        self.time += more.time;
     }
 }
 
@@ -209,6 +223,14 @@ impl Wire {
         self.sides[side].queue.bytes() as u64
     }
 
+    /// An estimate of the time until a side has sent all that it has.
+    pub(crate) fn backlog(&self, side: usize, now: Time) -> Duration {
+        let Side { queue, compressor, free_at, .. } = &self.sides[side];
+        let per_thousand = compressor.as_ref().map_or(1_000, |compressor| compressor.input_for(1_000).max(1));
+        let queued = Volume::new(queue.bytes() as u64 * 1_000 / per_thousand as u64, 0);
+        free_at.saturating_sub(elapsed(now)) + queued.at(self.line.and_then(|line| line.bandwidth)).time
+    }
+
     /// Takes back a side's unwritten events.
     pub(crate) fn take_unsent(&mut self, side: usize) -> Vec<EventFrame> {
         std::mem::take(&mut self.sides[side].queue).into_frames().collect()
@@ -301,7 +323,7 @@ impl Wire {
             Task::Heartbeat => {
                 side.control_sent_at = now;
                 let bytes = EMPTY_FRAME_BYTES + STREAM_BYTES + RECORD_BYTES;
-                self.write_upkeep(number, Volume { bytes, packets: 1 }, now, sink);
+                self.write_upkeep(number, Volume::new(bytes, 1), now, sink);
             }
             Task::Ping => {
                 side.ping_at = now + PING_PAUSE;
@@ -365,27 +387,31 @@ impl Wire {
         if channel == Channel::Control {
             side.control_sent_at = now;
         }
-        let start = self.occupy(number, line, bytes, now);
-        sink(number, Sent::Traffic(start, Volume { bytes, packets: records + bytes / PACKET_BYTES }));
+        let volume = Volume::new(bytes, records + bytes / PACKET_BYTES).at(line.bandwidth);
+        let start = self.occupy(number, line, volume, now);
+        sink(number, Sent::Traffic(start, volume));
         let delay = line.delay_us[channel as usize].saturating_add(draw(&mut self.random, [0, line.jitter_us]));
         Passage { start, arrival: Time(0) + self.sides[number].free_at + Duration::from_micros(delay) }
     }
 
     fn write_upkeep(&mut self, number: usize, volume: Volume, now: Time, sink: Sink<'_>) {
-        if let Some(line) = self.line {
-            sink(number, Sent::Upkeep(self.occupy(number, line, volume.bytes, now), volume));
+        // On a line that is too slow even for these, they would pile up without a limit.
+        let has_room = self.sides[number].free_at < elapsed(now) + PING_PAUSE;
+        if let Some(line) = self.line.filter(|_| has_room) {
+            let volume = volume.at(line.bandwidth);
+            sink(number, Sent::Upkeep(self.occupy(number, line, volume, now), volume));
         }
     }
 
     /// Puts bytes on the line after all earlier ones, and returns the time at which they begin to leave.
-    fn occupy(&mut self, number: usize, line: Line, bytes: u64, now: Time) -> Time {
+    fn occupy(&mut self, number: usize, line: Line, Volume { bytes, time, .. }: Volume, now: Time) -> Time {
         for side in &mut self.sides {
             side.last_ping.1[number] += bytes;
         }
         let resending = Duration::from_micros(resent(&mut self.random, line.loss, bytes) * 2 * line.delay_us[0]);
         let free_at = &mut self.sides[number].free_at;
         let start = (elapsed(now.max(line.stalled_until)) + resending).max(*free_at);
-        *free_at = start + Duration::from_secs_f64(line.bandwidth.map_or(0.0, |it| bytes as f64 / it.max(1) as f64));
+        *free_at = start + time;
         Time(0) + start
     }
 }

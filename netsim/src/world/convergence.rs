@@ -164,6 +164,7 @@ impl World {
             self.settle(quiet, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
         });
         let Ok(took) = settled else { return };
+        self.metrics.usage.iter_mut().for_each(|usage| usage.pause(begin..self.now));
         self.note_settled(step);
         self.metrics.record_settle(step, took, self.oracle.history.total());
     }
@@ -187,7 +188,11 @@ impl World {
         let ends = self.net.connections.values().flat_map(|connection| {
             let hosts = self.net.edges[connection.edge].hosts;
             let whole = connection.broken.is_none();
-            [0, 1].map(|side| ([hosts[side], hosts[1 - side]], connection.ends[side].backlog(self.now), whole))
+            let backlog = |side: usize| match &connection.wire {
+                Some(timed) => timed.wire.backlog(side, self.now),
+                None => connection.ends[side].backlog(self.now),
+            };
+            [0, 1].map(|side| ([hosts[side], hosts[1 - side]], backlog(side), whole))
         });
         let longest =
             ends.filter(|&(_, wait, whole)| whole && wait > CONGESTION_THRESHOLD).max_by_key(|&(_, wait, _)| wait);

@@ -333,7 +333,7 @@ impl World {
             not_before: connection.ends[1 - side].up_at,
         };
         let waits = transmission.now + connection.ends[side].backlog_of(channel, transmission.now);
-        self.metrics.count_traffic(connection.edge, side, waits, Volume { bytes, packets: 0 });
+        self.metrics.count_traffic(connection.edge, side, waits, Volume::new(bytes, 0).at(transmission.bandwidth));
         let arrival = send(&mut connection.ends[side], transmission);
         if connection.broken.is_none() {
             self.schedule(arrival, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });

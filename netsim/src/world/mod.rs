@@ -438,6 +438,7 @@ impl World {
         let (uplink, ignored) = (self.net.edges[connection.edge].uplink, connection.ends[side].state != EndState::Up);
         let (edge, from) = (connection.edge, self.net.edges[connection.edge].hosts[1 - side]);
         let other = &mut connection.ends[1 - side];
+        let transit = other.events.next_start().unwrap_or(self.now)..self.now;
         let input = match channel {
             Channel::Control => other.control.arrive().map(|message| Input::Message { link, message }),
             Channel::Events => other.events.arrive().map(|frame| Input::Event { link, frame }),
@@ -449,7 +450,7 @@ impl World {
             self.net.connections.remove(&number);
         }
         if let Some(Input::Event { frame, .. }) = &input {
-            self.metrics.count_arrival((edge, &self.net.edges[edge]), 1 - side, frame, self.now);
+            self.metrics.count_arrival((edge, &self.net.edges[edge]), 1 - side, frame, transit);
             if let Some(workload) = &mut self.workload {
                 workload.crossed(frame, [from, host]);
             }

@@ -68,7 +68,7 @@ impl SimEvent {
             SimEvent::Wake { .. } | SimEvent::Probe { .. } | SimEvent::LinkTrusted | SimEvent::Retention { .. } => {
                 false
             }
-            SimEvent::SlowDial { .. } | SimEvent::Decide { .. } | SimEvent::SilenceEnds { .. } => false,
+            SimEvent::SlowDial { .. } | SimEvent::Decide { .. } => false,
             SimEvent::Arrival { idle, .. } => !idle,
             SimEvent::DialUplink { slow, .. } => !slow,
             _ => true,
@@ -89,7 +89,7 @@ pub(super) struct Scheduler {
     work: usize,
     /// The time of the last activity other than idle timers.
     pub(super) last_activity: Time,
-    /// The time of the last of the `later` steps so far.
+    /// The time of the last `later` step or end of a silence that has been scheduled.
     pub(super) planned_until: Time,
     /// The operations of the queued [`SimEvent::Order`] events.
     pub(super) deferred: BTreeMap<u64, Order>,

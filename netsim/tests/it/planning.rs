@@ -83,6 +83,14 @@ fn a_stall_before_the_first_event_loses_it_only_if_it_goes_unnoticed() {
 }
 
 #[test]
+fn a_run_waits_for_the_end_of_a_silence_in_which_the_link_flaps() {
+    let faults = "{ do = 'flap', link = ['a', 'b'], times = 3, down_ms = 10, up_ms = 0 },
+        { do = 'stall', link = ['a', 'b'], ms = 90_000 }";
+    let steps = [&publish("reliable", 1, 0), "{ do = 'settle' }", faults, &publish("reliable", 20, 0)];
+    assert_eq!(report(&format!("{PAIR}\ntimes.keep_alive_ms = 1_000"), &steps)["total"]["received"], 21);
+}
+
+#[test]
 fn a_cut_during_a_silence_outlasts_it() {
     let (stall, wait) = ("{ do = 'stall', link = ['a', 'b'], ms = 5_000 }", "{ do = 'wait', ms = 9_000 }");
     for (step, received) in [("cut", 0), ("heal", 1)] {
@@ -93,7 +101,8 @@ fn a_cut_during_a_silence_outlasts_it() {
 
 #[test]
 fn utilisation_and_volume_follow_from_the_rate() {
-    let made = report(&format!("{PAIR}\nlinks.bandwidth = 2_000"), &[&publish("best-effort", 600, 100_000)]);
+    let (slow, half) = ("{ do = 'slow', link = ['a', 'b'], bandwidth = 2_000 }", publish("best-effort", 300, 100_000));
+    let made = report(PAIR, &[slow, &half, "{ do = 'settle' }", &half]);
     let (link, per_second) = (&made["links"][0], made["events"]["bytes"].as_f64().unwrap() / 60.0);
     assert_near(&link["utilisation"][0], per_second / 2_000.0, 0.02);
     assert_near(&link["month_bytes"], per_second * 30.0 * 86_400.0, 0.02);

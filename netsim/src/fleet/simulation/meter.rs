@@ -23,7 +23,7 @@ pub(super) struct Meter {
 impl Meter {
     pub(super) fn connect(&mut self, plan: &Plan, now: Time) {
         let invitations = if plan.is_closed() { INVITATION_BYTES } else { 0 };
-        self.volume += Volume { bytes: 2 * HANDSHAKE.bytes + invitations, packets: 2 * HANDSHAKE.packets };
+        self.volume += Volume::new(2 * HANDSHAKE.bytes + invitations, 2 * HANDSHAKE.packets);
         let keep_alive = KeepAlive::new(KEEP_ALIVE, KEEP_ALIVE, false);
         let terms = Terms { compression: Compression::On, has_own_contexts: true, keep_alive, dialler: 0 };
         let line = Line { delay_us: [plan.delay().as_micros() as u64; 2], ..Line::default() };

@@ -99,6 +99,7 @@ impl World {
         self.oracle.disturb();
         self.note_cuts();
         self.break_connections(|_, connection| connection.edge == link, Some(noticed));
+        self.scheduler.planned_until = self.scheduler.planned_until.max(until);
         self.schedule(until, SimEvent::SilenceEnds { edge: link });
     }
 
@@ -109,9 +110,13 @@ impl World {
         }
     }
 
+    fn is_cut_by_step(&self, link: usize) -> bool {
+        self.net.edges[link].cut && self.net.edges[link].impairments.silence != Some(Silence::Stalled)
+    }
+
     /// Cuts and heals a link `times` times while the simulation continues.
     pub fn flap(&mut self, link: usize, times: u32, down: Duration, up: Duration) {
-        if self.net.edges[link].cut || times == 0 {
+        if self.is_cut_by_step(link) || times == 0 {
             return;
         }
         self.lift_impairments(link);
@@ -123,7 +128,7 @@ impl World {
         if self.net.edges[edge].impairments.flapping != flap.number {
             return;
         }
-        if self.net.edges[edge].cut {
+        if self.is_cut_by_step(edge) {
             self.repair(edge);
             if flap.left > 0 {
                 self.schedule(self.now + flap.up, SimEvent::Flap { edge, flap });

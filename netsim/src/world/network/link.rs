@@ -315,6 +315,11 @@ impl<T> Pipe<T> {
         self.free_at.since(now)
     }
 
+    /// The time at which the next message to arrive began to leave.
+    pub(crate) fn next_start(&self) -> Option<Time> {
+        self.in_flight.front().map(|(start, _)| *start)
+    }
+
     /// Takes the next message to arrive.
     pub(crate) fn arrive(&mut self) -> Option<T> {
         self.in_flight.pop_front().map(|(_, what)| what)
