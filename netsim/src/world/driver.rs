@@ -272,8 +272,8 @@ impl World {
         let bytes = enroute_wire::message_size(&message) as u64;
         self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
         self.send_to_deposed(link, |link| Input::Message { link, message: message.clone() });
-        let idle = is_lease(&message);
-        if let Some(passage) = self.drive_wire(number, |wire, now, sink| wire.send_control(side, bytes, now, sink)) {
+        let (idle, whole) = (is_lease(&message), bytes + self.omitted_bytes(&message));
+        if let Some(passage) = self.drive_wire(number, |wire, now, sink| wire.send_control(side, whole, now, sink)) {
             let Some(Connection { ends, broken: None, .. }) = self.net.connections.get_mut(&number) else { return };
             let not_before = ends[1 - side].up_at;
             let (at, channel) = (ends[side].control.push(message, passage, not_before), Channel::Control);

@@ -4,12 +4,19 @@ use super::link::{Connection, Edge};
 use crate::wire::{Channel, HANDSHAKE, Line, Sent, Sink, Terms, Wire};
 use crate::world::SimEvent;
 use crate::{Compression, World, seeded};
-use enroute_broker::Time;
+use enroute_broker::{Message, Time};
 use enroute_link::keep_alive::{DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, metered_ms};
 use std::time::Duration;
 
 /// Further links share a compression context, as the leaves of a large hub do. That limits the contexts to 600 MiB.
 const MAX_LINKS_WITH_CONTEXTS: usize = 1_000;
+
+/// A real peer id and a real address are so much longer than simulated ones.
+const PEER_ID_BYTES: u64 = 50;
+const ADDRESS_BYTES: u64 = 15;
+/// The sizes of a record's signature with its key, and of a MAC.
+const SIGNATURE_BYTES: u64 = 96;
+const MAC_BYTES: u64 = 18;
 
 /// The scenario's settings for the brokers' transport.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +51,17 @@ impl World {
     pub(super) fn keep_alive_at(&self, edge: usize, side: usize) -> KeepAlive {
         let Edge { hosts, uplink, .. } = self.net.edges[edge];
         KeepAlive::new(self.keep_alive_of(hosts[side]), self.keep_alive_of(hosts[1 - side]), uplink && side == 1)
+    }
+
+    /// The bytes that a real broker's control message has beyond a simulated one. Real brokers always sign.
+    pub(crate) fn omitted_bytes(&self, message: &Message) -> u64 {
+        let unless_signed = |bytes| if self.settings.signed { 0 } else { bytes };
+        match message {
+            Message::LinkState(_) => PEER_ID_BYTES + ADDRESS_BYTES + unless_signed(SIGNATURE_BYTES),
+            Message::Scope(_) => PEER_ID_BYTES + unless_signed(SIGNATURE_BYTES),
+            Message::Routed(batch) => unless_signed(batch.0.len() as u64 * MAC_BYTES),
+            Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => 0,
+        }
     }
 
     fn line(&self, edge: usize) -> Line {
