@@ -58,6 +58,9 @@ pub struct ConfigExt {
     /// change.
     #[doc(hidden)]
     pub remote_filter_bytes: Option<usize>,
+    /// The estimated memory that idempotency keys may take. Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub key_bytes: Option<usize>,
     /// The placement that the driver adds to this broker's link state. Only this project's drivers set it, and it may
     /// change.
     #[doc(hidden)]
@@ -81,6 +84,8 @@ pub struct StoredMemory {
     pub passing: usize,
     /// The cache of the latest durable events. The log has them too, and they are not part of the total.
     pub durable_cache: usize,
+    /// Idempotency keys. They have a share of their own, and are not part of the total.
+    pub keys: usize,
 }
 
 impl StoredMemory {

@@ -24,6 +24,7 @@ const MEMORY_OWNERS = {
   table_bytes: "tables",
   durable_cache_bytes: "durable cache",
   live_query_bytes: "live queries",
+  idempotency_key_bytes: "idempotency keys",
 };
 
 /**

@@ -95,6 +95,7 @@ impl Memory {
         (usage.retained_bytes, usage.session_bytes) = (stored.retained as u64, stored.sessions as u64);
         (usage.filter_set_bytes, usage.table_bytes) = (stored.filter_sets as u64, stored.tables as u64);
         usage.durable_cache_bytes = stored.durable_cache as u64;
+        usage.idempotency_key_bytes = stored.keys as u64;
         usage.live_query_bytes = self.account.live_query_bytes() as u64;
         Some(usage)
     }

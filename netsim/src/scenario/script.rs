@@ -303,9 +303,16 @@ impl Script {
                 simulator_only(move |world| world.edit_set(broker, &name, filter))
             }
             StepExt::Configure {
-                keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes, ..
+                keep_unwanted_local,
+                metered,
+                legacy,
+                tombstone_bytes,
+                remote_filter_bytes,
+                key_bytes,
+                ..
             } => {
-                let profile = Profile { keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes };
+                let profile =
+                    Profile { keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes, key_bytes };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }
             StepExt::ExpectTombstones { count, .. } => {

@@ -16,6 +16,7 @@ pub(crate) struct Profile {
     pub(crate) legacy: bool,
     pub(crate) tombstone_bytes: Option<usize>,
     pub(crate) remote_filter_bytes: Option<usize>,
+    pub(crate) key_bytes: Option<usize>,
 }
 
 impl World {
@@ -27,6 +28,7 @@ impl World {
         config.keep_unwanted_local = broker.profile.keep_unwanted_local;
         config.tombstone_bytes = broker.profile.tombstone_bytes;
         config.remote_filter_bytes = broker.profile.remote_filter_bytes;
+        config.key_bytes = broker.profile.key_bytes;
         config.placement = self.placement(broker.id).cloned().unwrap_or_default();
         config.run.take_if(|_| broker.profile.legacy);
         if self.net.transport.compression.is_some() {
@@ -51,6 +53,7 @@ impl World {
             return self.complain(format!("{} has keep_unwanted_local, but is not a leaf", self.hosts[host].name));
         }
         self.hosts[host].profile = profile;
+        self.note_key_share(host);
         if self.hosts[host].core.is_some() {
             self.crash(host);
             self.start(host);

@@ -48,6 +48,23 @@ fn a_second_session_inherits_the_queue_of_the_first() {
 }
 
 #[test]
+fn a_busy_client_evicts_only_its_own_keys_across_crashes() {
+    let publish =
+        |client: &str, key: usize| format!("'publish-once'; client = '{client}'; key = '{key}'; event = '{{}}'");
+    let mut steps = vec!["'configure'; broker = 'b00'; key_bytes = 2_000".to_owned(), "'settle'".to_owned()];
+    for round in 0..6 {
+        steps.push(publish("app", 0));
+        steps.extend((0..20).map(|key| publish("busy", 20 * round + key)));
+        steps.extend(["'settle'", "'crash'; broker = 'b00'", "'restart-all'", "'settle'"].map(str::to_owned));
+        steps.push(publish("busy", 20 * round + 19));
+    }
+    steps.push(publish("busy", 0));
+    let text = text(&Vec::from_iter(steps.iter().map(String::as_str)));
+    let text = text.replace("client = [", "client = [{ name = 'busy', broker = 'b00' }, ");
+    assert_eq!(exercised(Scenario::parse(&text).unwrap()), json!({ "keys_stored": 122, "keys_repeated": 11 }));
+}
+
+#[test]
 fn a_key_expires_after_ten_minutes_of_running_time() {
     let (publish, wait) = ("'publish-once'; client = 'app'; key = 'k'; event = '{}'", "'wait'; ms = 600_000");
     let steps =

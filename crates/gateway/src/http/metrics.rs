@@ -47,6 +47,7 @@ const HELP: &[(&str, &str)] = &[
     ("gaps", "Ranges of reliable or durable events that their source could no longer supply."),
     ("given_up", "Events that became dead letters."),
     ("healthy", "1 if the broker is healthy, 0 if it is degraded."),
+    ("idempotency_keys_evicted", "Idempotency keys that were forgotten early for lack of room."),
     ("links", "Links to other core brokers."),
     ("log_gaps", "Ranges of this broker's log lost through damage or a restore."),
     ("lost_hop_limit", "Events lost at the hop limit, counted once per destination."),

@@ -34,6 +34,15 @@ impl MemoryLimit {
         }
     }
 
+    /// Checks that a broker could start with this limit in the current process. Only the `enroute` program uses it.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`]
+    #[doc(hidden)]
+    pub fn check_here(self) -> Result<(), NodeError> {
+        self.bytes(cgroup::limit).map(drop)
+    }
+
     fn bytes(self, container_limit: impl FnOnce() -> Option<u64>) -> Result<u64, NodeError> {
         let unlimited = "memory_limit is \"auto\", but no control group limits the memory of this process: give its \
                          container or service a limit, or write a size such as \"512 MiB\"";
@@ -81,6 +90,8 @@ pub(crate) struct Shares {
     pub(crate) stored: usize,
     /// The filters of other brokers. Beyond it, covers replace those of the largest origins.
     pub(crate) remote_filters: usize,
+    /// Idempotency keys. Beyond it, the owner with the most keys loses its oldest.
+    pub(crate) keys: usize,
 }
 
 impl Shares {
@@ -105,6 +116,7 @@ impl Shares {
             durable_cache: part(divided, 32).min(Config::default().stream_bytes),
             stored: part(divided, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
             remote_filters: part(divided, 5),
+            keys: part(divided, 8),
         }))
     }
 

@@ -179,6 +179,7 @@ impl EventLoop {
         config.durable_cache_bytes =
             context.memory.shares.map(|shares| shares.durable_cache).into_iter().chain(leaf_cache).min();
         config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
+        config.key_bytes = context.memory.shares.map(|shares| shares.keys);
         config.placement = context.local.placement.clone();
         broker.configure(config);
         broker.use_fan_out();

@@ -19,11 +19,16 @@ pub struct KeyedEvent {
     /// The party whose keys are kept apart from those of others. The broker's driver sets it, and a client cannot.
     #[serde(skip)]
     pub owner: String,
+    /// The owner under which an earlier release has stored this key, if that differs. Only this project's driver sets
+    /// it, and it may change.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub former_owner: Option<Arc<str>>,
 }
 
 impl KeyedEvent {
     /// Describes a publication.
     pub fn new(key: &str, fingerprint: u64, event: Event) -> KeyedEvent {
-        KeyedEvent { key: key.into(), fingerprint, event: Some(event), owner: String::new() }
+        KeyedEvent { key: key.into(), fingerprint, event: Some(event), owner: String::new(), former_owner: None }
     }
 }

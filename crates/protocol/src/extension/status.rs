@@ -77,6 +77,8 @@ pub struct CountersExt {
     pub forwarded_untested: u64,
     /// Events that were waiting in stored sessions when those expired. An event counts once per session.
     pub session_expired: u64,
+    /// Idempotency keys that were forgotten early for lack of room. A retry with such a key is stored again.
+    pub idempotency_keys_evicted: u64,
 }
 
 /// A region, as one broker sees it.

@@ -56,6 +56,8 @@ pub struct MemoryUsage {
     pub durable_cache_bytes: u64,
     /// The rows, readers and indexes of the tables in the broker's process, including those of HTTP queries.
     pub live_query_bytes: u64,
+    /// The idempotency keys that the broker remembers.
+    pub idempotency_key_bytes: u64,
 }
 
 impl MemoryUsage {
@@ -72,6 +74,7 @@ impl MemoryUsage {
             ("tables", self.table_bytes),
             ("durable_cache", self.durable_cache_bytes),
             ("live_queries", self.live_query_bytes),
+            ("idempotency_keys", self.idempotency_key_bytes),
         ]
         .into_iter()
     }

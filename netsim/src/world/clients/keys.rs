@@ -1,6 +1,7 @@
 //! Clients that publish with idempotency keys, and the oracle's rules for them.
 //!
 //! 1. A log stores one event per owner and key within ten minutes of running time, unless it has lost the first.
+//!    If the keys have a share of memory, this holds for each owner's latest keys that fit into an equal part of it.
 //! 2. A repetition gets the id of a stored event with the same owner, key and content.
 //! 3. A key is refused only if its owner has used it for other content.
 //!
@@ -12,10 +13,14 @@ use crate::oracle::{Checked, require};
 use crate::world::clients::PendingRequest;
 use enroute_broker::{CommandExt, EventId, KeyedEvent, Mode, Position, Purpose, RejectionKind, Reply};
 use enroute_filter::Event;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 const KEY_LIFETIME: Duration = Duration::from_secs(600);
+/// The memory of a key and of an owner, as the manual states it.
+const KEY_BYTES: usize = 160;
+const OWNER_BYTES: usize = 320;
 
 /// The attempts, by publication number.
 #[derive(Debug, Default)]
@@ -23,6 +28,8 @@ pub(crate) struct Keys {
     attempts: BTreeMap<usize, Attempt>,
     /// The distinct contents. The index of each is its fingerprint.
     contents: Vec<Event>,
+    /// The smallest share of memory that each host has had for its keys.
+    shares: BTreeMap<usize, usize>,
 }
 
 #[derive(Debug)]
@@ -43,7 +50,7 @@ struct Earlier {
     has_same_content: bool,
     /// Its position, if the log has stored it.
     at: Option<Position>,
-    /// Whether its key has expired, or damage has taken its entry.
+    /// Whether its key has expired or may have been evicted, or damage has taken its entry.
     may_be_forgotten: bool,
 }
 
@@ -80,16 +87,33 @@ impl World {
         self.ask_ext(client, pending, CommandExt::PublishOnce(keyed));
     }
 
+    pub(crate) fn note_key_share(&mut self, host: usize) {
+        if let Some(share) = self.hosts[host].profile.key_bytes {
+            self.clients.keys.shares.entry(host).and_modify(|least| *least = share.min(*least)).or_insert(share);
+        }
+    }
+
+    /// Whether a client's attempts among these publications exceed its part of its broker's share.
+    fn may_be_evicted(&self, client: usize, publications: Range<usize>) -> bool {
+        let (Keys { attempts, shares, .. }, host) = (&self.clients.keys, self.clients[client].host);
+        shares.get(&host).is_some_and(|share| {
+            let owners = attempts.values().map(|it| it.client).filter(|&it| self.clients[it].host == host);
+            let own = attempts.range(publications).filter(|(_, it)| it.client == client).count();
+            (own * KEY_BYTES + OWNER_BYTES) * BTreeSet::from_iter(owners).len() > *share
+        })
+    }
+
     /// The attempts before a publication, if it has a key.
     fn earlier_attempts(&self, number: usize) -> Option<Vec<Earlier>> {
         let attempts = &self.clients.keys.attempts;
-        let own = attempts.get(&number)?;
+        let (own, latest) = (attempts.get(&number)?, number);
         let disk = &self.hosts[self.clients[own.client].host].disk;
         let describe = |(&number, attempt): (&usize, &Attempt)| {
             let event = &self.oracle.reliable.get(number)?.event;
             let at = disk.log.entries().find(|entry| stores(&entry.bytes, event)).map(|entry| entry.at);
-            let may_be_forgotten =
-                own.ran >= attempt.ran + KEY_LIFETIME || at.is_some_and(|at| disk.losses.is_damaged(at));
+            let may_be_forgotten = own.ran >= attempt.ran + KEY_LIFETIME
+                || self.may_be_evicted(own.client, number..latest)
+                || at.is_some_and(|at| disk.losses.is_damaged(at));
             Some(Earlier { number, has_same_content: attempt.fingerprint == own.fingerprint, at, may_be_forgotten })
         };
         let same_key = attempts.range(..number).filter(|(_, it)| it.client == own.client && it.key == own.key);

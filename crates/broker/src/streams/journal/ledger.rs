@@ -415,7 +415,7 @@ impl Ledger {
         if !self.sessions.is_empty() {
             pieces.encode_sharing(&(SESSIONS_SECTION, &self.sessions), self.sessions.values());
         }
-        if !self.keys.entries().is_empty() {
+        if !self.keys.is_empty() {
             pieces.encode(&(KEYS_SECTION, self.keys.entries()));
         }
         if self.last_expiry.is_some() {

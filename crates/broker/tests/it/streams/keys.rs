@@ -109,3 +109,33 @@ fn a_suspend_uses_none_of_the_lifetime_of_a_key() {
         assert!(!publish(&mut world, broker, keyed("ann", 1, 7)).1);
     }
 }
+
+#[test]
+fn a_busy_owner_loses_only_its_own_keys_also_across_a_restart() {
+    let mut world = World::new();
+    world.config_ext.key_bytes = Some(4_000);
+    let broker = world.start_with_log("a");
+    let (order, _) = publish(&mut world, broker, keyed("shop", 0, 0));
+    for x in 1..=130 {
+        publish(&mut world, broker, keyed("import", x, 0));
+    }
+    assert_eq!(world.broker(broker).status_ext().counters.idempotency_keys_evicted, 110);
+    for _ in 0..2 {
+        assert_eq!(world.broker(broker).stored_memory().keys, 4_000);
+        assert_eq!(publish(&mut world, broker, keyed("shop", 0, 0)), (order, true));
+        assert!((111..=130).all(|x| publish(&mut world, broker, keyed("import", x, 0)).1));
+        world.kill(broker);
+        world.start("a");
+    }
+    assert!(!publish(&mut world, broker, keyed("import", 110, 0)).1);
+}
+
+#[test]
+fn a_key_is_found_under_its_former_owner() {
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
+    let (first, _) = publish(&mut world, broker, keyed("", 1, 0));
+    let CommandExt::PublishOnce(mut moved) = keyed("import", 1, 0) else { unreachable!() };
+    moved.former_owner = Some("".into());
+    assert_eq!(publish(&mut world, broker, CommandExt::PublishOnce(moved)), (first, true));
+}

@@ -120,6 +120,7 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("forwarded", counters.forwarded, "");
     lines.counter("dead letters", counters.given_up, "");
     lines.counter("hidden values", extension.with_hidden_values, "(events with a field that filters cannot see)");
+    lines.counter("keys evicted", extension.idempotency_keys_evicted, "(idempotency keys that were forgotten early)");
     lines.counter("expired", extension.expired, "");
     lines.counter("discarded", extension.discarded, "(by a purge or a forced filter change)");
     let refused = [

@@ -197,3 +197,17 @@ async fn a_table_is_in_the_account_until_it_stops() {
     drop(table);
     soon(async { while usage(&site).await.live_query_bytes > 0 {} }).await;
 }
+
+#[tokio::test]
+async fn idempotency_keys_are_counted_and_each_import_owns_its_keys() {
+    let directory = TempDir::new("memory");
+    let site = Site::of(limited(None, &directory), MQTT).await;
+    let publisher = site.node.client().await.unwrap();
+    for key in ["order/1", "payment/1", "bridge-a/topic/0/1/0", "bridge-a/topic/0/2/0", "bridge-b/1"] {
+        for is_duplicate in [false, true] {
+            let receipt = publisher.publish_once(key, Event::builder().build().unwrap()).await.unwrap();
+            assert_eq!(receipt.is_duplicate, is_duplicate);
+        }
+    }
+    assert_eq!(usage(&site).await.idempotency_key_bytes, 5 * 160 + 3 * 320);
+}

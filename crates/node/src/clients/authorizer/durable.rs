@@ -33,6 +33,10 @@ impl ClientAuthorizer {
                 return None;
             }
             keyed.owner = self.key_owner();
+            // A user or a rule stays one owner, because it could otherwise take any number of parts of the table.
+            if let Some(import) = import_of(&keyed.key).filter(|_| keyed.owner.is_empty()) {
+                (keyed.owner, keyed.former_owner) = (format!("import {import}"), Some(Default::default()));
+            }
         }
         let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
         let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
@@ -203,4 +207,10 @@ impl ClientAuthorizer {
     pub(super) fn readable_to_manage(&self, name: &str) -> Option<Filter> {
         self.readable_with_filter(name).filter(|_| !self.rights.permit.is_unrestricted_admin())
     }
+}
+
+/// The name in a bridge's key, `bridge-NAME/POSITION`. An import takes a key for every record, so it must not be one
+/// owner with all other clients of a broker that has no access rules.
+fn import_of(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("bridge-")?.split_once('/')?.0)
 }

@@ -246,6 +246,7 @@ impl Draft {
                 legacy,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
+                key_bytes: None,
             });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {

@@ -101,15 +101,17 @@ impl Durables {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        let KeyedEvent { key, fingerprint, event, owner, .. } = keyed;
+        let KeyedEvent { key, fingerprint, event, owner, former_owner, .. } = keyed;
         let event = event.map(|event| net.cx.wall_clock.correct(event, net.cx.now));
         let Some(event) = event.filter(|_| (1..=MAX_KEY_BYTES).contains(&key.len())) else {
             let message = "an idempotency key must have 1 to 255 bytes, and come with an event";
             return Err(RejectionKind::InvalidArgument.refusal(message));
         };
         lower.journal.check_log()?;
+        let former = former_owner.map(|owner| KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime()));
         let key = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
-        if let Some(at) = lower.journal.find_key(&key, &mut net.cx)? {
+        for candidate in [key].into_iter().chain(former) {
+            let Some(at) = lower.journal.find_key(&candidate, &mut net.cx)? else { continue };
             self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
             return Ok(());
         }

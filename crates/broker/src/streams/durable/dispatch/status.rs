@@ -120,6 +120,7 @@ impl Durables {
 
     pub(crate) fn add_storage_status(&self, status: &mut StatusExt, journal: &Journal, net: &Network) {
         let subscriptions = &journal.ledger().subscriptions;
+        status.counters.idempotency_keys_evicted = journal.evicted_keys();
         status.durable_subscriptions = subscriptions.len() as u64;
         status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();
         let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
@@ -180,6 +181,7 @@ impl Durables {
             tables: ledger.states.bytes(),
             passing: self.sessions.passing_memory(),
             durable_cache,
+            keys: journal.key_memory(),
         }
     }
 }
