@@ -1,6 +1,6 @@
 //! `enroute config` and `enroute key`.
 
-use crate::support::{TempDir, run};
+use crate::support::{Broker, TempDir, run};
 use enroute_node::{Invitation, Invited, Keypair, read_keypair};
 use std::fs;
 use std::path::Path;
@@ -12,6 +12,15 @@ fn the_example_passes_the_check() {
     let file = scratch.write("enroute.toml", &example.stdout);
     let check = run(&["config", "check", &file], "");
     assert_eq!((check.code, check.stderr.as_str()), (Some(0), ""));
+}
+
+#[test]
+fn the_check_warns_where_an_automatic_memory_limit_is_unknown() {
+    let status = Broker::start(&[]).status();
+    let is_unlimited = status.pointer("/resources/memory/container_limit_bytes").unwrap().is_null();
+    let scratch = TempDir::new("auto");
+    let check = run(&["config", "check", &scratch.write("enroute.toml", "memory_limit = 'auto'")], "").succeeds();
+    assert_eq!(check.stderr.starts_with("warning: the broker would not start here"), is_unlimited, "{}", check.stderr);
 }
 
 #[test]

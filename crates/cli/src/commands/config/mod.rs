@@ -71,6 +71,10 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
             configuration.warn_of_missing_options();
+            // The broker may run in another control group than this command.
+            if let Some(Err(error)) = configuration.settings.memory_limit.map(|limit| limit.check_here()) {
+                tell(format_args!("warning: the broker would not start here: {error}"));
+            }
             match configuration.replicas.is_replicated()? {
                 true => replicas::check(&configuration)?,
                 false => configuration.check_membership()?,
