@@ -122,6 +122,9 @@ def valid_request_is_accepted(context: CheckContext, response: Response, case: C
     """Like `positive_data_acceptance`, but it tells errors apart by their kind, where that has only the status."""
     if case.meta is None or not case.meta.generation.mode.is_positive or response.status_code not in (400, 422):
         return
+    # The errors of OTLP have no kind, and its own specification has the schema of a request.
+    if case.operation.path == "/v1/logs":
+        return
     problem = response.json()
     # The parameters that control how JSON is read do not apply to CloudEvents.
     is_misplaced = problem["kind"] == "unknown_parameter" and "cloudevents" in (case.media_type or "")

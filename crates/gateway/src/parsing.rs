@@ -1,4 +1,4 @@
-//! Keeps the parsing of long filters from delaying deliveries.
+//! Keeps the parsing of long filters and bodies from delaying deliveries.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -7,12 +7,13 @@ const LONG_TEXT_BYTES: usize = 256;
 
 /// Runs `parse` on a filter's text. If that is long, another thread meanwhile takes over this one's tasks.
 pub(crate) fn without_blocking<T>(text: &str, parse: impl FnOnce(&str) -> T) -> T {
+    without_blocking_if(text.len() >= LONG_TEXT_BYTES, || parse(text))
+}
+
+/// The same for any input.
+pub(crate) fn without_blocking_if<T>(is_long: bool, parse: impl FnOnce() -> T) -> T {
     let has_threads = || Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if text.len() >= LONG_TEXT_BYTES && has_threads() {
-        tokio::task::block_in_place(|| parse(text))
-    } else {
-        parse(text)
-    }
+    if is_long && has_threads() { tokio::task::block_in_place(parse) } else { parse() }
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl Problem {
         self.members.get("detail").and_then(Value::as_str).unwrap_or_default()
     }
 
-    fn kind(&self) -> &str {
+    pub(crate) fn kind(&self) -> &str {
         self.members.get("kind").and_then(Value::as_str).unwrap_or_default()
     }
 
@@ -96,7 +96,7 @@ impl From<Problem> for Value {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut response = (self.status, format!("{}\n", Value::Object(self.members))).into_response();
+        let mut response = (self.status, format!("{}\n", Value::from(self.clone()))).into_response();
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
@@ -106,6 +106,8 @@ impl IntoResponse for Problem {
             // Not Basic, because a browser would cache the credentials and attach them to cross-site requests.
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
+        // The request may have asked for another `ErrorFormat`.
+        response.extensions_mut().insert(self);
         response
     }
 }

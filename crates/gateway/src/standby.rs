@@ -2,6 +2,7 @@
 
 use crate::access::Behalf;
 use crate::app::Connect;
+use crate::http::ErrorFormat;
 use crate::policy::{Policy, SharedPolicy};
 use crate::problem::Problem;
 use crate::server::{Endpoint, LISTEN_BACKLOG, Socket, reload_policy, serve_http};
@@ -10,8 +11,9 @@ use crate::tls::Bytestream;
 use crate::{Gateway, GatewayConfig, GatewayError};
 use axum::Router;
 use axum::body::Body;
-use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, RETRY_AFTER};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::IntoResponse;
 use enroute_session::{Client, ClientError, Options};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -112,12 +114,12 @@ impl StandbyGateway {
 }
 
 async fn refuse_http(stream: Box<dyn Bytestream>, reason: &'static str) {
-    let respond = move |body: Body| async move {
+    let respond = move |uri: Uri, headers: HeaderMap, body: Body| async move {
         // Closing a socket with unread data resets the connection, and the client would miss the response.
         let mut body = body.into_data_stream();
         while let Some(Ok(_)) = body.next().await {}
         let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", reason);
-        ([(RETRY_AFTER, "1"), (CONNECTION, "close")], problem)
+        ([(RETRY_AFTER, "1"), (CONNECTION, "close")], ErrorFormat::of(&uri, &headers).apply(problem.into_response()))
     };
     serve_http(stream, Router::new().fallback(respond), None, CancellationToken::new(), None).await;
 }

@@ -1,7 +1,6 @@
 """Runs the recipes of docs/guides/logs.md."""
 
 import json
-import os
 
 from support import program, recipe
 
@@ -22,19 +21,6 @@ def test_syslog_ng_delivers_all_valid_lines_once(broker, spawn, tmp_path):
     assert [event["n"] for event in reader.objects()] == [n for n in range(1000) if n != 150]
     assert (broker.metric("published_total"), broker.metric("http_refused_records_total")) == (999, 1)
     assert "two fields are named" in broker.process.expect("skipped an invalid record")
-
-
-def test_an_opentelemetry_batch_becomes_one_event_for_each_record(broker, spawn, tmp_path):
-    program("npm")
-    (tmp_path / "node_modules").symlink_to(os.environ["NODE_MODULES"])
-    (tmp_path / "logs.mjs").write_text(recipe("logs.md", "OTLPLogExporter").replace("127.0.0.1:7480", broker.http))
-    broker.start()
-    reader, selective = broker.subscribe("TRUE"), broker.subscribe(recipe("logs.md", "severityText ="))
-    spawn(program("node"), "logs.mjs").finish()
-    reader.expect("payment 511 failed")
-    assert [event["body.stringValue"] for event in reader.objects()] == [f"payment {n} failed" for n in range(512)]
-    assert "payment 17 failed" in selective.expect("payment")
-    assert (broker.metric("published_total"), broker.metric("http_dropped_values_total")) == (512, 0)
 
 
 def test_each_kind_of_loss_is_one_warning(broker, spawn, tmp_path):

@@ -22,7 +22,7 @@ pub struct HttpLimits {
     pub max_live_queries: Option<NonZeroUsize>,
     /// Maximum consumers. Default: derived from the open-file limit, and at least 1,000.
     pub max_consumers: Option<NonZeroUsize>,
-    /// Maximum size to which a compressed request body may unpack, in bytes. Default: 64 MiB.
+    /// Maximum size to which a compressed request body may unpack, and of any OTLP request, in bytes. Default: 64 MiB.
     #[serde(deserialize_with = "optional_size")]
     pub max_unpacked_size: Option<usize>,
 }

@@ -6,7 +6,7 @@
 //! token must therefore use a host name that the gateway knows.
 
 use super::publish::discard;
-use super::{header_text, socket};
+use super::{ErrorFormat, header_text, socket};
 use crate::access::{Caller, Peer};
 use crate::config::MAIN_LISTENER;
 use crate::mqtt;
@@ -131,12 +131,13 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
         Ok(foreign) => (foreign, policy.get().authenticate(&mut request)),
         Err(problem) => (None, Err(problem)),
     };
-    let Err(problem) = admitted else { return with_security_headers(next.run(request).await, foreign) };
+    let format = ErrorFormat::of(request.uri(), request.headers());
+    let Err(problem) = admitted else { return with_security_headers(format.apply(next.run(request).await), foreign) };
     // A client that waits for `100 Continue` has not sent its body, so there is nothing to drain.
     if !request.headers().contains_key(header::EXPECT) {
         discard(request.into_body()).await;
     }
-    with_security_headers(problem.into_response(), foreign)
+    with_security_headers(format.apply(problem.into_response()), foreign)
 }
 
 /// Lets the allowed origins read the routes that need no token. It refuses no request.

@@ -3,6 +3,7 @@
 mod connections;
 mod consumers;
 mod durable;
+mod error_format;
 mod explain;
 mod filters;
 mod fleet;
@@ -25,6 +26,7 @@ mod subscribe;
 mod trace;
 
 pub(crate) use connections::{Connections, Place, serve_extra};
+pub(crate) use error_format::ErrorFormat;
 pub(crate) use metrics::replica_metrics;
 
 use crate::app::App;
@@ -55,6 +57,7 @@ fn routes() -> Routes {
         ("/v1/leases/{id}", post(leases::renew)),
         (socket::PATH, get(socket::upgrade)),
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
+        (publish::otlp::PATH, post(publish::otlp::export).layer(Extension(publish::otlp::Buffers::default()))),
         ("/v1/requests", post(requests::request)),
         ("/v1/consumers", leased(post(consumers::create))),
         ("/v1/consumers/{id}", post(consumers::call).delete(consumers::delete)),

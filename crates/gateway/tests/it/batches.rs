@@ -7,17 +7,17 @@ use enroute_testkit::TempDir;
 use serde_json::json;
 use std::io::Read;
 
-const GZIP: &str = "content-encoding: gzip";
+pub(crate) const GZIP: &str = "content-encoding: gzip";
 const SKIP: &str = "POST /v1/events?invalid=skip";
 
-fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
+pub(crate) fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
     let mut packed = Vec::new();
     flate2::read::GzEncoder::new(text.as_ref(), Default::default()).read_to_end(&mut packed).unwrap();
     packed
 }
 
 /// Returns the numbers of refused requests, refused records and dropped values.
-async fn counters(site: &Site) -> [usize; 3] {
+pub(crate) async fn counters(site: &Site) -> [usize; 3] {
     let metrics = site.call("GET /metrics", "", "").await.body;
     ["refused_requests", "refused_records", "dropped_values"].map(|name| {
         let prefix = format!("enroute_http_{name}_total ");
@@ -125,4 +125,30 @@ async fn the_payload_of_a_topic_is_unpacked_only_on_request() {
     let event = soon(client.next()).await.unwrap().event;
     assert!(event.payload() == text && event.get("n").is_some());
     assert_eq!(site.call("POST /v1/topics/a?unpack", GZIP, gzip(vec![0; 2 << 20])).await.problem(), "limit_payload");
+}
+
+#[tokio::test]
+async fn a_short_response_stays_under_4_kb() {
+    let site = Site::start().await;
+    let call = async |query: &str, headers: &str, body: String| {
+        let answer = site.call(&format!("POST /v1/events?response=short{query}"), headers, body).await;
+        assert!(format!("{:?}{}", answer.headers, answer.body).len() < 3_000, "{answer:?}");
+        answer
+    };
+    let answer = call("", "", "{}".repeat(1_000)).await.json();
+    assert_eq!(answer, json!({"published": 1_000, "incomplete": 0, "receipts": []}));
+    for name in ["x", r"\u0001", r#"\""#, "ü"].map(|it| it.repeat(120)) {
+        let dropped: String = (0..20).map(|n| format!("{{\"{n}{name}\":NaN}}\n")).collect();
+        let invalid = format!("{{\"{name}\":1,\"{name}\":2}}\n").repeat(100);
+        let answer = call("&invalid=skip", "", dropped + &invalid).await.json();
+        assert_eq!([&answer["published"], &answer["skipped"]], [20, 100]);
+        assert!(answer["warnings"][4].as_str().unwrap().starts_with("line 21: skipped"), "{answer}");
+        assert_eq!(call("&invalid=skip", "", invalid).await.status, 200);
+    }
+    let long = "x".repeat(10_000);
+    assert_eq!(call(&format!("&{long}"), "", String::new()).await.problem(), "unknown_parameter");
+    for (header, kind) in [("host", "host"), ("content-encoding", "content_encoding")] {
+        assert_eq!(call("", &format!("{header}: {long}"), String::new()).await.problem(), kind);
+    }
+    assert_eq!(site.call("POST /v1/events?response=brief", "", "{}").await.problem(), "parameter_value");
 }

@@ -16,6 +16,7 @@ mod live;
 mod mqtt;
 mod openapi;
 mod operator;
+mod otlp;
 mod page;
 mod publish;
 mod reload;

@@ -2,6 +2,7 @@
 
 use super::idempotency::{Deferred, KeyedPublication, RequestKey};
 use super::reader::Parsed;
+use super::short;
 use crate::access::Caller;
 use crate::http::input::TraceHeaders;
 use crate::http::json;
@@ -42,6 +43,8 @@ pub(crate) struct Batch<'c> {
     key: Option<RequestKey>,
     /// The number of events that the broker already had under the key.
     duplicates: u64,
+    /// What the positions in warnings count.
+    unit: &'static str,
 }
 
 enum Pending {
@@ -61,19 +64,22 @@ impl Pending {
 
 /// The response body.
 #[derive(Debug, Default, Serialize)]
-struct Published {
+pub(super) struct Published {
+    /// Whether it lists no receipts, and only the start of a few warnings.
+    #[serde(skip)]
+    is_short: bool,
     /// Number of events published.
     published: u64,
     /// Number of invalid records, if the request has asked to skip them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    skipped: Option<u64>,
+    pub(super) skipped: Option<u64>,
     /// Number of events published before subscriptions were synchronised with all brokers.
     incomplete: u64,
     /// The receipts of the first events.
     receipts: Vec<ReceiptJson>,
     /// Records that were skipped, and values that were dropped or altered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -102,8 +108,14 @@ impl<'c> Batch<'c> {
                 return Err(Problem::bad("parameter_value", format!("invalid must be fail or skip, not {other:?}")));
             }
         };
-        let (open, published) = (VecDeque::new(), Published { skipped, ..Published::default() });
-        Ok(Batch { publisher, refusals, caller, mode, open, published, trace, key, duplicates: 0 })
+        let published = Published { is_short: short::is_requested(parameters)?, skipped, ..Published::default() };
+        let open = VecDeque::new();
+        Ok(Batch { publisher, refusals, caller, mode, open, published, trace, key, duplicates: 0, unit: "line" })
+    }
+
+    /// Adapts a new batch to a body without lines, whose invalid records are skipped and whose response is short.
+    pub(super) fn of_records(self) -> Self {
+        Batch { published: Published { is_short: true, skipped: Some(0), ..self.published }, unit: "record", ..self }
     }
 
     /// Publishes the only event of a request. See [`Batch::add`] for `digest`.
@@ -128,7 +140,12 @@ impl<'c> Batch<'c> {
         let Some(skipped) = &mut self.published.skipped else { return Err(self.refuse(line, problem)) };
         *skipped += 1;
         self.refusals.add_skipped_record(self.caller, line, &problem);
-        self.warn(std::iter::once_with(|| format!("line {line}: skipped: {}", problem.detail())));
+        // Warnings about values must not hide the cause of a loss.
+        if self.published.is_short && self.published.skipped == Some(1) {
+            self.published.warnings.truncate(short::MAX_WARNINGS - 1);
+        }
+        let unit = self.unit;
+        self.warn(std::iter::once_with(|| format!("{unit} {line}: skipped: {}", problem.detail())));
         // Skipping never waits for the broker, so nothing else would let other tasks run.
         tokio::task::consume_budget().await;
         Ok(())
@@ -185,12 +202,22 @@ impl<'c> Batch<'c> {
 
     /// Adds warnings to the response.
     pub(crate) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
-        let room = MAX_LISTED_WARNINGS - self.published.warnings.len();
-        self.published.warnings.extend(warnings.into_iter().take(room));
+        let Published { is_short, warnings: listed, .. } = &mut self.published;
+        let room = if *is_short { short::MAX_WARNINGS } else { MAX_LISTED_WARNINGS } - listed.len();
+        listed.extend(warnings.into_iter().take(room).map(|it| if *is_short { short::clip(&it) } else { it }));
     }
 
     /// Waits for all receipts. Events that were already added stay published, even if a later one failed.
-    pub(crate) async fn finish(mut self, mut added: Result<(), Problem>) -> Result<Response, Problem> {
+    pub(crate) async fn finish(self, added: Result<(), Problem>) -> Result<Response, Problem> {
+        self.finish_with(added, json).await
+    }
+
+    /// The same with another form of the response.
+    pub(super) async fn finish_with(
+        mut self,
+        mut added: Result<(), Problem>,
+        respond: impl FnOnce(&Published) -> Response,
+    ) -> Result<Response, Problem> {
         // Only the retry can tell whether the deferred event is the last one, which is part of its fingerprint.
         if added.as_ref().is_err_and(Problem::is_interruption)
             && let Some(line) = self.key.take().and_then(|key| key.deferred_line())
@@ -205,7 +232,7 @@ impl<'c> Batch<'c> {
             }
             return Err(problem.with("published", self.published.published));
         }
-        let mut response = json(&self.published);
+        let mut response = respond(&self.published);
         if self.duplicates > 0 {
             response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
         }
@@ -244,7 +271,7 @@ impl Published {
     fn add(&mut self, receipt: &Receipt) {
         self.published += 1;
         self.incomplete += u64::from(!receipt.complete);
-        if self.receipts.len() < MAX_LISTED_RECEIPTS {
+        if !self.is_short && self.receipts.len() < MAX_LISTED_RECEIPTS {
             let Receipt { id, destinations: brokers, complete } = *receipt;
             self.receipts.push(ReceiptJson { id: id.to_string(), brokers, complete });
         }

@@ -6,8 +6,10 @@ mod charset;
 mod cloud_events;
 mod compression;
 mod idempotency;
+pub(super) mod otlp;
 mod reader;
 mod records;
+pub(super) mod short;
 
 pub(super) use charset::CharsetDecoder;
 pub(super) use compression::{refuse_compressed, unreadable};
@@ -36,8 +38,8 @@ use enroute_session::{Mode, chain_digest};
 use reader::{Parsed, Reader};
 use records::{Record, Records};
 
-/// The parameters that select the delivery guarantee.
-const MODES: [&str; 2] = ["reliable", "durable"];
+/// The parameters that apply to every format of a body.
+const GENERAL: [&str; 3] = ["reliable", "durable", short::PARAMETER];
 /// The parameters that select the records of a body.
 const SELECTION: [&str; 2] = ["each", "invalid"];
 
@@ -63,15 +65,15 @@ async fn publish_events(
     let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode(parameters)?, parameters, headers)?;
     let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
     if cloud_events::is_binary_mode(headers) {
-        parameters.only(&MODES)?;
+        parameters.only(&GENERAL)?;
         return batch.publish_one(read_binary_mode(headers, body).await?, None).await;
     }
-    let reader = Reader::of(parameters, &[MODES, SELECTION, idempotency::PART_PARAMETERS].concat(), headers)?;
+    let reader = Reader::of(parameters, &[&GENERAL[..], &SELECTION, &idempotency::PART_PARAMETERS].concat(), headers)?;
     if is_protobuf_batch(parameters, headers) {
         discard(body).await;
         let problem =
             Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "event_syntax", "the body is Protobuf, not JSON");
-        return Err(problem.hint("send JSON; OpenTelemetry calls that protocol http/json"));
+        return Err(problem.hint("send JSON, or send OpenTelemetry's logs to /v1/logs"));
     }
     let each = parameters.single("each")?.map(enroute_input::array_name).transpose();
     let each = each.map_err(|error| Problem::bad("invalid_argument", format!("each: {error}")))?;

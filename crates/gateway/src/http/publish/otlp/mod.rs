@@ -1,0 +1,174 @@
+//! `POST /v1/logs`: OpenTelemetry's log records, by the specification of OTLP/HTTP.
+//!
+//! A resource may follow its records, so a body is read whole. Its envelope is checked before anything is published.
+//! The records are then decoded one at a time, which bounds their memory, and lets an invalid one be skipped.
+
+mod buffers;
+mod envelope;
+mod event;
+mod json;
+mod messages;
+
+pub(crate) use buffers::Buffers;
+
+use super::batch::{Batch, Published};
+use super::{admission, discard, short, unpack};
+use crate::access::Caller;
+use crate::app::App;
+use crate::http::header_text;
+use crate::http::input::Object;
+use crate::http::parameters::Parameters;
+use crate::parsing::without_blocking_if;
+use crate::problem::Problem;
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use enroute_session::{Mode, TraceContext};
+use envelope::Group;
+use event::{Converter, Origin};
+use messages::{ExportResponse, PartialSuccess, Status};
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Display;
+
+pub(crate) const PATH: &str = "/v1/logs";
+/// The maximum size of a record, both as it arrives and as a document. Its event then fits into the log.
+const MAX_RECORD_BYTES: usize = 1_000_000;
+/// Splitting a longer body would delay the other tasks of its thread.
+const LONG_BODY_BYTES: usize = 256 << 10;
+
+/// The encoding of a request and of its response.
+#[derive(Clone, Copy)]
+pub(crate) enum Encoding {
+    Protobuf,
+    Json,
+}
+
+impl Encoding {
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Encoding, Problem> {
+        let stated = header_text(headers, CONTENT_TYPE).split(';').next().unwrap_or_default().trim();
+        let is_stated = |it: &Encoding| it.content_type().as_bytes().eq_ignore_ascii_case(stated.as_bytes());
+        [Encoding::Protobuf, Encoding::Json].into_iter().find(is_stated).ok_or_else(|| {
+            Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "content_type", format!("the content type is {stated:?}"))
+                .hint("send OTLP as application/x-protobuf or application/json")
+        })
+    }
+
+    pub(crate) fn content_type(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Encoding::Protobuf => "application/x-protobuf",
+            Encoding::Json => "application/json",
+        })
+    }
+
+    /// Decodes a record, a resource or a scope. An absent one has no bytes.
+    fn decode<M: Message + DeserializeOwned + Default>(self, what: &str, bytes: Bytes) -> Result<M, Problem> {
+        check_size(what, bytes.len())?;
+        match self {
+            Encoding::Protobuf => M::decode(bytes).map_err(|error| invalid(what, error)),
+            Encoding::Json if bytes.is_empty() => Ok(M::default()),
+            Encoding::Json => serde_json::from_slice(&bytes).map(|Object(it)| it).map_err(|error| invalid(what, error)),
+        }
+    }
+
+    fn encode(self, message: &(impl Message + Serialize)) -> Vec<u8> {
+        match self {
+            Encoding::Protobuf => message.encode_to_vec(),
+            // Plain structs always serialise.
+            Encoding::Json => serde_json::to_vec(message).unwrap_or_default(),
+        }
+    }
+}
+
+pub(crate) async fn export(
+    State(app): State<App>,
+    Extension(buffers): Extension<Buffers>,
+    caller: Caller,
+    parameters: Parameters,
+    mut headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    // The trace of an export is not that of its records.
+    headers.remove(TraceContext::TRACEPARENT);
+    let answer = publish(&app, buffers, &caller, &parameters, &headers, body).await;
+    answer.inspect_err(|problem| app.refusals().add_request(&caller, problem))
+}
+
+async fn publish(
+    app: &App,
+    buffers: Buffers,
+    caller: &Caller,
+    parameters: &Parameters,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let encoding = match parameters.only(&[]).and_then(|()| Encoding::of(headers)) {
+        Ok(encoding) => encoding,
+        Err(problem) => {
+            discard(body).await;
+            return Err(problem);
+        }
+    };
+    let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
+    let (body, mut reservation) = buffers.read(body, app).await?;
+    let groups =
+        without_blocking_if(body.len() > LONG_BODY_BYTES, || envelope::split(encoding, &body, &mut reservation))?;
+    let sessions = app.sessions(caller).await?;
+    let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
+    let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
+    let added = add_all(&mut batch, encoding, groups).await;
+    batch.finish_with(added, |published| success(encoding, published)).await
+}
+
+async fn add_all(batch: &mut Batch<'_>, encoding: Encoding, groups: Vec<Group>) -> Result<(), Problem> {
+    let (mut converter, mut number) = (Converter::new(), 0);
+    for Group { resource, scope, records } in groups {
+        let resource = encoding.decode("resource", resource);
+        let origin = resource.and_then(|resource| Ok(Origin::new(resource, encoding.decode("scope", scope)?)));
+        for record in records {
+            number += 1;
+            let origin = origin.as_ref().map_err(Problem::clone);
+            match origin.and_then(|origin| converter.convert(number, encoding.decode("record", record)?, origin)) {
+                Ok(parsed) => batch.add_record(number, parsed).await?,
+                Err(problem) => batch.add_invalid(number, problem).await?,
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+    Ok(())
+}
+
+fn success(encoding: Encoding, published: &Published) -> Response {
+    let partial_success = (!published.warnings.is_empty()).then(|| PartialSuccess {
+        rejected_log_records: published.skipped.unwrap_or(0),
+        error_message: published.warnings.join("; "),
+    });
+    ([(CONTENT_TYPE, encoding.content_type())], encoding.encode(&ExportResponse { partial_success })).into_response()
+}
+
+/// Returns the body of an error response.
+pub(crate) fn status(encoding: Encoding, problem: Problem) -> Vec<u8> {
+    let place = problem.line().map(|number| format!("record {number}: ")).unwrap_or_default();
+    let problem = short::problem(problem);
+    let texts = Vec::from_iter(["detail", "hint"].into_iter().filter_map(|name| problem[name].as_str()));
+    encoding.encode(&Status { message: place + &texts.join("; ") })
+}
+
+fn check_size(what: &str, bytes: usize) -> Result<(), Problem> {
+    if bytes > MAX_RECORD_BYTES {
+        return Err(too_large(format!("the {what} has {bytes} bytes, and the limit is {MAX_RECORD_BYTES}")));
+    }
+    Ok(())
+}
+
+fn invalid(what: &str, error: impl Display) -> Problem {
+    Problem::bad("event_syntax", format!("the {what} is not valid OTLP: {error}"))
+}
+
+fn too_large(detail: String) -> Problem {
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
+}
