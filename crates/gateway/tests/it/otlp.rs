@@ -75,6 +75,44 @@ async fn only_invalid_records_are_rejected_and_long_ones_stay_whole() {
 }
 
 #[tokio::test]
+async fn a_forbidden_record_costs_no_other() {
+    let site = Site::start().await;
+    let client = everything(&site).await;
+    let forbidden = json!({"attributes": [pair("topic", "string", "$SYS/load")]});
+    let answer = site.call(LOGS, JSON, request(json!([forbidden, {"body": {"stringValue": "kept"}}]))).await;
+    assert!(answer.status == 200 && answer.json()["partialSuccess"]["rejectedLogRecords"] == "1", "{answer:?}");
+    assert!(next(&client).await.contains("kept"));
+    assert_eq!(site.call(LOGS, JSON, request(json!([forbidden]))).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_small_resource_cannot_expand_without_limit() {
+    let site = Site::start().await;
+    let map = pair(&"x".repeat(200), "kvlist", json!({"values": vec![pair("n", "int", 1); 5_000]}));
+    let array = pair("list", "array", json!({"values": vec![json!({}); 20_000]}));
+    for (attribute, cause) in [(map, "dotted names"), (array, "decoded resource")] {
+        let logs = json!({"resource": {"attributes": [attribute]}, "scopeLogs": [{"logRecords": [{}]}]});
+        let answer = site.call(LOGS, JSON, json!({"resourceLogs": [logs]}).to_string()).await;
+        assert!(answer.status == 200 && answer.body.contains(cause), "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_recipe_of_0_1_4_publishes_each_record_as_plain_json() {
+    let site = Site::start().await;
+    let client = everything(&site).await;
+    let records = [16, 17].map(|n| json!({"severityText": "ERROR", "attributes": [pair("order", "int", n)]}));
+    let route = "POST /v1/events?invalid=skip&each=resourceLogs.scopeLogs.logRecords";
+    let answer = site.call(route, &format!("{JSON}\n{GZIP}"), gzip(request(json!(records)))).await;
+    assert_eq!(answer.json()["published"], 2);
+    let filter = "severityText = 'ERROR' AND ANY(a IN attributes WHERE a.key = 'order' AND a.value.intValue = 17)";
+    for is_match in [false, true] {
+        let event = soon(client.next()).await.unwrap().event;
+        assert_eq!(Filter::parse(filter).unwrap().matches(&event), is_match);
+    }
+}
+
+#[tokio::test]
 async fn protobuf_is_published_only_if_its_envelope_is_whole() {
     let site = Site::start().await;
     let client = everything(&site).await;
@@ -111,6 +149,7 @@ async fn statuses_and_errors_follow_the_specification() {
         ("", " ".repeat(600_000), 413),
         ("", records(10_000), 413),
         ("", records(1_000).replace("shop", &"x".repeat(100_000)), 413),
+        ("", records(1_000).replace("shop", &"x".repeat(3_000)), 413),
         ("content-encoding: zstd", records(1), 415),
     ] {
         let answer = site.call(LOGS, &format!("{JSON}\n{header}"), body).await;

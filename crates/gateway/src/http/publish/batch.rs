@@ -45,6 +45,14 @@ pub(crate) struct Batch<'c> {
     duplicates: u64,
     /// What the positions in warnings count.
     unit: &'static str,
+    forbidden: Forbidden,
+}
+
+/// The treatment of a record that the caller may not publish.
+enum Forbidden {
+    Fail,
+    /// The first refusal becomes the request's error if nothing is published.
+    Skip(Option<Problem>),
 }
 
 enum Pending {
@@ -110,12 +118,29 @@ impl<'c> Batch<'c> {
         };
         let published = Published { is_short: short::is_requested(parameters)?, skipped, ..Published::default() };
         let open = VecDeque::new();
-        Ok(Batch { publisher, refusals, caller, mode, open, published, trace, key, duplicates: 0, unit: "line" })
+        Ok(Batch {
+            publisher,
+            refusals,
+            caller,
+            mode,
+            open,
+            published,
+            trace,
+            key,
+            duplicates: 0,
+            unit: "line",
+            forbidden: Forbidden::Fail,
+        })
     }
 
-    /// Adapts a new batch to a body without lines, whose invalid records are skipped and whose response is short.
+    /// Adapts a new batch to a body without lines, with a short response. It skips invalid and forbidden records.
     pub(super) fn of_records(self) -> Self {
-        Batch { published: Published { is_short: true, skipped: Some(0), ..self.published }, unit: "record", ..self }
+        Batch {
+            published: Published { is_short: true, skipped: Some(0), ..self.published },
+            unit: "record",
+            forbidden: Forbidden::Skip(None),
+            ..self
+        }
     }
 
     /// Publishes the only event of a request. See [`Batch::add`] for `digest`.
@@ -137,6 +162,13 @@ impl<'c> Batch<'c> {
 
     /// Skips a record that can never be published, or fails if the request has not asked for that.
     pub(super) async fn add_invalid(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
+        self.skip(line, problem)?;
+        // Skipping never waits for the broker, so nothing else would let other tasks run.
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
+    fn skip(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
         let Some(skipped) = &mut self.published.skipped else { return Err(self.refuse(line, problem)) };
         *skipped += 1;
         self.refusals.add_skipped_record(self.caller, line, &problem);
@@ -146,9 +178,18 @@ impl<'c> Batch<'c> {
         }
         let unit = self.unit;
         self.warn(std::iter::once_with(|| format!("{unit} {line}: skipped: {}", problem.detail())));
-        // Skipping never waits for the broker, so nothing else would let other tasks run.
-        tokio::task::consume_budget().await;
         Ok(())
+    }
+
+    /// Skips a refused record if it is forbidden and the batch skips those. Otherwise it returns the request's error.
+    fn skip_if_forbidden(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
+        if problem.is_forbidden()
+            && let Forbidden::Skip(first) = &mut self.forbidden
+        {
+            first.get_or_insert_with(|| problem.clone().with("line", line));
+            return self.skip(line, problem);
+        }
+        Err(self.refuse(line, problem))
     }
 
     /// Counts a record that ends the request, and returns the request's error.
@@ -166,7 +207,9 @@ impl<'c> Batch<'c> {
             self.key.as_ref().map(|_| digest.unwrap_or_else(|| chain_digest(0, event.without_markers().as_bytes())));
         let warning = self.trace.apply(&mut event);
         self.warn(warning.map(|warning| format!("line {line}: {warning}")));
-        self.caller.authorize_publish(&event).map_err(|problem| self.refuse(line, problem))?;
+        if let Err(problem) = self.caller.authorize_publish(&event) {
+            return self.skip_if_forbidden(line, problem);
+        }
         if let Err(problem) = super::check_topic(&event) {
             return self.add_invalid(line, problem).await;
         }
@@ -226,6 +269,11 @@ impl<'c> Batch<'c> {
         }
         self.advance_key(None, added.is_ok());
         let settled = self.collect_receipts(0).await;
+        if self.published.published == 0
+            && let Forbidden::Skip(Some(first)) = &self.forbidden
+        {
+            added = added.and(Err(first.clone()));
+        }
         if let Err(mut problem) = settled.and(added) {
             if let Some(skipped) = self.published.skipped {
                 problem = problem.with("skipped", skipped);
@@ -256,7 +304,7 @@ impl<'c> Batch<'c> {
                     self.published.add(&receipt);
                     self.duplicates += u64::from(is_duplicate);
                 }
-                Err(error) => refused = refused.or(Some(self.refuse(line, error.into()))),
+                Err(error) => refused = refused.or(self.skip_if_forbidden(line, error.into()).err()),
             }
             self.open.pop_front();
         }

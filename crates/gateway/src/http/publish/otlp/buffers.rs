@@ -66,6 +66,11 @@ impl Reservation {
         Ok((read.into(), self))
     }
 
+    /// The setting `max_unpacked_size`.
+    pub(super) fn max_bytes(&self) -> usize {
+        self.max_bytes
+    }
+
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let (limit, setting) =
             (self.share, "memory_limit").min((self.max_bytes, "gateway.http_limits.max_unpacked_size"));

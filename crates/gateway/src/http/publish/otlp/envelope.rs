@@ -15,9 +15,8 @@ use serde_json::value::RawValue;
 
 /// The memory of an element of a list, including the list's spare room.
 const ELEMENT_BYTES: usize = 64;
-/// Each event repeats its resource and scope. Those copies may take this much, or this multiple of the body.
-const MAX_REPEATED_BYTES: usize = 64 << 20;
-const MAX_REPEATED_FACTOR: usize = 64;
+/// Each event repeats its resource and scope. Those copies may take this multiple of `max_unpacked_size`.
+const MAX_REPEATED_FACTOR: usize = 4;
 
 /// The records of one scope.
 pub(super) struct Group {
@@ -98,9 +97,9 @@ pub(super) fn split(encoding: Encoding, body: &Bytes, reservation: &mut Reservat
             }
         }
     }
-    if repeated > MAX_REPEATED_BYTES.max(body.len().saturating_mul(MAX_REPEATED_FACTOR)) {
+    if repeated > reservation.max_bytes().saturating_mul(MAX_REPEATED_FACTOR) {
         let problem = too_large(format!("the events would repeat {repeated} bytes of their resources and scopes"));
-        return Err(problem.hint("send smaller batches, or fewer resource attributes"));
+        return Err(problem.hint("send smaller batches, or raise gateway.http_limits.max_unpacked_size"));
     }
     Ok(groups)
 }

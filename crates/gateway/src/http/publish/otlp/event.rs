@@ -2,8 +2,8 @@
 //!
 //! The event is read from a JSON object, so arrays, limits and large documents behave as in any other publication.
 
-use super::check_size;
 use super::messages::{AnyValue, KeyValue, Kind, LogRecord, Resource, Scope};
+use super::{MAX_RECORD_BYTES, check_size, too_large};
 use crate::http::publish::reader::Parsed;
 use crate::problem::Problem;
 use data_encoding::{BASE64, HEXLOWER};
@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 
 const TIME: &str = "time";
 const OBSERVED_TIME: &str = "observed_time";
+/// The estimated memory of a value in its list, and of the first node of a map.
+const VALUE_BYTES: usize = 64;
+const MAP_BYTES: usize = 640;
 
 /// Values by their dotted names, which may repeat.
 type Fields = Vec<(String, Value)>;
@@ -27,10 +30,15 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    pub(super) fn new(resource: Resource, scope: Scope) -> Origin {
+    /// Its memory is limited, because it stays while the request waits for the broker.
+    pub(super) fn new(resource: Resource, scope: Scope) -> Result<Origin, Problem> {
         let own = [("scope.name", text(scope.name)), ("scope.version", text(scope.version))];
         let own = own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        Origin { scope: own.chain(flat(scope.attributes)).collect(), resource: flat(resource.attributes) }
+        let scope: Fields = own.chain(flat(scope.attributes)?).collect();
+        let resource = flat(resource.attributes)?;
+        let bytes = scope.iter().chain(&resource).map(|(name, value)| name.len() + memory(value)).sum();
+        check_size("decoded resource with its scope", bytes)?;
+        Ok(Origin { scope, resource })
     }
 }
 
@@ -44,8 +52,8 @@ impl Converter {
     }
 
     pub(super) fn convert(&mut self, number: u64, mut record: LogRecord, origin: &Origin) -> Result<Parsed, Problem> {
-        let body = flat(vec![KeyValue { key: "body".to_owned(), value: record.body.take() }]);
-        let attributes = flat(std::mem::take(&mut record.attributes));
+        let body = flat(vec![KeyValue { key: "body".to_owned(), value: record.body.take() }])?;
+        let attributes = flat(std::mem::take(&mut record.attributes))?;
         let own = own_fields(record);
         let mut members = Members::default();
         members.values.extend(own.iter().filter_map(|(name, value)| Some((Cow::from(*name), value.as_ref()?))));
@@ -120,24 +128,38 @@ fn text(text: String) -> Option<Value> {
     (!text.is_empty()).then(|| text.into())
 }
 
-fn flat(pairs: Vec<KeyValue>) -> Fields {
-    let mut fields = Vec::new();
-    flatten(pairs, "", &mut fields);
-    fields
+fn memory(value: &Value) -> usize {
+    let content: usize = match value {
+        Value::String(text) => text.len(),
+        Value::Array(values) => values.iter().map(memory).sum(),
+        Value::Object(map) => MAP_BYTES + map.iter().map(|(name, value)| name.len() + memory(value)).sum::<usize>(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    };
+    VALUE_BYTES + content
 }
 
-fn flatten(pairs: Vec<KeyValue>, prefix: &str, fields: &mut Fields) {
+fn flat(pairs: Vec<KeyValue>) -> Result<Fields, Problem> {
+    let (mut fields, mut budget) = (Vec::new(), MAX_RECORD_BYTES);
+    flatten(pairs, "", &mut fields, &mut budget)?;
+    Ok(fields)
+}
+
+/// `budget` is the number of bytes left for names, each of which repeats its prefix.
+fn flatten(pairs: Vec<KeyValue>, prefix: &str, fields: &mut Fields, budget: &mut usize) -> Result<(), Problem> {
     for KeyValue { key: mut name, value } in pairs {
+        let left = budget.checked_sub(prefix.len() + name.len());
+        *budget = left.ok_or_else(|| too_large(format!("the dotted names have more than {MAX_RECORD_BYTES} bytes")))?;
         name.insert_str(0, prefix);
         match value.and_then(|value| value.kind) {
             // A longer name cannot be an attribute, and must not be copied for every member.
             Some(Kind::Map(map)) if name.len() < Limit::AttributeName.default_maximum() => {
-                flatten(map.values, &(name + "."), fields);
+                flatten(map.values, &(name + "."), fields, budget)?;
             }
             None => {}
             kind => fields.push((name, to_json(AnyValue { kind }))),
         }
     }
+    Ok(())
 }
 
 fn to_json(value: AnyValue) -> Value {

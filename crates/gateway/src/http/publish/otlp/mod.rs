@@ -128,7 +128,7 @@ async fn add_all(batch: &mut Batch<'_>, encoding: Encoding, groups: Vec<Group>) 
     let (mut converter, mut number) = (Converter::new(), 0);
     for Group { resource, scope, records } in groups {
         let resource = encoding.decode("resource", resource);
-        let origin = resource.and_then(|resource| Ok(Origin::new(resource, encoding.decode("scope", scope)?)));
+        let origin = resource.and_then(|resource| Origin::new(resource, encoding.decode("scope", scope)?));
         for record in records {
             number += 1;
             let origin = origin.as_ref().map_err(Problem::clone);
