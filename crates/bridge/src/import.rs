@@ -11,6 +11,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Once;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of messages that share one round trip to the broker's disk.
@@ -129,7 +130,10 @@ async fn forward<S: Source>(
     loop {
         match consume(source, route, &mut unseen, &mut slowness).await? {
             End::Failed(failure) => route.back_off(&failure).await?,
-            End::Left => _ = route.unless_stopped(route.client.connected()).await??,
+            End::Left(absence) => {
+                route.unless_stopped(tokio::time::sleep(absence)).await?; // sleep: the delay between rebalances
+                _ = route.unless_stopped(route.client.connected()).await??;
+            }
         }
         source = route.reconnect(&connect).await?;
         route.log("reconnected");
@@ -139,8 +143,8 @@ async fn forward<S: Source>(
 /// The reason why a connection to the source was dropped.
 enum End {
     Failed(Failure),
-    /// The Enroute broker has stalled, so the import has left its group.
-    Left,
+    /// The Enroute broker has stalled, so the import has left its group for at least this long.
+    Left(Duration),
 }
 
 /// Imports the messages of one connection.
@@ -151,17 +155,17 @@ async fn consume<S: Source>(
     slowness: &mut Slowness,
 ) -> Result<End, Failure> {
     let label = route.label();
-    let leave = |source: S, reason: Failure| {
+    let leave = |source: S, reason: Failure, absence: Duration| {
         log(&label, format_args!("warning: {reason}"));
         drop(source);
-        End::Left
+        End::Left(absence)
     };
     let mut unreachable = pin!(stall::unreachable(route.client));
     let mut held: Vec<Unstored> = Vec::new();
     loop {
         let received = tokio::select! {
             received = route.unless_stopped(receive(&mut source, !held.is_empty())) => received?,
-            reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason)),
+            reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason, Duration::ZERO)),
         };
         let messages = match received {
             Ok(messages) => std::mem::take(&mut held).into_iter().map(|it| it.message).chain(messages),
@@ -169,20 +173,13 @@ async fn consume<S: Source>(
         };
         let batch: Vec<_> = messages.filter_map(|it| convert(it, route, unseen)).collect();
         let (count, began) = (batch.len(), Instant::now());
-        let mut unstored = {
-            let mut storing = pin!(store(batch, route));
-            tokio::select! {
-                biased;
-                unstored = &mut storing => unstored?,
-                // The batch is given up, because another member may import newer records before the broker returns.
-                reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason)),
-                reason = slowness.overdue(began), if S::IS_GROUP_MEMBER => {
-                    let end = leave(source, reason);
-                    // Only the batch's success shows that a full broker has room again.
-                    storing.await?;
-                    slowness.stored(began, Instant::now());
-                    return Ok(end);
-                }
+        // Leaving gives up the batch, because another member may import newer records before the broker recovers.
+        let mut unstored = tokio::select! {
+            biased;
+            unstored = store(batch, route) => unstored?,
+            reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason, Duration::ZERO)),
+            reason = slowness.overdue(began), if S::IS_GROUP_MEMBER => {
+                return Ok(leave(source, reason, slowness.left(began, Instant::now())));
             }
         };
         slowness.stored(began, Instant::now());

@@ -10,7 +10,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 const MAX_UNREACHABLE: Duration = Duration::from_secs(5);
 /// The time that a connected broker gets to store one batch.
 const MAX_STORING: Duration = Duration::from_secs(10);
-/// A broker that is always slow would cause two rebalances for each batch, so it is tolerated for this long after one.
+/// The same after a recent stall. A broker that is always slow would otherwise cause two rebalances for each batch.
+const MAX_STORING_AGAIN: Duration = Duration::from_secs(40);
+/// The time outside the group doubles with each departure, because only a batch can show that the broker has recovered.
+const MIN_ABSENCE: Duration = Duration::from_secs(10);
+const MAX_ABSENCE: Duration = Duration::from_secs(160);
+/// The time for which a stall is recent.
 const TOLERANCE: Duration = Duration::from_secs(600);
 
 /// Returns when the broker has been unreachable for too long.
@@ -28,14 +33,23 @@ pub(crate) async fn unreachable(client: &Client) -> Failure {
 #[derive(Default)]
 pub(crate) struct Slowness {
     tolerated_until: Option<Instant>,
+    last_absence: Duration,
 }
 
 impl Slowness {
     /// Returns when the batch that began at this time has taken too long.
     pub(crate) async fn overdue(&self, began: Instant) -> Failure {
-        let Some(deadline) = self.deadline(began) else { return pending().await };
-        sleep_until(deadline).await;
-        leaving("has not stored a batch", MAX_STORING)
+        let limit = self.limit(began);
+        sleep_until(began + limit).await;
+        leaving("has not stored a batch", limit)
+    }
+
+    /// Records that a batch was given up, and returns how long to stay out of the group.
+    pub(crate) fn left(&mut self, began: Instant, now: Instant) -> Duration {
+        let doubled = if self.has_recent_stall(began) { self.last_absence * 2 } else { Duration::ZERO };
+        self.last_absence = doubled.clamp(MIN_ABSENCE, MAX_ABSENCE);
+        self.tolerated_until = Some(now + TOLERANCE);
+        self.last_absence
     }
 
     pub(crate) fn stored(&mut self, began: Instant, now: Instant) {
@@ -44,8 +58,12 @@ impl Slowness {
         }
     }
 
-    fn deadline(&self, began: Instant) -> Option<Instant> {
-        self.tolerated_until.is_none_or(|end| began >= end).then(|| began + MAX_STORING)
+    fn limit(&self, began: Instant) -> Duration {
+        if self.has_recent_stall(began) { MAX_STORING_AGAIN } else { MAX_STORING }
+    }
+
+    fn has_recent_stall(&self, now: Instant) -> bool {
+        self.tolerated_until.is_some_and(|end| now < end)
     }
 }
 
@@ -58,16 +76,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_broker_that_stays_full_causes_growing_absences() {
+        let (mut slowness, mut now) = (Slowness::default(), Instant::now());
+        for expected in [(10, 10), (40, 20), (40, 40), (40, 80), (40, 160), (40, 160)] {
+            let limit = slowness.limit(now);
+            let absence = slowness.left(now, now + limit);
+            assert_eq!((limit.as_secs(), absence.as_secs()), expected);
+            now += limit + absence;
+        }
+        now += TOLERANCE;
+        assert_eq!(slowness.left(now, now + MAX_STORING), MIN_ABSENCE);
+    }
+
+    #[test]
     fn a_broker_that_stays_slow_causes_one_departure() {
         let (mut slowness, mut now) = (Slowness::default(), Instant::now());
-        assert_eq!(slowness.deadline(now), Some(now + MAX_STORING));
+        assert_eq!(slowness.limit(now), MAX_STORING);
         for _ in 0..100 {
             slowness.stored(now, now + MAX_STORING);
             now += MAX_STORING;
-            assert_eq!(slowness.deadline(now), None);
+            assert_eq!(slowness.limit(now), MAX_STORING_AGAIN);
         }
         now += TOLERANCE;
         slowness.stored(now, now);
-        assert_eq!(slowness.deadline(now), Some(now + MAX_STORING));
+        assert_eq!(slowness.limit(now), MAX_STORING);
     }
 }

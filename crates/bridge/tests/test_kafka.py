@@ -241,6 +241,18 @@ class Refusals(Case):
         self.assertIn("was recreated", letter["enroute.reason"])
         self.assertEqual(event["n"], 1)
 
+    def test_closing_does_not_restore_the_offsets_of_a_recreated_topic(self) -> None:
+        self.topic = self.kafka.topic("wide", 2)
+        self.kafka.send(self.topic, [{"n": 0}] * 4)
+        bridge, committed = self.importer().ready(), self.kafka.committed(self.topic)
+        bridge.wait_for(lambda: committed() == 4, "the commit")
+        bridge.pause()
+        self.kafka.call("topic_delete", self.topic.encode())
+        # Partition 0 reaches its old offset, so only the lack of a commit shows that it is new.
+        self.kafka.send(self.kafka.topic("wide", 2), [{"n": 1}] * 3)
+        bridge.resume()
+        bridge.wait_for_log("partition 0 was recreated")
+
     def test_latest_applies_to_all_members_despite_a_refused_commit(self) -> None:
         self.topic = self.kafka.topic("wide", 4)
         self.kafka.send(self.topic, [{"n": 0}] * 4)

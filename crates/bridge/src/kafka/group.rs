@@ -1,7 +1,7 @@
 //! Membership in a consumer group: assignments, and the offsets that librdkafka commits.
 
-use super::client::{Reporter, lock};
-use super::offsets::{Offsets, known, to_list};
+use super::client::{RESPONSE_TIMEOUT, Reporter, lock};
+use super::offsets::{Offsets, Partition, known, to_list};
 use super::starts::{Loss, Starts};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, RebalanceProtocol};
@@ -60,6 +60,23 @@ impl Member {
             self.starts.remember(offsets);
         }
         Ok(())
+    }
+
+    /// Withdraws the offsets that Kafka may have deleted with their topic, from librdkafka and from `positions`.
+    ///
+    /// A closing consumer commits every valid stored offset, even an unchanged one. That would hide a recreation.
+    pub(super) fn withdraw_deleted(&self, consumer: &BaseConsumer<Member>, positions: &mut Offsets) -> KafkaResult<()> {
+        let (assigned, mut withdrawn) = (consumer.assignment()?, TopicPartitionList::new());
+        let committed = consumer.committed_offsets(assigned.clone(), RESPONSE_TIMEOUT);
+        let committed = committed.as_ref().map(known).unwrap_or_default();
+        for it in assigned.elements() {
+            let partition = Partition { topic: it.topic().into(), number: it.partition() };
+            if !committed.contains_key(&partition) && !lock(&self.uncommitted).contains_key(&partition) {
+                positions.remove(&partition);
+                withdrawn.add_partition_offset(&partition.topic, partition.number, Offset::Invalid)?;
+            }
+        }
+        consumer.store_offsets(&withdrawn)
     }
 
     pub(super) fn report_commit(&self, error: &KafkaError) {

@@ -115,11 +115,20 @@ fn poll(consumer: &BaseConsumer<Member>, bridge: &str, skips_schema_prefix: bool
     }
     let findings = consumer.context().take_findings();
     let messages = findings.losses.into_iter().map(record::of_loss).chain(records).collect();
-    Ok(Batch { messages, positions: consumer.context().positions(consumer)?, error: error.or(findings.error) })
+    let mut positions = consumer.context().positions(consumer)?;
+    if error.as_ref().is_some_and(is_invalid_offset) {
+        consumer.context().withdraw_deleted(consumer, &mut positions)?;
+    }
+    Ok(Batch { messages, positions, error: error.or(findings.error) })
 }
 
 /// librdkafka recovers from all other errors, which the reporter has logged.
 fn ends_consumer(error: &KafkaError) -> bool {
     matches!(error, KafkaError::MessageConsumptionFatal(_))
-        || matches!(error.rdkafka_error_code(), Some(Code::AutoOffsetReset | Code::LogTruncation | Code::Fatal))
+        || error.rdkafka_error_code() == Some(Code::Fatal)
+        || is_invalid_offset(error)
+}
+
+fn is_invalid_offset(error: &KafkaError) -> bool {
+    matches!(error.rdkafka_error_code(), Some(Code::AutoOffsetReset | Code::LogTruncation))
 }
