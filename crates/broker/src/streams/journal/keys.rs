@@ -6,6 +6,7 @@
 //!    clients retry when the broker is back.
 //! 4. A full table forgets the oldest key of the owner that has the most, so each owner can keep an equal part of it.
 //!    That depends only on the log and the limit, so a restart or another replica with that limit has the same keys.
+//! 5. Without a limit on memory, the table instead keeps the newest [`MAX_KEYS`] keys, whoever owns them.
 
 use super::Journal;
 use super::notes::Note;
@@ -119,10 +120,17 @@ impl KeyTable {
 
     fn evict_excess(&mut self) {
         while (self.len > MAX_KEYS || self.max_bytes.is_some_and(|max| self.memory() > max))
-            && let Some(&(.., owner)) = self.by_size.first()
+            && let Some(owner) = self.next_to_give_way()
         {
             self.forget_oldest(owner);
             self.evicted += 1;
+        }
+    }
+
+    fn next_to_give_way(&self) -> Option<u64> {
+        match self.max_bytes {
+            Some(_) => self.by_size.first().map(|&(.., owner)| owner),
+            None => self.by_age.first().map(|&(_, owner)| owner),
         }
     }
 
@@ -218,7 +226,9 @@ mod tests {
 
     #[test]
     fn the_oldest_key_makes_room_at_the_limit() {
-        let mut table = KeyTable::from_entries((0..MAX_KEYS as u64).map(|n| (key(n), at(n))).collect());
+        // The oldest keys belong to the smaller owner.
+        let entry = |n: u64| (KeyRecord { hash: (u64::from(n >= 450_000), n), ..key(n) }, at(n));
+        let mut table = KeyTable::from_entries((0..MAX_KEYS as u64).map(entry).collect());
         table.insert(key(u64::MAX), at(u64::MAX));
         assert_eq!((table.len, table.positions.len()), (MAX_KEYS, MAX_KEYS));
         assert_eq!([0, 1, u64::MAX].map(|n| table.get((0, n)).is_some()), [false, true, true]);
