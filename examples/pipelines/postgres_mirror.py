@@ -240,7 +240,7 @@ class State:
     is_copied: bool = False
     # The last copy outranks the changes before this position.
     copy_lsn: int = 0
-    # The files of release 0.1.5 and earlier have none.
+    # The files of release 0.1.4 and earlier have none.
     layout: Layout | None = None
 
     @staticmethod
