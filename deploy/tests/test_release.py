@@ -32,9 +32,10 @@ def repository(workspace, tmp_path, monkeypatch):
         Path(name).write_text(name)
     Path("Cargo.toml").write_text('[workspace.package]\nversion = "1.2.3"\n')
     Path("CHANGELOG.md").write_text("## 1.2.3\n\nNew.\n\n## 1.2.2\n\nOld.\n")
-    for variable, name in [("ENROUTE", "enroute"), ("ENROUTE_BRIDGE", "enroute-bridge")]:
+    for variable, name in [("ENROUTE", "enroute"), ("ENROUTE_BRIDGE", "enroute-bridge"), ("NETSIM", "netsim")]:
         run("cc", "-x", "c", "-o", name, "-", input=f'#include <stdio.h>\nint main() {{ puts("{name} 1.2.3"); }}')
         monkeypatch.setenv(variable, name)
+    shutil.copy("netsim", "netsim-real")
     run(
         "cc",
         "-static",
@@ -85,6 +86,8 @@ def test_a_release_has_every_artifact_and_its_checksum(repository):
     assert "Cargo.toml has version 1.2.3" in error_of("start", "v1.2.4")
     assert "is missing" in error_of("checksums")
     run("deploy/release", "all", "v1.2.3")
+    with tarfile.open(f"target/artifacts/enroute-1.2.3-linux-{os.uname().machine}.tar.gz") as files:
+        assert {"enroute", "netsim", "netsim-real"} <= {Path(name).name for name in files.getnames()}
     [archive] = Path("target/artifacts").glob(f"*-{os.uname().machine}-image.tar.gz")
     Path("image.tar").write_bytes(gzip.decompress(archive.read_bytes()))
     container = run("buildah", "from", "--quiet", "docker-archive:image.tar").strip()
