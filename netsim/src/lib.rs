@@ -78,6 +78,8 @@ pub use scenario::chaos::Chaos;
 #[doc(hidden)]
 pub use scenario::compression::Compression;
 pub use scenario::error::ScenarioError;
+#[doc(hidden)]
+pub use scenario::layout;
 pub use scenario::link_plan::LinkPlan;
 pub use scenario::names::Names;
 pub use scenario::parse::{Lines, read_text, wrong_step};

@@ -52,7 +52,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Connects a client and spawns a task that reports its deliveries to the oracle.
+    /// Connects a client and spawns a task that reports its deliveries and gaps to the oracle.
     pub(crate) async fn open(
         address: Multiaddr,
         oracle: SharedOracle,
@@ -66,10 +66,19 @@ impl Session {
         let reading = tokio::spawn({
             let (client, received) = (client.clone(), Arc::clone(&received));
             async move {
-                while let Some(delivery) = client.next().await {
-                    oracle.with(|oracle| oracle.delivered(index, session, &delivery.event, &delivery.subscriptions));
-                    received.fetch_add(1, Ordering::Release);
-                }
+                let gaps = async {
+                    while let Some(gap) = client.next_gap().await {
+                        oracle.with(|oracle| oracle.gaps.entry(index).or_default().push(gap));
+                    }
+                };
+                let deliveries = async {
+                    while let Some(delivery) = client.next().await {
+                        oracle
+                            .with(|oracle| oracle.delivered(index, session, &delivery.event, &delivery.subscriptions));
+                        received.fetch_add(1, Ordering::Release);
+                    }
+                };
+                tokio::join!(gaps, deliveries);
             }
         });
         Ok(Session { client, peer_id, silenced: false, received, reading })

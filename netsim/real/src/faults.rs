@@ -1,6 +1,7 @@
 //! Process, connection, disk and clock faults, and the clients' recovery from them.
 
 use crate::RealError;
+use crate::network::Change;
 use crate::process::MONITOR;
 use crate::random::Targets;
 use crate::run::Run;
@@ -37,20 +38,9 @@ impl Run {
     /// Injects a fault. Faults that leave processes and connections intact excuse no lost event.
     pub(crate) async fn fault(&mut self, fault: Fault, names: &Names) -> Result<(), RealError> {
         match fault {
-            Fault::Freeze { broker } => {
-                let broker = names.broker(&broker)?;
-                self.network.look().await;
-                self.network.freeze(broker, true)?;
-                self.disturb();
-            }
-            Fault::Thaw { broker } => {
-                self.network.freeze(names.broker(&broker)?, false)?;
-                self.disturb();
-            }
-            Fault::Silence { link } => {
-                self.network.silence(names.link(&link)?).await;
-                self.disturb();
-            }
+            Fault::Freeze { broker } => self.change(Change::Freeze(names.broker(&broker)?)).await?,
+            Fault::Thaw { broker } => self.change(Change::Thaw(names.broker(&broker)?)).await?,
+            Fault::Silence { link } => self.change(Change::Silence(names.link(&link)?)).await?,
             Fault::SilenceClients { broker } => {
                 let broker = names.broker(&broker)?;
                 self.network.silence_clients(broker);
@@ -69,6 +59,35 @@ impl Run {
         Ok(())
     }
 
+    /// Changes the network, and lets the oracle and the clients follow.
+    pub(crate) async fn change(&mut self, change: Change) -> Result<(), RealError> {
+        match change {
+            Change::Restart(broker) if self.network.runs(broker) => return Ok(()),
+            // The brokers' counters of a link end with its connection.
+            Change::Cut(_) | Change::Partition { .. } | Change::Crash(_) | Change::Stop(_) | Change::Freeze(_) => {
+                self.network.look().await;
+            }
+            _ => {}
+        }
+        self.network.apply(&change).await?;
+        self.disturb();
+        match change {
+            Change::Crash(broker) | Change::Stop(broker) => {
+                self.oracle.with(|oracle| oracle.kill(broker));
+                for client in self.clients_of(broker) {
+                    self.drop_session(client);
+                }
+            }
+            Change::Restart(broker) => {
+                for client in self.clients_of(broker) {
+                    self.connect(client).await;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Drops a session whose connection has ended. Its remaining deliveries are still recorded.
     pub(crate) fn drop_session(&mut self, client: usize) {
         if let Some(session) = self.clients[client].session.take() {
@@ -81,8 +100,8 @@ impl Run {
     pub(crate) async fn recover(&mut self) -> Result<(), RealError> {
         for (broker, status) in self.network.ended()? {
             self.oracle.complain(format!("{} exited unexpectedly: {status}", self.network.name(broker)));
-            self.crash(broker).await?;
-            self.restart(broker).await?;
+            self.change(Change::Crash(broker)).await?;
+            self.change(Change::Restart(broker)).await?;
         }
         for client in 0..self.clients.len() {
             let person = &self.clients[client];

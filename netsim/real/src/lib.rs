@@ -8,15 +8,16 @@
 //! # Differences from the simulator
 //!
 //! - Brokers use their own timeouts to detect dead links and to redial, so `links.detection_us`, `redial_us` and
-//!   `jitter_us` have no effect. `times.keep_alive_ms` has an effect only here.
+//!   `jitter_us` have no effect.
 //! - A network has converged when the status of every broker passes [`Network::unsettled`] twice in a row.
 //! - The oracle sees the clients' requests and deliveries, but not the links. After a fault, it cannot tell explained
 //!   from unexplained losses until the network has converged again.
 //! - Link traffic is taken from the brokers' status, which is polled before each fault and during convergence.
-//! - Leaf brokers outside a fleet scenario, and steps that inspect brokers or reorder messages, are refused by name.
+//! - Steps that inspect brokers or reorder messages are refused by name.
 //!
 //! Running brokers needs Unix. [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate
 //! run, for a replica set. `netsim real ordinary` is another, with leaves and every kind of reader.
+//! `netsim up` keeps a [`Network`] running for other programs.
 
 mod client;
 mod clock;
@@ -31,6 +32,7 @@ mod oracle;
 #[doc(hidden)]
 pub mod ordinary;
 mod platform;
+mod ports;
 mod preload;
 mod process;
 mod proxy;
@@ -43,6 +45,8 @@ mod setup;
 mod status;
 mod trial;
 mod unsupported;
+#[doc(hidden)]
+pub mod up;
 
 pub use log::Reader;
 pub use network::{Network, Plans};
@@ -50,6 +54,12 @@ pub use proxy::{Proxy, ProxyTraffic, Wire};
 pub use random::{Kind, RandomFaults};
 pub use run::{Settings, beside, run};
 pub use trial::{Fault, Trial};
+#[doc(hidden)]
+pub use {
+    platform::StopSignals,
+    run::{find_broker, measure},
+    unsupported::warnings,
+};
 
 use enroute_netsim::ScenarioError;
 use std::time::Duration;

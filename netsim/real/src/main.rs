@@ -1,9 +1,10 @@
-//! The program `netsim-real`, which `netsim real` runs.
+//! The program `netsim-real`, which `netsim real`, `netsim up` and `netsim do` run.
 
 use clap::Parser;
+use enroute_netsim::Findings;
 use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
-use enroute_real::{RealError, Settings, Trial, beside, fleet, ordinary, run};
+use enroute_real::{RealError, Settings, StopSignals, Trial, find_broker, fleet, measure, ordinary, up, warnings};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -23,7 +24,7 @@ struct Arguments {
     /// The scenario file (TOML).
     #[arg(required = true)]
     file: Option<PathBuf>,
-    /// The broker executable. Default: `enroute` in this program's directory.
+    /// The broker executable. Default: `enroute` beside this program or on the PATH.
     #[arg(long, value_name = "PATH")]
     enroute: Option<PathBuf>,
     /// Override the scenario's random seed.
@@ -53,7 +54,7 @@ enum Command {
 
 #[derive(clap::Args)]
 struct OrdinaryArguments {
-    /// The broker executable. Default: `enroute` in this program's directory.
+    /// The broker executable. Default: `enroute` beside this program or on the PATH.
     #[arg(long, value_name = "PATH")]
     enroute: Option<PathBuf>,
     /// The seed of the settings, readers and faults.
@@ -72,7 +73,7 @@ struct OrdinaryArguments {
 
 #[derive(clap::Args)]
 struct ReplicaArguments {
-    /// The broker executable, built with the feature `replicas`. Default: `enroute` in this program's directory.
+    /// The broker executable, built with the feature `replicas`. Default: `enroute` beside this program or on the PATH.
     #[arg(long, value_name = "PATH")]
     enroute: Option<PathBuf>,
     /// The seed of the faults.
@@ -88,6 +89,9 @@ struct ReplicaArguments {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == "up" || word == "do") {
+        return up::main().await;
+    }
     let mut arguments = Arguments::parse();
     let result = match (arguments.command.take(), arguments.file.take().unwrap_or_default()) {
         (Some(Command::Replicas(arguments)), _) => match replicas(arguments).await {
@@ -113,7 +117,7 @@ async fn main() -> ExitCode {
 /// Runs a scenario, and returns the text of its report and whether every check has passed.
 async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealError> {
     let Arguments { enroute, seed, leaves, json, namespaces, keep, .. } = arguments;
-    let program = program(enroute)?;
+    let program = find_broker(enroute)?;
     if let Some(plan) = Plan::read(file, leaves, seed)? {
         if namespaces {
             return Err(std::io::Error::other("a fleet scenario does not support --namespaces").into());
@@ -123,7 +127,12 @@ async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealE
     }
     let trial = Trial::read(file)?;
     let seed = seed.unwrap_or(trial.seed());
-    let report = in_folder(keep, |folder| run(trial, Settings { program, folder, seed, namespaces })).await?;
+    for warning in warnings(&trial) {
+        eprintln!("netsim: warning: {warning}");
+    }
+    let (report, wire_bytes) =
+        in_folder(keep, |folder| measure(trial, Settings { program, folder, seed, namespaces })).await?;
+    let report = Findings::measured(report, wire_bytes);
     Ok((render(&report, json), report.is_good()))
 }
 
@@ -135,20 +144,16 @@ async fn replicas(arguments: ReplicaArguments) -> Result<ChaosReport, RealError>
     if !is_network_private() && std::env::var_os(UNSHARED).is_none() {
         return Err(std::io::Error::other(restart_in_namespace()?).into());
     }
-    let (program, duration) = (program(arguments.enroute)?, Duration::from_mins(arguments.minutes.into()));
+    let (program, duration) = (find_broker(arguments.enroute)?, Duration::from_mins(arguments.minutes.into()));
     in_folder(arguments.keep, async |folder| Ok(Chaos::new(program, folder, arguments.seed, duration).run().await?))
         .await
 }
 
 async fn ordinary(arguments: OrdinaryArguments) -> Result<(String, bool), RealError> {
     let plan = ordinary::Plan::draw(arguments.seed, Duration::from_secs(arguments.seconds), arguments.slow);
-    let program = program(arguments.enroute)?;
+    let program = find_broker(arguments.enroute)?;
     let report = in_folder(arguments.keep, async |folder| ordinary::run(&plan, &program, &folder).await).await?;
     Ok((report.to_string(), report.is_good()))
-}
-
-fn program(path: Option<PathBuf>) -> std::io::Result<PathBuf> {
-    path.map_or_else(|| Ok(beside(&std::env::current_exe()?, "enroute")), Ok)
 }
 
 /// Runs in the directory `keep` or in a temporary one, until the run ends or a signal interrupts it.
@@ -159,11 +164,11 @@ async fn in_folder<T>(
     let passing = std::env::temp_dir().join(format!("netsim-real-{}", std::process::id()));
     let folder = keep.clone().unwrap_or_else(|| passing.clone());
     // Install the handlers before anything runs, so that neither signal skips the cleanup.
-    let interrupted = stop_signal()?;
+    let mut signals = StopSignals::install()?;
     // Dropping the unfinished run kills the brokers and deletes their namespaces.
     let report = tokio::select! {
         report = run(folder) => report,
-        () = interrupted => Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into()),
+        _ = signals.recv() => Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into()),
     };
     if keep.is_none() {
         // The directory may not exist yet.
@@ -187,18 +192,4 @@ fn restart_in_namespace() -> std::io::Result<String> {
 #[cfg(not(unix))]
 fn restart_in_namespace() -> std::io::Result<String> {
     Ok("this run creates network namespaces, which needs Linux".to_owned())
-}
-
-#[cfg(unix)]
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    Ok(async move {
-        tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
-    })
-}
-
-#[cfg(not(unix))]
-fn stop_signal() -> std::io::Result<std::future::Pending<()>> {
-    Err(std::io::Error::other("running real brokers needs Unix; use `netsim run`"))
 }

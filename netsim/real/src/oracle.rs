@@ -8,13 +8,18 @@
 //! fault, or if another fault occurred before it next converged. A converged network without faults loses nothing.
 //!
 //! The loss of a reliable event is explained only if its publisher's broker was killed, or if there is still no path
-//! between the two brokers.
+//! between the two brokers. After a fault, a subscriber at a leaf may also get a gap that covers it.
+//!
+//! Brokers keep reliable and durable events during a partition, and a leaf keeps all of its own. Such an event may
+//! therefore arrive after it has been judged, once, at a client that had no path then. It then no longer counts as lost.
 
-use enroute_client::Mode;
+use enroute_client::{EventId, Gap, Mode};
 use enroute_filter::Event;
 use enroute_netsim::history::{Audience, Copies, History, number_of, numbered};
+use enroute_netsim::{Histogram, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The state of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +45,23 @@ struct Publication {
     killed: bool,
     asked: u64,
     outcome: Outcome,
+    /// The id from its receipt.
+    id: Option<EventId>,
     copies: Copies,
+    published_at: Instant,
+    /// The clients that have received it.
+    receivers: BTreeSet<usize>,
+}
+
+/// Selects the count of a verdict to which a loss was added.
+type Loss = fn(&mut Verdict) -> &mut u64;
+
+/// A judged publication that a broker may still hold.
+#[derive(Debug)]
+struct Held {
+    publication: Publication,
+    /// The clients that it may still reach, with the loss if it was required.
+    clients: BTreeMap<usize, Option<Loss>>,
 }
 
 /// The deliveries that are expected of real brokers.
@@ -49,11 +70,19 @@ pub(crate) struct Oracle {
     pub(crate) history: History,
     calm: bool,
     /// The connected component of each broker.
-    parts: Arc<[usize]>,
+    pub(crate) parts: Arc<[usize]>,
+    pub(crate) leaves: BTreeSet<usize>,
     /// The broker of each client.
     homes: Vec<usize>,
     publications: BTreeMap<usize, Publication>,
     published: usize,
+    held: BTreeMap<usize, Held>,
+    /// The gaps that each client has received.
+    pub(crate) gaps: BTreeMap<usize, Vec<Gap>>,
+    /// The deliveries that arrived after they had counted as lost.
+    recovered: u64,
+    pub(crate) latency: Histogram,
+    pub(crate) client_latencies: Vec<Histogram>,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) partial: u64,
@@ -64,8 +93,19 @@ impl Oracle {
         self.published
     }
 
+    pub(crate) fn unjudged(&self) -> usize {
+        self.publications.len()
+    }
+
+    /// The total in which recovered deliveries still count as lost, so that the losses never decrease.
+    pub(crate) fn total_as_judged(&self) -> Verdict {
+        let total = self.history.total();
+        Verdict { lost_without_path: total.lost_without_path + self.recovered, ..total }
+    }
+
     pub(crate) fn add_client(&mut self, home: usize) {
         self.homes.push(home);
+        self.client_latencies.push(Histogram::default());
         self.history.add_client();
     }
 
@@ -83,15 +123,19 @@ impl Oracle {
             killed: false,
             asked: self.history.moment(),
             outcome: Outcome::Open,
+            id: None,
             copies: Copies::default(),
+            published_at: Instant::now(),
+            receivers: BTreeSet::new(),
         };
         self.publications.insert(number, publication);
         (number, event)
     }
 
-    pub(crate) fn answered(&mut self, number: usize, complete: bool) {
+    pub(crate) fn answered(&mut self, number: usize, id: EventId, complete: bool) {
         if let Some(publication) = self.publications.get_mut(&number) {
             publication.outcome = Outcome::Published { complete };
+            publication.id = Some(id);
         }
     }
 
@@ -109,12 +153,29 @@ impl Oracle {
             let complaint = format!("client {client} received an event that was never published: {event:?}");
             return self.history.complain(complaint);
         };
-        let Some(publication) = self.publications.get_mut(&number) else {
+        let held = self.held.get_mut(&number).and_then(|held| {
+            let verdict = self.history.verdict_mut(client);
+            match held.clients.remove(&client)? {
+                Some(loss) => {
+                    *loss(verdict) -= 1;
+                    verdict.received += 1;
+                    self.recovered += 1;
+                }
+                None => verdict.optional += 1,
+            }
+            Some(&mut held.publication)
+        });
+        let Some(publication) = held.or(self.publications.get_mut(&number)) else {
             self.history.verdict_mut(client).wrong += 1;
             let complaint = format!("client {client} received publication {number} after the network converged");
             return self.history.complain(complaint);
         };
         publication.copies.add(client, session);
+        if publication.receivers.insert(client) {
+            let took = publication.published_at.elapsed().as_micros() as u64;
+            self.latency.add(took);
+            self.client_latencies[client].add(took);
+        }
         let same = publication.event.as_bytes() == event.as_bytes();
         let matching = self.history.matching(client, &publication.event);
         let names: BTreeSet<Arc<str>> = matching.map(|subscription| Arc::clone(&subscription.name)).collect();
@@ -157,10 +218,21 @@ impl Oracle {
     pub(crate) fn judge(&mut self) {
         for (number, publication) in std::mem::take(&mut self.publications) {
             let audience = self.audience(&publication);
+            let is_kept = publication.outcome != Outcome::Refused
+                && (publication.mode != Mode::BestEffort || self.leaves.contains(&publication.host));
+            let mut clients = BTreeMap::new();
             for client in 0..self.history.clients() {
-                if self.history.judge(client, number, &audience, &publication.copies) {
-                    self.explain(number, &publication, client);
+                let is_absent = self.history.judge(client, number, &audience, &publication.copies);
+                let loss = is_absent.then(|| self.explain(number, &publication, client));
+                if let Some(loss) = loss {
+                    *loss(self.history.verdict_mut(client)) += 1;
                 }
+                if is_kept && !self.is_joined(&publication, client) && !publication.receivers.contains(&client) {
+                    clients.insert(client, loss);
+                }
+            }
+            if !clients.is_empty() {
+                self.held.insert(number, Held { publication, clients });
             }
         }
         self.calm = true;
@@ -179,23 +251,35 @@ impl Oracle {
         }
     }
 
+    /// Whether there is now a path from a publication's broker to a client.
+    fn is_joined(&self, publication: &Publication, client: usize) -> bool {
+        self.parts[publication.host] == self.parts[self.homes[client]]
+    }
+
+    /// Whether a client has been notified that a publication is lost, and not only delayed.
+    fn has_gap(&self, publication: &Publication, client: usize) -> bool {
+        let mut losses = self.gaps.get(&client).into_iter().flatten().filter(|gap| !gap.is_unreachable());
+        publication.id.is_some_and(|id| losses.any(|gap| gap.after < id && id <= gap.until))
+    }
+
     /// Classifies the absence of a required event.
-    fn explain(&mut self, number: usize, publication: &Publication, client: usize) {
-        let verdict = self.history.verdict_mut(client);
-        let joined = self.parts[publication.host] == self.parts[self.homes[client]];
-        if publication.mode == Mode::Reliable && joined && !publication.killed {
-            verdict.missed += 1;
+    fn explain(&mut self, number: usize, publication: &Publication, client: usize) -> Loss {
+        let at_leaf = self.leaves.contains(&self.homes[client]);
+        if at_leaf && !publication.calm && publication.mode != Mode::BestEffort && self.has_gap(publication, client) {
+            |verdict| &mut verdict.lost_and_told
+        } else if publication.mode == Mode::Reliable && self.is_joined(publication, client) && !publication.killed {
             self.history.complain(format!("client {client} missed reliable publication {number}"));
+            |verdict| &mut verdict.missed
         } else if publication.parts[publication.host] != publication.parts[self.homes[client]] {
-            verdict.lost_without_path += 1;
+            |verdict| &mut verdict.lost_without_path
         } else if publication.calm {
-            verdict.missed += 1;
             let outcome = publication.outcome;
             self.history.complain(format!("client {client} missed publication {number}, which is {outcome:?}"));
+            |verdict| &mut verdict.missed
         } else if publication.outcome == (Outcome::Published { complete: false }) {
-            verdict.lost_incomplete += 1;
+            |verdict| &mut verdict.lost_incomplete
         } else {
-            verdict.lost_with_link += 1;
+            |verdict| &mut verdict.lost_with_link
         }
     }
 }
@@ -228,11 +312,15 @@ mod tests {
     fn publish(oracle: &mut Oracle, complete: bool, copies: usize) -> usize {
         let event = Event::builder().attribute("a", 1).build().expect("an event");
         let (number, event) = then(oracle).publish(0, Mode::BestEffort, &event);
-        then(oracle).answered(number, complete);
+        then(oracle).answered(number, id(number as u64 + 1), complete);
         for _ in 0..copies {
             deliver(oracle, &event);
         }
         number
+    }
+
+    fn id(sequence: u64) -> EventId {
+        EventId { origin: enroute_client::BrokerId(1), incarnation: 1, sequence }
     }
 
     fn deliver(oracle: &mut Oracle, event: &Event) {
@@ -257,6 +345,39 @@ mod tests {
             ),
             (1, 1, 2)
         );
+    }
+
+    #[test]
+    fn only_a_leaf_may_deliver_a_best_effort_event_after_a_partition_and_only_once() {
+        for (leaves, received_lost_wrong) in [(vec![0], (1, 0, 1)), (vec![], (0, 1, 2))] {
+            let mut oracle = Oracle { leaves: leaves.into_iter().collect(), ..settled() };
+            then(&mut oracle).disturb(vec![0, 1]);
+            let number = publish(&mut oracle, true, 0);
+            let event = oracle.publications[&number].event.clone();
+            then(&mut oracle).judge();
+            then(&mut oracle).disturb(vec![0, 0]);
+            deliver(&mut oracle, &event);
+            deliver(&mut oracle, &event);
+            let total = oracle.history.total();
+            assert_eq!((total.received, total.lost(), total.wrong), received_lost_wrong);
+            assert_eq!(oracle.total_as_judged().lost(), 1);
+        }
+    }
+
+    #[test]
+    fn a_gap_excuses_only_the_reliable_events_that_it_covers_and_only_at_a_leaf() {
+        for (leaves, told_and_missed) in [(vec![1], (1, 2)), (vec![], (0, 3))] {
+            let mut oracle = Oracle { leaves: leaves.into_iter().collect(), ..settled() };
+            then(&mut oracle).disturb(vec![0, 0]);
+            for _ in 0..3 {
+                let number = publish(&mut oracle, true, 0);
+                oracle.publications.get_mut(&number).expect("not judged").mode = Mode::Reliable;
+            }
+            oracle.gaps.insert(1, vec![Gap { after: id(1), until: id(2) }, Gap::unreachable(id(0))]);
+            then(&mut oracle).judge();
+            let total = oracle.history.total();
+            assert_eq!((total.lost_and_told, total.missed), told_and_missed);
+        }
     }
 
     #[test]

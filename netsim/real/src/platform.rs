@@ -1,21 +1,115 @@
 //! The control of processes. On Windows, only the proxy of this crate is useful.
 
 use std::io;
-use tokio::process::Child;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use tokio::process::{Child, Command};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     Kill,
+    Interrupt,
     Terminate,
     Stop,
     Continue,
 }
 
-/// Sends a signal to a broker.
+/// Makes a program end with this process, even if that gets SIGKILL.
+///
+/// The program joins the process group of a shell, which kills the group when its input, a pipe from this process,
+/// closes. Ctrl-C in the terminal does not reach that group.
+#[cfg(unix)]
+pub(crate) fn tie_to_this_process(command: &mut Command) -> io::Result<()> {
+    use std::os::unix::process::CommandExt;
+    use std::process::Stdio;
+    // An orphaned group with a frozen member gets SIGHUP.
+    const SCRIPT: &str = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
+    static GUARD: parking_lot::Mutex<Option<std::process::Child>> = parking_lot::Mutex::new(None);
+    let mut guard = GUARD.lock();
+    let group = match &*guard {
+        Some(shell) => shell.id(),
+        None => {
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-c", SCRIPT]).process_group(0).stdin(Stdio::piped());
+            guard.insert(shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?).id()
+        }
+    };
+    command.process_group(group.cast_signed());
+    Ok(())
+}
+
+#[cfg(not(unix))]
+pub(crate) fn tie_to_this_process(_: &mut Command) -> io::Result<()> {
+    Ok(())
+}
+
+/// The requests to stop that this process gets: SIGINT and SIGTERM.
+pub struct StopSignals(#[cfg(unix)] [tokio::signal::unix::Signal; 2]);
+
+impl StopSignals {
+    /// Installs the handlers.
+    ///
+    /// # Errors
+    /// If the system is not Unix.
+    pub fn install() -> io::Result<StopSignals> {
+        #[cfg(unix)]
+        {
+            use tokio::signal::unix::{SignalKind, signal};
+            Ok(StopSignals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
+        }
+        #[cfg(not(unix))]
+        Err(io::Error::other(NEEDS_UNIX))
+    }
+
+    /// Waits for the next signal, and returns whether it is SIGINT.
+    pub async fn recv(&mut self) -> bool {
+        #[cfg(unix)]
+        {
+            let [interrupt, terminate] = &mut self.0;
+            tokio::select! { _ = interrupt.recv() => true, _ = terminate.recv() => false }
+        }
+        #[cfg(not(unix))]
+        std::future::pending().await
+    }
+}
+
+#[cfg(not(unix))]
+const NEEDS_UNIX: &str = "running real brokers needs Unix; use `netsim run`";
+
+/// The code that a shell reports for a process.
+pub(crate) fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code();
+    #[cfg(unix)]
+    let code = code.or(std::os::unix::process::ExitStatusExt::signal(&status).map(|signal| 128 + signal));
+    code.and_then(|code| code.try_into().ok()).unwrap_or(1)
+}
+
+/// A temporary directory that all processes of this user find, and that no other user can enter.
+#[cfg(unix)]
+pub(crate) fn private_directory(name: &str) -> io::Result<PathBuf> {
+    use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+    let user = rustix::process::geteuid().as_raw();
+    let path = std::path::absolute(std::env::temp_dir().join(format!("{name}-{user}")))?;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+    let problem = match created.and_then(|()| path.symlink_metadata()) {
+        Ok(it) if it.is_dir() && it.uid() == user && it.mode() & 0o077 == 0 => return Ok(path),
+        Ok(_) => "other users have access to it".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(io::Error::other(format!("cannot use {}: {problem}; set TMPDIR to another directory", path.display())))
+}
+
+#[cfg(not(unix))]
+pub(crate) fn private_directory(_: &str) -> io::Result<PathBuf> {
+    Err(io::Error::other(NEEDS_UNIX))
+}
+
+/// Sends a signal to a child process.
 #[cfg(unix)]
 pub(crate) fn signal(child: &Child, signal: Signal) -> io::Result<()> {
     let signal = match signal {
         Signal::Kill => rustix::process::Signal::KILL,
+        Signal::Interrupt => rustix::process::Signal::INT,
         Signal::Terminate => rustix::process::Signal::TERM,
         Signal::Stop => rustix::process::Signal::STOP,
         Signal::Continue => rustix::process::Signal::CONT,

@@ -3,7 +3,8 @@
 use crate::RealError;
 use crate::clock::Clock;
 use crate::log::{Log, Reader};
-use crate::platform::{Signal, fill_disk, signal};
+use crate::platform::{Signal, fill_disk, signal, tie_to_this_process};
+use crate::ports::Ports;
 use enroute_client::{Builder, Client};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,8 +15,13 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// The time limit for a broker's start or stop.
+/// The time limit for a broker's start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time limit for a stop, which exceeds a broker's `shutdown_timeout`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
+
+const STANDARD_KEEP_ALIVE_MS: u64 = 1_000;
 
 /// Makes the file size limit act like a full disk: writes fail, and the process survives.
 const IGNORE_XFSZ: &str = "trap '' XFSZ";
@@ -29,7 +35,7 @@ pub(crate) struct ProcessConfig {
     pub(crate) name: String,
     /// The directory with its data, configuration and log.
     pub(crate) folder: PathBuf,
-    /// The listening address. The system chooses a port at each start.
+    /// The listening address. The system chooses a port at each start, unless there are `ports`.
     pub(crate) host: IpAddr,
     /// The addresses that it dials.
     pub(crate) peers: Vec<SocketAddr>,
@@ -48,6 +54,16 @@ pub(crate) struct ProcessConfig {
     /// Whether `folder` comes from `enroute fleet`. Its configuration file, which has a gateway, then stays unchanged,
     /// and the settings above reach the broker as environment variables.
     pub(crate) is_provisioned: bool,
+    pub(crate) profile: Profile,
+    /// Set if the broker serves applications. It then has a gateway and its name, and inherits no settings.
+    pub(crate) ports: Option<Ports>,
+}
+
+/// The settings of a `configure` step.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Profile {
+    pub(crate) metered: bool,
+    pub(crate) keep_unwanted_local: bool,
 }
 
 /// A running broker. Dropping it kills the process.
@@ -60,7 +76,8 @@ pub(crate) struct Process {
     pub(crate) id: String,
     /// The listening address of this process.
     pub(crate) address: SocketAddr,
-    /// A session that only requests the broker's status. A broker with a gateway has none, because its cost is measured.
+    /// A session that only requests the broker's status. A broker with a gateway among its settings has none, because
+    /// its cost is measured.
     pub(crate) monitor: Option<Client>,
     pub(crate) gateway: Gateway,
 }
@@ -80,7 +97,7 @@ impl Process {
         if !plan.is_provisioned {
             std::fs::create_dir_all(&plan.folder)
                 .and_then(|()| std::fs::write(&config, plan.config().to_string()))
-                .map_err(|error| failed(error.to_string()))?;
+                .map_err(|error| failed(format!("{}: {error}", config.display())))?;
         }
         let limit = if plan.disk_full { "; ulimit -S -f 0" } else { "" };
         let mut command = Command::new("sh");
@@ -89,6 +106,15 @@ impl Process {
         if plan.is_provisioned {
             command.envs(plan.variables());
         }
+        if plan.ports.is_some() {
+            // Such variables could make it listen on other interfaces, or join the user's own network.
+            for (name, _) in
+                std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ENROUTE_RUN_"))
+            {
+                command.env_remove(name);
+            }
+        }
+        tie_to_this_process(&mut command).map_err(|error| failed(format!("cannot run `sh`: {error}")))?;
         if let Some(clock) = &plan.clock {
             command.envs(clock.environment());
         }
@@ -98,7 +124,8 @@ impl Process {
             child.stdout.take().zip(child.stderr.take()).ok_or_else(|| failed("no output".into()))?;
         let log = Log::keep(stderr, &plan.folder.join("log")).map_err(|error| failed(error.to_string()))?;
         let mut stdout = BufReader::new(stdout);
-        let has_gateway = plan.is_provisioned || plan.settings.contains_key("gateway");
+        let is_measured = plan.is_provisioned || plan.settings.contains_key("gateway");
+        let has_gateway = is_measured || plan.ports.is_some();
         let greeting = timeout(START_TIMEOUT, greeting(&mut stdout, has_gateway)).await.ok().flatten();
         let Some((id, address, gateway)) = greeting else {
             // The log is complete only after the process has exited.
@@ -107,7 +134,7 @@ impl Process {
         };
         // The monitor reconnects, because the broker may be frozen for longer than the idle timeout.
         let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true);
-        let monitor = match has_gateway {
+        let monitor = match is_measured {
             true => None,
             false => Some(monitor.connect().await.map_err(|error| failed(error.to_string()))?),
         };
@@ -118,11 +145,11 @@ impl Process {
         self.child.id()
     }
 
-    /// Stops the broker cleanly and waits until it has exited.
-    pub(crate) async fn stop(mut self) -> io::Result<()> {
+    /// Stops the broker cleanly and waits until it has exited, which it must do with one of these codes.
+    pub(crate) async fn stop(mut self, codes: &[i32]) -> io::Result<()> {
         signal(&self.child, Signal::Terminate)?;
-        match timeout(START_TIMEOUT, self.child.wait()).await?? {
-            status if status.success() => Ok(()),
+        match timeout(STOP_TIMEOUT, self.child.wait()).await?? {
+            status if status.code().is_some_and(|code| codes.contains(&code)) => Ok(()),
             status => {
                 Err(io::Error::other(format!("a broker stopped with {status}. Its log:\n{}", self.log.end().await)))
             }
@@ -173,7 +200,7 @@ impl ProcessConfig {
     /// The contents of the configuration file.
     fn config(&self) -> toml::Table {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
-        let listen = multiaddress(SocketAddr::new(self.host, 0)).to_string();
+        let listen = multiaddress(self.ports.map_or(SocketAddr::new(self.host, 0), |ports| ports.broker)).to_string();
         let data = self.folder.join("data").to_string_lossy().into_owned();
         let mut table = self.settings.clone();
         table.insert("listen".into(), vec![listen].into());
@@ -181,7 +208,22 @@ impl ProcessConfig {
         table.insert("mesh".into(), false.into());
         table.insert("merge".into(), self.merge.into());
         table.insert("data_dir".into(), data.into());
-        if let Some(keep_alive) = self.keep_alive_ms {
+        if let Some(Ports { http, mqtt, .. }) = self.ports {
+            let listeners = [("http", http), ("mqtt", mqtt)].map(|(name, it)| (name.to_owned(), it.to_string().into()));
+            table.insert("gateway".into(), toml::Table::from_iter(listeners).into());
+            table.insert("name".into(), self.name.clone().into());
+        }
+        if self.profile.keep_unwanted_local {
+            table.insert("keep_unwanted_local".into(), true.into());
+        }
+        if self.profile.metered {
+            // The profile replaces the scenario's compression, unless that is off.
+            table.insert("link_profile".into(), "metered".into());
+            table.retain(|name, value| name != "compression" || value.as_str() == Some("off"));
+        }
+        // A metered broker refuses the standard interval, which it would replace.
+        if let Some(keep_alive) = self.keep_alive_ms.filter(|&ms| !self.profile.metered || ms != STANDARD_KEEP_ALIVE_MS)
+        {
             table.insert("keep_alive_ms".into(), i64::try_from(keep_alive).unwrap_or(i64::MAX).into());
         }
         if let Some(queue) = self.queue {
@@ -257,6 +299,8 @@ mod tests {
             disk_full: false,
             settings: toml::Table::new(),
             is_provisioned: false,
+            profile: Profile::default(),
+            ports: None,
         };
         let config = plan.config();
         assert_eq!(config["peers"][0].as_str(), Some("/ip4/127.0.0.1/tcp/5"));

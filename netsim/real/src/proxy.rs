@@ -46,11 +46,18 @@ pub struct ProxyTraffic {
 #[derive(Debug, Default)]
 struct Meter {
     traffic: ProxyTraffic,
+    /// The bytes that have left the proxy in each direction.
+    forwarded: [u64; 2],
     /// The time of the last delivery in each direction, unless it has been replied to.
     delivered: [Option<Instant>; 2],
 }
 
 impl Meter {
+    fn record_write(&mut self, direction: usize, bytes: usize) {
+        self.forwarded[direction] += bytes as u64;
+        self.delivered[direction] = Some(Instant::now());
+    }
+
     fn record_read(&mut self, direction: usize, bytes: usize) {
         self.traffic.bytes += bytes as u64;
         self.traffic.packets += bytes.div_ceil(PACKET_BYTES) as u64;
@@ -74,8 +81,17 @@ pub struct Wire {
     pub queue: Option<u64>,
 }
 
-/// The state that controls a proxy's connections.
-#[derive(Clone, Copy, Debug)]
+/// A temporary change of a [`Wire`] in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Slowness {
+    /// Added to the wire's delay. The other fields replace the wire's.
+    pub(crate) delay: Duration,
+    pub(crate) bandwidth: Option<u64>,
+    pub(crate) loss: Option<f64>,
+}
+
+/// The state that controls a proxy's connections. Direction 0 leads from the dialler to the target.
+#[derive(Clone, Copy, Debug, Default)]
 struct ProxyState {
     /// The address of the far end, once it is known.
     target: Option<SocketAddr>,
@@ -84,9 +100,29 @@ struct ProxyState {
     resets: u64,
     /// The number of times that the connections were silenced.
     silences: u64,
-    /// Nothing is forwarded before this time.
-    stalled_until: Option<Instant>,
+    /// Nothing is forwarded in a direction before this time.
+    stalled_until: [Option<Instant>; 2],
+    slowness: [Slowness; 2],
     wire: Wire,
+    max_chunks: usize,
+}
+
+impl ProxyState {
+    /// The current properties of a direction.
+    fn wire(&self, direction: usize) -> Wire {
+        let (wire, Slowness { delay, bandwidth, loss }) = (self.wire, self.slowness[direction]);
+        Wire {
+            delay: wire.delay + delay,
+            bandwidth: bandwidth.or(wire.bandwidth),
+            loss: loss.unwrap_or(wire.loss),
+            ..wire
+        }
+    }
+
+    /// The end of the current stall, if there is one.
+    fn stalled(&self, direction: usize) -> Option<Instant> {
+        self.stalled_until[direction].filter(|&until| until > Instant::now())
+    }
 }
 
 /// A TCP proxy. Dropping it closes its connections.
@@ -106,9 +142,14 @@ impl Proxy {
     /// # Errors
     /// If the port cannot be opened.
     pub async fn start(host: IpAddr, wire: Wire) -> io::Result<Proxy> {
+        Proxy::with_capacity(host, wire, MAX_CHUNKS).await
+    }
+
+    /// Like [`Proxy::start`], with another limit on the reads in flight. The data beyond it is delayed further.
+    pub(crate) async fn with_capacity(host: IpAddr, wire: Wire, max_chunks: usize) -> io::Result<Proxy> {
         let listener = TcpListener::bind((host, 0)).await?;
         let address = listener.local_addr()?;
-        let control = ProxyState { target: None, cut: false, resets: 0, silences: 0, stalled_until: None, wire };
+        let control = ProxyState { wire, max_chunks, ..ProxyState::default() };
         let (control, watching) = watch::channel(control);
         let (struck, meter) = (Arc::default(), Arc::default());
         let accepting =
@@ -123,7 +164,12 @@ impl Proxy {
 
     /// Sets the destination of new connections.
     pub fn lead_to(&self, target: SocketAddr) {
-        self.control.send_modify(|control| control.target = Some(target));
+        self.set_target(Some(target));
+    }
+
+    /// Without a destination, new connections are closed.
+    pub(crate) fn set_target(&self, target: Option<SocketAddr>) {
+        self.control.send_modify(|control| control.target = target);
     }
 
     /// Closes all connections and refuses new ones until [`Proxy::heal`].
@@ -143,7 +189,29 @@ impl Proxy {
 
     /// Blocks current and new connections for a while. No data is lost, and neither end is notified.
     pub fn stall(&self, time: Duration) {
-        self.control.send_modify(|control| control.stalled_until = Some(Instant::now() + time));
+        self.control.send_modify(|control| control.stalled_until = [Some(Instant::now() + time); 2]);
+    }
+
+    pub(crate) fn stall_direction(&self, direction: usize, time: Duration) {
+        self.control.send_modify(|control| control.stalled_until[direction] = Some(Instant::now() + time));
+    }
+
+    pub(crate) fn is_stalled(&self, direction: usize) -> bool {
+        self.control.borrow().stalled(direction).is_some()
+    }
+
+    /// Changes one direction of current and new connections.
+    pub(crate) fn slow(&self, direction: usize, slowness: Slowness) {
+        self.control.send_modify(|control| control.slowness[direction] = slowness);
+    }
+
+    pub(crate) fn is_slow(&self, direction: usize) -> bool {
+        self.control.borrow().slowness[direction] != Slowness::default()
+    }
+
+    /// The bytes that have left the proxy in one direction.
+    pub(crate) fn forwarded(&self, direction: usize) -> u64 {
+        self.meter.lock().forwarded[direction]
     }
 
     /// Drops all traffic of the current connections, as a router does that has lost their state. Neither end is
@@ -208,8 +276,10 @@ async fn join(
         let there = pump(near_read, far_write, there, &meter, 0);
         let back = pump(far_read, near_write, back, &meter, 1);
         tokio::select! {
-            _ = async { tokio::join!(there, back) } => None,
+            // No data may pass after a fault.
+            biased;
             over = control.wait_for(changed) => over.ok().map(|control| *control),
+            _ = async { tokio::join!(there, back) } => None,
         }
     };
     match over {
@@ -241,48 +311,69 @@ async fn pump(
     meter: &Mutex<Meter>,
     direction: usize,
 ) -> io::Result<()> {
-    let wire = control.borrow().wire;
-    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS);
+    let ProxyState { wire, max_chunks, .. } = *control.borrow();
+    let mut pacer = Pacer { control: control.clone(), direction, free: Instant::now() };
+    let (sender, mut chunks) = mpsc::channel::<(Instant, u32, Vec<u8>)>(max_chunks);
     let reading = async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut random = seeded(wire.seed, "loss");
         // A read error is forwarded as a normal shutdown.
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             meter.lock().record_read(direction, length);
-            let times = 1 + 2 * resent(&mut random, wire.loss, length as u64) as u32;
-            if sender.send((Instant::now() + wire.delay * times, buffer[..length].to_vec())).await.is_err() {
+            let loss = control.borrow().wire(direction).loss;
+            let trips = 1 + 2 * resent(&mut random, loss, length as u64) as u32;
+            if sender.send((Instant::now(), trips, buffer[..length].to_vec())).await.is_err() {
                 break;
             }
         }
     };
     let writing = async move {
-        let mut free = Instant::now();
-        // A throttled link delivers one packet at a time, or what it carries in the timers' resolution of 1 ms.
-        let part_bytes = wire.bandwidth.map_or(CHUNK_BYTES, |bandwidth| PACKET_BYTES.max((bandwidth / 1_000) as usize));
-        while let Some((due, bytes)) = chunks.recv().await {
-            free = free.max(due);
-            for part in bytes.chunks(part_bytes) {
-                if let Some(bandwidth) = wire.bandwidth {
-                    free += Duration::from_secs_f64(part.len() as f64 / bandwidth.max(1) as f64);
-                }
-                if !wire.delay.is_zero() || wire.bandwidth.is_some() {
-                    sleep_until(free).await;
-                }
-                while let Some(until) = stalled(&control) {
-                    sleep_until(until).await;
-                }
-                meter.lock().delivered[direction] = Some(Instant::now());
-                to.write_all(part).await?;
+        while let Some((sent, trips, bytes)) = chunks.recv().await {
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                let length = pacer.admit(sent, trips, rest.len()).await;
+                meter.lock().record_write(direction, length);
+                to.write_all(&rest[..length]).await?;
+                rest = &rest[length..];
             }
         }
+        // A stall also holds back the end of the connection.
+        pacer.admit(Instant::now(), 0, 0).await;
         to.shutdown().await
     };
     tokio::join!(reading, writing).1
 }
 
-/// The end of the current stall, if there is one.
-fn stalled(control: &watch::Receiver<ProxyState>) -> Option<Instant> {
-    control.borrow().stalled_until.filter(|&until| until > Instant::now())
+/// Decides when the data of one direction arrives. A fault or a repair also applies to the data in flight.
+struct Pacer {
+    control: watch::Receiver<ProxyState>,
+    direction: usize,
+    /// The time from which the link can carry more.
+    free: Instant,
+}
+
+impl Pacer {
+    /// Waits until some of the bytes have arrived, and returns their number. They take `trips` times the delay.
+    async fn admit(&mut self, sent: Instant, trips: u32, bytes: usize) -> usize {
+        loop {
+            let state = *self.control.borrow_and_update();
+            let Wire { delay, bandwidth, .. } = state.wire(self.direction);
+            // A throttled link delivers one packet at a time, or what it carries in the timers' resolution of 1 ms.
+            let length = bandwidth.map_or(bytes, |rate| bytes.min(PACKET_BYTES.max((rate / 1_000) as usize)));
+            let seconds = bandwidth.map_or(0.0, |rate| length as f64 / rate.max(1) as f64);
+            let begin = self.free.max(sent + delay * trips).max(state.stalled_until[self.direction].unwrap_or(sent));
+            let due = begin + Duration::from_secs_f64(seconds);
+            if due > Instant::now() {
+                tokio::select! {
+                    biased;
+                    Ok(()) = self.control.changed() => continue,
+                    () = sleep_until(due) => {}
+                }
+            }
+            self.free = due;
+            return length;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -365,6 +456,24 @@ mod tests {
         drop(near);
         let word = timeout(Duration::from_millis(50), far.read(&mut [0])).await;
         assert!(word.is_err(), "the far end is notified: {word:?}");
+    }
+
+    #[tokio::test]
+    async fn a_fault_in_one_direction_spares_the_other_and_its_repair_releases_the_data() {
+        let faults: [fn(&Proxy, Duration); 2] = [
+            |proxy, time| proxy.stall_direction(0, time),
+            |proxy, delay| proxy.slow(0, Slowness { delay, ..Slowness::default() }),
+        ];
+        for fault in faults {
+            let (proxy, _listener, mut near, mut far) = through(Wire::default()).await;
+            fault(&proxy, 10 * DEADLINE);
+            near.write_all(b"x").await.expect("open");
+            far.write_all(b"y").await.expect("open");
+            assert_eq!(read(&mut near).await.ok(), Some(1));
+            assert_eq!([proxy.forwarded(0), proxy.forwarded(1)], [0, 1]);
+            fault(&proxy, Duration::ZERO);
+            assert_eq!(read(&mut far).await.ok(), Some(1));
+        }
     }
 
     #[tokio::test]

@@ -1,7 +1,8 @@
 //! The result of a run, in the simulator's report format.
 
+use crate::oracle::Oracle;
 use crate::run::Run;
-use enroute_netsim::{ClientLine, LinkLine, Report, TableLine, Verdict};
+use enroute_netsim::{ClientLine, LinkLine, Report, TableLine};
 
 impl Run {
     /// Builds the report. Figures that only the simulator can measure are zero.
@@ -9,11 +10,13 @@ impl Run {
         let names: Vec<&str> = (0..self.network.brokers()).map(|broker| self.network.name(broker)).collect();
         let traffic = self.network.traffic();
         let [events, control] = traffic.sums();
-        let links = self
-            .network
-            .links()
-            .map(|ends| (ends.map(|end| names[end].to_owned()), traffic.tally(ends)))
-            .map(|(ends, tally)| LinkLine { ends, tally, ..LinkLine::default() });
+        let links = self.network.all_links().iter().map(|link| LinkLine {
+            ends: link.ends.map(|end| names[end].to_owned()),
+            delay_us: link.wire.delay.as_micros() as u64,
+            bandwidth: link.wire.bandwidth,
+            tally: traffic.tally(link.ends),
+            ..LinkLine::default()
+        });
         let tables = self.statuses.iter().map(|(&broker, status)| TableLine {
             broker: names[broker].to_owned(),
             subscriptions: status.broker.subscriptions,
@@ -35,7 +38,11 @@ impl Run {
             unanswered: oracle.unanswered,
             partial: oracle.partial,
             total: oracle.history.total(),
-            clients: self.client_lines(&names, oracle.history.verdicts()),
+            unjudged: oracle.unjudged(),
+            delays: oracle.latency.delays(),
+            delay_counts: oracle.latency.counts().clone(),
+            steps: self.moments.clone(),
+            clients: self.client_lines(&names, oracle),
             links,
             events,
             control: [("all kinds", control)].into(),
@@ -46,13 +53,14 @@ impl Run {
         })
     }
 
-    fn client_lines(&self, names: &[&str], verdicts: &[Verdict]) -> Vec<ClientLine> {
-        let lines = self.clients.iter().zip(verdicts).map(|(person, &verdict)| {
+    fn client_lines(&self, names: &[&str], oracle: &Oracle) -> Vec<ClientLine> {
+        let figures = oracle.history.verdicts().iter().zip(&oracle.client_latencies);
+        let lines = self.clients.iter().zip(figures).map(|(person, (&verdict, latency))| {
             let clients = self.statuses.get(&person.home).map(|status| status.clients.as_slice()).unwrap_or_default();
             let peer_id = person.session.as_ref().map(|session| &session.peer_id);
             let dropped = clients.iter().find(|client| Some(&client.peer_id) == peer_id).map_or(0, |it| it.dropped);
             let (client, broker) = (person.name.clone(), names[person.home].to_owned());
-            ClientLine { client, broker, dropped, verdict, ..ClientLine::default() }
+            ClientLine { client, broker, dropped, verdict, delays: latency.delays() }
         });
         lines.collect()
     }

@@ -84,7 +84,7 @@ impl Run {
         self.pending.spawn(async move {
             let answer = publication.await;
             oracle.with(|oracle| match answer {
-                Ok(receipt) if allowed => oracle.answered(number, receipt.complete),
+                Ok(receipt) if allowed => oracle.answered(number, receipt.id, receipt.complete),
                 Err(ClientError::Refused(_)) if !allowed => oracle.refused(number),
                 Err(ClientError::Disconnected { .. }) => {}
                 other => oracle.history.complain(format!("an unexpected reply to publication {number}: {other:?}")),

@@ -3,13 +3,14 @@
 use crate::RealError;
 use crate::client::{Session, SharedOracle, TestClient};
 use crate::faults::needs_clocks;
-use crate::network::{Network, Plans};
+use crate::network::{Change, Network, TIMELINE};
 use crate::oracle::Oracle;
-use crate::setup::{script, wires};
+use crate::setup;
 use crate::trial::{Act, Trial};
 use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
-use enroute_netsim::{Action, Scenario, Script, Settle};
+use enroute_netsim::layout::Layout;
+use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, Step};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -20,6 +21,9 @@ use tokio::time::{Instant, interval, sleep_until, timeout_at};
 
 /// The timeout for replies, far above every timeout of a broker.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time without a delivery after which a `settle` step fails by default.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a run that are not part of the scenario.
 #[derive(Clone, Debug)]
@@ -50,6 +54,11 @@ pub(crate) struct Run {
     /// The last status of each broker.
     pub(crate) statuses: BTreeMap<usize, NodeStatus>,
     pub(crate) acts: Vec<Act>,
+    /// The number of `configure` steps at the beginning, which apply from the brokers' first start.
+    configured: usize,
+    /// The changes of `later` steps, by their time and the number of the step.
+    deferred: BTreeMap<(Instant, usize), Vec<Change>>,
+    pub(crate) moments: Vec<Moment>,
     /// A file with the time of each step, for comparison with the brokers' logs.
     timeline: File,
 }
@@ -57,18 +66,16 @@ pub(crate) struct Run {
 impl Run {
     /// Starts the brokers of a scenario.
     pub(crate) async fn start(Trial { scenario, acts }: Trial, settings: Settings) -> Result<Run, RealError> {
-        let Settings { program, folder, seed, namespaces } = settings;
-        let plans = Plans {
-            brokers: scenario.topology.names()?,
-            links: wires(&scenario, seed)?,
-            dial: scenario.links.dial,
-            program,
-            folder: folder.clone(),
-            keep_alive_ms: scenario.times.keep_alive_ms,
-            merge: scenario.merge,
-            namespaces,
-        };
-        let mut network = Network::new(plans).await?;
+        let (folder, seed) = (settings.folder.clone(), settings.seed);
+        let layout = Layout::of(&scenario, seed)?;
+        let mut network = setup::network(&scenario, &layout, settings).await?;
+        let mut configured = 0;
+        for act in &acts {
+            let change = act.step().and_then(|step| Change::of_step(step, &layout.names));
+            let Some(change @ Change::Configure(..)) = change else { break };
+            network.apply(&change).await?;
+            configured += 1;
+        }
         if acts.iter().any(needs_clocks) {
             network.own_clocks()?;
         }
@@ -85,8 +92,12 @@ impl Run {
             due: Instant::now(),
             statuses: BTreeMap::new(),
             acts,
-            timeline: File::create(folder.join("steps"))?,
+            configured,
+            deferred: BTreeMap::new(),
+            moments: Vec::new(),
+            timeline: File::create(folder.join(TIMELINE))?,
         };
+        run.oracle.with(|oracle| oracle.leaves = layout.settings.uplinks.into_keys().collect());
         run.network.start_all().await?;
         run.disturb();
         Ok(run)
@@ -98,21 +109,70 @@ impl Run {
             self.play(0, action).await?;
         }
         for (number, act) in self.drawn().into_iter().enumerate() {
-            let done = serde_json::to_string(&act).unwrap_or_default();
+            let (name, done) = act.describe();
+            self.begin_step(name);
             writeln!(self.timeline, "{:9.3} s  {number} {done}", self.started.elapsed().as_secs_f64())?;
             self.recover().await?;
             self.due = Instant::now();
+            self.play_deferred(Some(self.due)).await?;
             match act {
-                Act::Step(step) => {
-                    for action in script.read(number, step)? {
-                        self.play(number, action).await?;
-                    }
-                }
+                Act::Step(_) if number < self.configured => {}
+                Act::Step(step) => self.step(number, step, &mut script).await?,
                 Act::Fault(fault) => self.fault(fault, &script.names).await?,
             }
         }
+        if !self.deferred.is_empty()
+            || self.oracle.with(|oracle| oracle.unjudged() > 0 && oracle.history.complaints().is_empty())
+        {
+            let end = self.moments.len();
+            self.begin_step("end".into());
+            self.settle(end, None).await?;
+        }
         self.answers(Instant::now() + REPLY_TIMEOUT).await;
         self.statuses = self.network.look().await;
+        Ok(())
+    }
+
+    fn begin_step(&mut self, what: String) {
+        self.moments.push(Moment { step: self.moments.len(), at_us: self.started.elapsed().as_micros() as u64, what });
+    }
+
+    async fn step(&mut self, number: usize, step: Step, script: &mut Script) -> Result<(), RealError> {
+        if let Step::Later { after_ms, step } = step {
+            let changes = match Change::of_step(&step, &script.names) {
+                Some(change) => vec![change],
+                None => script.read(number, *step)?.filter_map(Change::of_action).collect(),
+            };
+            self.deferred.insert((self.due + Duration::from_millis(after_ms), number), changes);
+            return Ok(());
+        }
+        match Change::of_step(&step, &script.names) {
+            Some(change @ Change::Configure(broker, _)) if self.network.runs(broker) => {
+                for change in [Change::Crash(broker), change, Change::Restart(broker)] {
+                    self.change(change).await?;
+                }
+            }
+            Some(change) => self.change(change).await?,
+            None if step == (Step::Settle { within_ms: None }) => self.settle(number, None).await?,
+            None => {
+                for action in script.read(number, step)? {
+                    self.play_deferred(Some(Instant::now())).await?;
+                    self.play(number, action).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the changes of `later` steps at their times: those up to a time, or all.
+    async fn play_deferred(&mut self, until: Option<Instant>) -> Result<(), RealError> {
+        while let Some(next) = self.deferred.first_entry().filter(|it| until.is_none_or(|until| it.key().0 <= until)) {
+            let ((due, _), changes) = next.remove_entry();
+            sleep_until(due).await;
+            for change in changes {
+                self.change(change).await?;
+            }
+        }
         Ok(())
     }
 
@@ -161,9 +221,10 @@ impl Run {
     async fn play(&mut self, step: usize, action: Action) -> Result<(), RealError> {
         match action {
             Action::Come { name, broker } => self.add_client(name, broker).await,
-            Action::Settle(within) => self.settle(step, within).await?,
+            Action::Settle(within) => self.settle(step, Some(within)).await?,
             Action::Wait(span) => {
                 self.due += span;
+                self.play_deferred(Some(self.due)).await?;
                 if self.due > Instant::now() {
                     sleep_until(self.due).await;
                 }
@@ -187,42 +248,37 @@ impl Run {
             Action::Disconnect(client) => self.disconnect(client).await,
             Action::Connect(client) => self.connect(client).await,
             Action::Publish { client, event, mode } => self.publish(client, mode, &event).await,
-            Action::Cut(link) => {
-                self.network.look().await;
-                self.network.cut(link);
-                self.disturb();
-            }
-            Action::Heal(link) => {
-                self.network.heal(link);
-                self.disturb();
-            }
-            Action::Stall(link, span) => {
-                self.network.stall(link, span);
-                self.disturb();
-            }
-            Action::Partition(groups) => self.partition(&groups).await,
-            Action::Crash(broker) => self.crash(broker).await?,
-            Action::Restart(broker) => self.restart(broker).await?,
             Action::Expect { client, received } => {
                 let verdict = self.oracle.with(|oracle| oracle.history.verdicts()[client]);
                 if let Some(wrong) = verdict.differs(received) {
                     self.oracle.complain(format!("{} {wrong}", self.clients[client].name));
                 }
             }
-            // Such scenarios are refused before anything starts.
-            Action::OnlyVirtual(_) => return Err(RealError::OnlyVirtual { what: format!("step {step}") }),
+            other => {
+                // Scenarios with further actions are refused before anything starts.
+                let refused = || RealError::OnlyVirtual { what: format!("step {step}") };
+                self.change(Change::of_action(other).ok_or_else(refused)?).await?;
+            }
         }
         Ok(())
     }
 
-    async fn settle(&mut self, step: usize, within: Duration) -> Result<(), RealError> {
-        let (start, deadline) = (Instant::now(), Instant::now() + within);
+    /// Without a limit, it waits for as long as a backlog is being delivered.
+    async fn settle(&mut self, step: usize, within: Option<Duration>) -> Result<(), RealError> {
+        let start = Instant::now();
+        self.play_deferred(None).await?;
+        let mut deadline = Instant::now() + within.unwrap_or(SETTLE_TIMEOUT);
         loop {
             self.recover().await?;
             let answered = self.answers(deadline).await;
             let begin = start.elapsed();
+            let delivered = self.oracle.with(|oracle| oracle.latency.delays().deliveries);
             let (took, statuses) = match self.network.settle(deadline.saturating_duration_since(Instant::now())).await {
                 Ok(settled) => settled,
+                Err(_) if within.is_none() && self.oracle.with(|it| it.latency.delays().deliveries) > delivered => {
+                    deadline = Instant::now() + SETTLE_TIMEOUT;
+                    continue;
+                }
                 Err(error) => break self.oracle.complain(format!("step {step}: {error}")),
             };
             self.statuses = statuses;
@@ -233,10 +289,12 @@ impl Run {
                 None => {}
             }
             if answered && self.deliveries(deadline).await {
+                // Leaves may have moved since the last fault.
+                self.oracle.with(|oracle| oracle.parts = self.network.parts().into());
                 self.oracle.with(Oracle::judge);
             }
             let ([_, control], total) =
-                (self.network.traffic().sums(), self.oracle.with(|oracle| oracle.history.total()));
+                (self.network.traffic().sums(), self.oracle.with(|oracle| oracle.total_as_judged()));
             self.settles.push(Settle::since(&self.settles, step, begin + took, control, total));
             break;
         }
@@ -277,42 +335,8 @@ impl Run {
         }
     }
 
-    /// Cuts all links between groups. The brokers that are in no group form one more.
-    async fn partition(&mut self, groups: &[Vec<usize>]) {
-        self.network.look().await;
-        let group = |broker: usize| groups.iter().position(|group| group.contains(&broker));
-        let links: Vec<[usize; 2]> = self.network.links().collect();
-        for (link, _) in links.iter().enumerate().filter(|(_, ends)| group(ends[0]) != group(ends[1])) {
-            self.network.cut(link);
-        }
-        self.disturb();
-    }
-
     pub(crate) fn clients_of(&self, broker: usize) -> Vec<usize> {
         (0..self.clients.len()).filter(|&client| self.clients[client].home == broker).collect()
-    }
-
-    pub(crate) async fn crash(&mut self, broker: usize) -> Result<(), RealError> {
-        self.network.look().await;
-        self.network.kill(broker).await?;
-        self.oracle.with(|oracle| oracle.kill(broker));
-        self.disturb();
-        for client in self.clients_of(broker) {
-            self.drop_session(client);
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn restart(&mut self, broker: usize) -> Result<(), RealError> {
-        if self.network.runs(broker) {
-            return Ok(());
-        }
-        self.network.start(broker).await?;
-        self.disturb();
-        for client in self.clients_of(broker) {
-            self.connect(client).await;
-        }
-        Ok(())
     }
 }
 
@@ -320,22 +344,44 @@ impl Run {
 ///
 /// # Errors
 /// If the scenario needs the simulator, or a broker fails to start. Violations are not errors; the report lists them.
-pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<enroute_netsim::Report, RealError> {
-    let trial = trial.into();
+pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<Report, RealError> {
+    Ok(measure(trial.into(), settings).await?.0)
+}
+
+/// Like [`run`], but also returns the bytes that have crossed each link from each of its ends.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn measure(trial: Trial, settings: Settings) -> Result<(Report, Vec<[u64; 2]>), RealError> {
     if let Some(what) = simulator_only(&trial) {
         return Err(RealError::OnlyVirtual { what });
     }
-    let script = script(&trial, settings.seed)?;
+    let script = Script::new(&trial.without_faults(), settings.seed)?;
     let mut run = Run::start(trial, settings).await?;
     run.steps(script).await?;
     let report = run.report();
+    let wire_bytes = run.network.all_links().iter().map(|link| link.wire_bytes()).collect();
     for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }
-    Ok(report)
+    Ok((report, wire_bytes))
 }
 
 /// The path of an executable in the same directory as `program`.
 pub fn beside(program: &Path, name: &str) -> PathBuf {
     program.with_file_name(format!("{name}{}", std::env::consts::EXE_SUFFIX))
+}
+
+/// The broker executable: the given one, or else `enroute` beside this program or on the `PATH`.
+///
+/// # Errors
+/// If there is none.
+pub fn find_broker(given: Option<PathBuf>) -> std::io::Result<PathBuf> {
+    if let Some(path) = given {
+        return Ok(path);
+    }
+    let (near, path) = (beside(&std::env::current_exe()?, "enroute"), std::env::var_os("PATH").unwrap_or_default());
+    let missing = format!("`enroute` is neither at {} nor on the PATH; name it with --enroute", near.display());
+    let mut candidates = [near].into_iter().chain(std::env::split_paths(&path).map(|folder| folder.join("enroute")));
+    candidates.find(|path| path.is_file()).ok_or_else(|| std::io::Error::other(missing))
 }

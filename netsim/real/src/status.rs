@@ -1,56 +1,167 @@
 //! Convergence checks and traffic counts that are derived from the brokers' status.
 
+use crate::RealError;
 use enroute_client::{LinkQueueStatus, NodeStatus};
 use enroute_netsim::{Count, LinkTally};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// A state of the network to wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// Every broker has its links, knows the reachable brokers and holds their filters. Events may be flowing.
+    Routes,
+    /// In addition, nothing is queued or in flight.
+    Idle,
+}
+
+/// Finds two consecutive polls that meet a goal, because one poll does not see all brokers at the same moment.
+pub(crate) struct Streak {
+    pub(crate) goal: Goal,
+    start: Instant,
+    within: Duration,
+    /// The time and the counters of the last poll, if it has met the goal.
+    before: Option<(Duration, Vec<u64>)>,
+}
+
+impl Streak {
+    pub(crate) fn new(goal: Goal, within: Duration) -> Streak {
+        Streak { goal, start: Instant::now(), within, before: None }
+    }
+
+    /// Records a poll. If it is the second one, this returns the time until the first.
+    pub(crate) fn note(
+        &mut self,
+        unmet: Option<String>,
+        statuses: &BTreeMap<usize, NodeStatus>,
+    ) -> Result<Option<Duration>, RealError> {
+        let now = counts(statuses);
+        self.before = match (self.before.take(), &unmet) {
+            (Some((took, known)), None) if self.goal == Goal::Routes || known == now => return Ok(Some(took)),
+            (_, None) => Some((self.start.elapsed(), now)),
+            (_, Some(_)) => None,
+        };
+        if self.start.elapsed() > self.within {
+            let why = unmet.unwrap_or_else(|| "the network is still active".into());
+            return Err(RealError::Unsettled { within: self.within, why });
+        }
+        Ok(None)
+    }
+}
 
 /// The true topology, and the status of the running brokers.
 pub(crate) struct StatusView<'a> {
     /// The names and ids of the running brokers, by index.
     pub(crate) names: BTreeMap<usize, (&'a str, &'a str)>,
-    /// The intact links between running brokers, in both directions.
+    /// The intact links between running core brokers, in both directions.
     pub(crate) links: BTreeSet<[usize; 2]>,
+    /// The intact links from a running leaf to a running broker above it.
+    pub(crate) uplinks: BTreeSet<[usize; 2]>,
+    /// The links that carry nothing, and that a broker may hold until its timeout, as its index and the neighbour's id.
+    pub(crate) silent: BTreeSet<(usize, &'a str)>,
     pub(crate) statuses: &'a BTreeMap<usize, NodeStatus>,
 }
 
 impl StatusView<'_> {
-    /// Describes the first unmet condition of convergence. Every broker must have its links, know the reachable brokers
-    /// and hold the filters that they have announced to it. Nothing may be queued or in flight.
-    pub(crate) fn unsettled(&self) -> Option<String> {
-        self.names.keys().find_map(|&place| {
-            let name = self.names[&place].0;
-            match self.statuses.get(&place) {
-                Some(status) => self.unsettled_at(place, status).map(|why| format!("{name}: {why}")),
-                None => Some(format!("{name} does not answer")),
-            }
+    /// Describes the first unmet condition of a goal.
+    pub(crate) fn unmet(&self, goal: Goal) -> Option<String> {
+        if let Some((_, (name, _))) = self.names.iter().find(|(place, _)| !self.statuses.contains_key(place)) {
+            return Some(format!("{name} does not answer"));
+        }
+        // News that is sent into a silent link does not spread, so only the links themselves can be checked meanwhile.
+        let is_spreading = !self.names.keys().any(|&place| self.holds_silent_link(place));
+        self.names.iter().find_map(|(&place, (name, _))| {
+            let why = self
+                .wrong_link(place)
+                .or_else(|| is_spreading.then(|| self.wrong_route(place))?)
+                .or_else(|| (goal == Goal::Idle).then(|| self.activity(place))?)?;
+            Some(format!("{name}: {why}"))
         })
     }
 
-    fn unsettled_at(&self, place: usize, status: &NodeStatus) -> Option<String> {
-        let broker = &status.broker;
-        let neighbours: BTreeSet<usize> =
-            self.links.iter().filter(|link| link[0] == place).map(|link| link[1]).collect();
-        let in_sync: Vec<&str> =
-            broker.links.iter().filter(|link| link.in_sync).map(|link| link.neighbour.as_str()).collect();
-        let wanted = neighbours.iter().map(|&it| self.names[&it].1);
-        if broker.links.len() != in_sync.len() || in_sync.iter().copied().collect::<BTreeSet<_>>() != wanted.collect() {
-            let all = broker.links.len();
-            return Some(format!("{} links in sync of {all}, instead of {}", in_sync.len(), neighbours.len()));
+    fn place(&self, id: &str) -> Option<usize> {
+        self.names.iter().find(|(_, it)| it.1 == id).map(|(&place, _)| place)
+    }
+
+    fn holds_silent_link(&self, place: usize) -> bool {
+        self.statuses[&place].link_queues.iter().any(|it| self.silent.contains(&(place, it.neighbour.as_str())))
+    }
+
+    /// Whether a broker is in the core, or has intact uplinks that lead there.
+    fn can_reach_core(&self, place: usize) -> bool {
+        reachable_from(&self.uplinks, place).iter().any(|above| self.statuses[above].broker.uplink.is_none())
+    }
+
+    fn wrong_link(&self, place: usize) -> Option<String> {
+        let status = &self.statuses[&place];
+        let is_silent = |id: &str| self.silent.contains(&(place, id));
+        let links = || status.broker.links.iter().filter(|link| !is_silent(&link.neighbour));
+        let in_sync: Vec<&str> = links().filter(|link| link.in_sync).map(|link| link.neighbour.as_str()).collect();
+        let wanted: BTreeSet<&str> =
+            self.links.iter().filter(|it| it[0] == place).map(|it| self.names[&it[1]].1).collect();
+        let all = links().count();
+        if all != in_sync.len() || in_sync.iter().copied().collect::<BTreeSet<_>>() != wanted {
+            return Some(format!("{} links in sync of {all}, instead of {}", in_sync.len(), wanted.len()));
         }
-        let reached: BTreeSet<&str> =
-            broker.brokers.iter().filter(|it| it.reachable).map(|it| it.id.as_str()).collect();
-        let reachable_from = reachable_from(&self.links, place);
-        if reached != reachable_from.iter().map(|it| self.names[it].1).collect() {
-            return Some(format!("reaches {} brokers instead of {}", reached.len(), reachable_from.len()));
+        let above = parent_id(status).map(|id| (id, self.place(id).map(|parent| [place, parent])));
+        let below =
+            status.broker.leaves.iter().map(|it| (it.id.as_str(), self.place(&it.id).map(|leaf| [leaf, place])));
+        if below.chain(above).any(|(id, ends)| !is_silent(id) && ends.is_none_or(|it| !self.uplinks.contains(&it))) {
+            return Some("holds a broken link of a leaf".into());
         }
+        (status.broker.uplink.is_some() && above.is_none() && self.can_reach_core(place))
+            .then(|| "has no uplink".into())
+    }
+
+    fn wrong_route(&self, place: usize) -> Option<String> {
+        let broker = &self.statuses[&place].broker;
+        let wrong = if broker.uplink.is_some() { self.wrong_at_leaf(place) } else { self.wrong_in_core(place) };
         // A broker without publishers receives no announcements.
-        if !broker.complete && broker.scope != enroute_client::NO_PUBLISHERS {
-            return Some("its subscriptions are not synchronised".into());
+        let is_behind = !broker.complete && broker.scope != enroute_client::NO_PUBLISHERS && self.can_reach_core(place);
+        wrong.or_else(|| is_behind.then(|| "its subscriptions are not synchronised".into()))
+    }
+
+    fn wrong_in_core(&self, place: usize) -> Option<String> {
+        let known = &self.statuses[&place].broker.brokers;
+        let reached: BTreeSet<&str> = known.iter().filter(|it| it.reachable).map(|it| it.id.as_str()).collect();
+        let reachable = reachable_from(&self.links, place);
+        if reached != reachable.iter().map(|it| self.names[it].1).collect() {
+            return Some(format!("reaches {} brokers instead of {}", reached.len(), reachable.len()));
         }
+        reachable.iter().find_map(|other| {
+            let ((name, id), theirs) = (self.names[other], &self.statuses[other].broker.brokers);
+            let told = known.iter().find(|it| it.id == id).map_or(0, |it| it.announced);
+            let held = theirs.iter().find(|it| it.id == self.names[&place].1).map_or(0, |it| it.interest);
+            (told != held).then(|| format!("has announced {told} filters to {name}, which holds {held}"))
+        })
+    }
+
+    fn wrong_at_leaf(&self, place: usize) -> Option<String> {
+        let status = &self.statuses[&place];
+        let uplink = status.broker.uplink.as_ref()?;
+        if uplink.path.is_empty() == self.can_reach_core(place) {
+            return Some("its path to the core is out of date".into());
+        }
+        let parent = self.place(parent_id(status)?)?;
+        let entry = self.statuses[&parent].broker.leaves.iter().find(|it| it.id == self.names[&place].1);
+        let agrees = entry.is_some_and(|it| (it.interest, it.told) == (uplink.announced, uplink.interest));
+        (!agrees).then(|| format!("its filters differ from those at {}", self.names[&parent].0))
+    }
+
+    /// Describes something that is queued at a broker, or in flight from it.
+    fn activity(&self, place: usize) -> Option<String> {
+        let status = &self.statuses[&place];
+        let broker = &status.broker;
+        if parent_id(status).is_some() && !self.can_reach_core(place) {
+            return Some("has yet to leave a leaf that is offline".into());
+        }
+        // A leaf keeps its events for as long as it is offline.
+        let if_online = |count| if self.can_reach_core(place) { count } else { 0 };
         let waiting = [
             ("publications", broker.waiting_publications),
             ("parked events", broker.parked_events),
-            ("brokers that lack reliable events", broker.reliable.behind + broker.reliable.asking),
+            ("brokers that lack reliable events", if_online(broker.reliable.behind + broker.reliable.asking)),
+            ("buffered events", if_online(broker.uplink.as_ref().map_or(0, |it| it.kept_events))),
             ("events", status.link_queues.iter().map(|queue| queue.events_waiting).sum()),
             ("bytes of control", status.link_queues.iter().map(|queue| queue.control_bytes_waiting).sum()),
             ("deliveries", status.clients.iter().map(|client| client.waiting).sum()),
@@ -58,29 +169,24 @@ impl StatusView<'_> {
         if let Some((what, count)) = waiting.into_iter().find(|&(_, count)| count > 0) {
             return Some(format!("{count} {what} are pending"));
         }
-        reachable_from.iter().find_map(|&other| self.differs(place, other))
-    }
-
-    /// Describes the announcements or messages that one broker has sent and the other lacks.
-    fn differs(&self, here: usize, there: usize) -> Option<String> {
-        let (there_name, there_id) = self.names[&there];
-        let here_id = self.names[&here].1;
-        let (ours, theirs) = (self.statuses.get(&here)?, self.statuses.get(&there)?);
-        let told = ours.broker.brokers.iter().find(|it| it.id == there_id).map_or(0, |it| it.announced);
-        let held = theirs.broker.brokers.iter().find(|it| it.id == here_id).map_or(0, |it| it.interest);
-        if told != held {
-            return Some(format!("has announced {told} filters to {there_name}, which holds {held}"));
-        }
-        // Use the connection's counts, because the core counts each chunk of a long message.
-        let outgoing = ours.link_queues.iter().filter(|it| it.neighbour == there_id);
-        let incoming = theirs.link_queues.iter().filter(|it| it.neighbour == here_id);
-        let sent: u64 = outgoing.map(|it| it.control_sent + it.events_sent).sum();
-        let received: u64 = incoming.map(|it| it.control_received + it.events_received).sum();
-        (sent != received).then(|| format!("{sent} messages sent to {there_name}, which has received {received}"))
+        self.names.iter().find_map(|(other, &(name, id))| {
+            // Use the connection's counts, because the core counts each chunk of a long message.
+            let outgoing = status.link_queues.iter().filter(|it| it.neighbour == id);
+            let incoming = self.statuses[other].link_queues.iter().filter(|it| it.neighbour == self.names[&place].1);
+            let sent: u64 = outgoing.map(|it| it.control_sent + it.events_sent).sum();
+            let received: u64 = incoming.map(|it| it.control_received + it.events_received).sum();
+            (sent != received).then(|| format!("{sent} messages sent to {name}, which has received {received}"))
+        })
     }
 }
 
-/// The brokers that are reachable from one, including itself. `links` must contain both directions.
+/// The id of the broker to which a leaf is attached.
+pub(crate) fn parent_id(status: &NodeStatus) -> Option<&str> {
+    let link = status.broker.uplink.as_ref()?.link?;
+    status.link_queues.iter().find(|it| it.link == link).map(|it| it.neighbour.as_str())
+}
+
+/// The brokers that are reachable from one, including itself. Each link leads from its first end to its second.
 pub(crate) fn reachable_from(links: &BTreeSet<[usize; 2]>, place: usize) -> BTreeSet<usize> {
     let mut reached = BTreeSet::from([place]);
     let mut next = vec![place];
@@ -91,11 +197,14 @@ pub(crate) fn reachable_from(links: &BTreeSet<[usize; 2]>, place: usize) -> BTre
 }
 
 /// The counters that stay constant in an idle network.
-pub(crate) fn counts(statuses: &BTreeMap<usize, NodeStatus>) -> Vec<u64> {
+fn counts(statuses: &BTreeMap<usize, NodeStatus>) -> Vec<u64> {
     let links = statuses.values().flat_map(|status| &status.broker.links);
     let links = links.flat_map(|link| [link.link, link.control_sent, link.events_sent]);
     let delivered = statuses.values().map(|status| status.broker.counters.delivered);
-    links.chain(delivered).collect()
+    let leaves = statuses.values().flat_map(|status| &status.broker.leaves);
+    let leaves =
+        leaves.flat_map(|it| [it.link, it.control_sent, it.control_received, it.events_sent, it.events_received]);
+    links.chain(leaves).chain(delivered).collect()
 }
 
 /// The latest counters of each link of each broker process.
@@ -172,7 +281,8 @@ mod tests {
 
     fn unsettled(statuses: &BTreeMap<usize, NodeStatus>, links: &[[usize; 2]]) -> Option<String> {
         let names = [(0, ("first", "a")), (1, ("second", "b"))].into();
-        StatusView { names, links: links.iter().copied().collect(), statuses }.unsettled()
+        let (uplinks, silent) = Default::default();
+        StatusView { names, links: links.iter().copied().collect(), uplinks, silent, statuses }.unmet(Goal::Idle)
     }
 
     #[test]

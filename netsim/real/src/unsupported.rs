@@ -1,18 +1,60 @@
 //! Detection of the scenario features that need the simulator.
 
-use crate::setup::script;
+use crate::network::Change;
 use crate::trial::{Act, Trial};
-use enroute_netsim::{Action, Scenario, Times};
+use enroute_netsim::layout::Layout;
+use enroute_netsim::{Action, LinkPlan, LinkSettings, Scenario, Script, Step, Times};
 use std::collections::BTreeMap;
 
 /// Names the first feature of a scenario that real brokers do not support, if there is one.
 pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
-    let Trial { scenario, acts } = trial;
-    let leaves = scenario.leaves.is_some() || !scenario.leaf_plans.is_empty();
-    let times = Times { keep_alive_ms: scenario.times.keep_alive_ms, ..Times::default() };
-    let links = || scenario.topology.links.iter().chain(&scenario.links.each);
+    refused_settings(&trial.scenario).next().map(str::to_owned).or_else(|| {
+        // The caller reports an invalid scenario.
+        let mut script = Script::new(&trial.without_faults(), trial.seed()).ok()?;
+        trial.acts.iter().enumerate().find_map(|(number, act)| {
+            let step = act.step().map(undeferred).filter(|step| Change::of_step(step, &script.names).is_none())?;
+            let action = script.read(number, step.clone()).ok()?.next();
+            let name = step.name();
+            let fields =
+                if name == "configure" { " with fields other than metered and keep_unwanted_local" } else { "" };
+            matches!(action, Some(Action::OnlyVirtual(_))).then(|| format!("step {number}, {name}{fields}"))
+        })
+    })
+}
+
+/// The step itself, or the one that it schedules.
+fn undeferred(step: &Step) -> &Step {
+    if let Step::Later { step, .. } = step { step } else { step }
+}
+
+/// Describes the fields of a scenario that real brokers accept but do not follow.
+pub fn warnings(trial: &Trial) -> Vec<String> {
+    let is_uneven = |step: &Step| matches!(step, Step::Slow { control_us, events_us, .. } if control_us != events_us);
+    let uneven = trial.acts.iter().filter_map(Act::step).map(undeferred).any(is_uneven);
+    let slow = "a real link is one connection, so `slow` adds the longer of control_us and events_us to all of it";
+    let ignored = ignored_settings(&trial.scenario).map(|name| format!("real brokers ignore {name}"));
+    ignored.chain(uneven.then(|| slow.to_owned())).collect()
+}
+
+/// The settings of a scenario that have no effect on real brokers.
+pub(crate) fn ignored_settings(Scenario { links, .. }: &Scenario) -> impl Iterator<Item = &'static str> {
+    let default = LinkSettings::default();
     let settings = [
-        (leaves, "leaves"),
+        (links.jitter_us != default.jitter_us, "links.jitter_us"),
+        (links.detection_us != default.detection_us, "links.detection_us"),
+        (links.redial_us != default.redial_us, "links.redial_us"),
+    ];
+    settings.into_iter().filter_map(|(is, name)| is.then_some(name))
+}
+
+/// The settings of a scenario without which its steps would give other results.
+pub(crate) fn refused_settings(scenario: &Scenario) -> impl Iterator<Item = &'static str> {
+    let times = Times { keep_alive_ms: scenario.times.keep_alive_ms, ..Times::default() };
+    // The caller reports an invalid scenario.
+    let own = Layout::of(scenario, scenario.seed).map(|layout| layout.settings.own).unwrap_or_default();
+    let links: Vec<LinkPlan> =
+        scenario.network().into_iter().flat_map(|it| it.links).chain(own.into_values()).collect();
+    let settings = [
         (!scenario.clones.is_empty(), "clones"),
         (scenario.times != times, "times other than keep_alive_ms"),
         (scenario.settled, "settled"),
@@ -23,26 +65,16 @@ pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
         (scenario.links.self_dials, "links.self_dials"),
         (scenario.links.cost != [1, 1], "links.cost"),
         (scenario.capacity.is_some(), "capacity"),
-        (links().any(|link| link.cost.is_some()), "the cost of a link"),
-        (queues_differ(scenario), "links at one broker with different queues"),
+        (links.iter().any(|link| link.cost.is_some()), "the cost of a link"),
+        (queues_differ(&links, scenario.links.queue), "links at one broker with different queues"),
     ];
-    let setting = settings.into_iter().find_map(|(is, name)| is.then(|| name.to_owned()));
-    setting.or_else(|| {
-        // The caller reports an invalid scenario.
-        let mut script = script(trial, 0).ok()?;
-        acts.iter().enumerate().find_map(|(number, act)| {
-            let Act::Step(step) = act else { return None };
-            let action = script.read(number, step.clone()).ok()?.next();
-            matches!(action, Some(Action::OnlyVirtual(_))).then(|| format!("step {number}, {}", step.name()))
-        })
-    })
+    settings.into_iter().filter_map(|(is, name)| is.then_some(name))
 }
 
 /// Whether the links of one broker have different queue limits. A real broker has one limit for all its links.
-fn queues_differ(scenario: &Scenario) -> bool {
+fn queues_differ(links: &[LinkPlan], default: Option<u64>) -> bool {
     let mut queues = BTreeMap::new();
-    let links = scenario.topology.links.iter().chain(&scenario.links.each);
-    let mut ends = links.flat_map(|link| link.ends.iter().map(|end| (end, link.queue.or(scenario.links.queue))));
+    let mut ends = links.iter().flat_map(|link| link.ends.iter().map(|end| (end, link.queue.or(default))));
     ends.any(|(end, queue)| *queues.entry(end).or_insert(queue) != queue)
 }
 
@@ -59,7 +91,13 @@ mod tests {
         assert_eq!(refused("times = { keep_alive_ms = 200 }\n[[step]]\ndo = 'settle'"), None);
         assert_eq!(refused("times = { grace_ms = 9 }\nstep = []").as_deref(), Some("times other than keep_alive_ms"));
         assert_eq!(refused("settled = true\nstep = []").as_deref(), Some("settled"));
-        assert_eq!(refused("leaves = { count = 1 }\nstep = []").as_deref(), Some("leaves"));
+        assert_eq!(refused("leaves = { count = 1 }\nstep = []"), None);
+        let later = "step = [{ do = 'later', after_ms = 1, step = { do = 'fail-disk', broker = 'b00' } }]";
+        assert_eq!(refused(later).as_deref(), Some("step 0, fail-disk"));
+        assert_eq!(refused(&later.replace("fail-disk", "crash")), None);
+        let legacy = "step = [{ do = 'thaw', broker = 'b00' }, { do = 'configure', broker = 'b00', legacy = true }]";
+        assert!(refused(legacy).is_some_and(|what| what.starts_with("step 1, configure with")));
+        assert_eq!(refused(&legacy.replace("legacy", "metered")), None);
         let steps = "[[step]]\ndo = 'settle'\n[[step]]\ndo = 'check-fresh'";
         assert_eq!(refused(steps).as_deref(), Some("step 1, check-fresh"));
         assert_eq!(refused("[[step]]\ndo = 'chaos'\nactions = 5").as_deref(), Some("step 0, chaos"));

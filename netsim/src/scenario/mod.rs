@@ -5,6 +5,7 @@ pub(crate) mod chaos;
 pub(crate) mod compression;
 pub(crate) mod error;
 mod expressions;
+pub mod layout;
 pub(crate) mod link_plan;
 mod mesh;
 pub(crate) mod names;

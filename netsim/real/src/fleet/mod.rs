@@ -149,7 +149,7 @@ impl<'a> Fleet<'a> {
                 return Ok(());
             }
             Action::Start(brokers) => self.start(brokers).await?,
-            Action::Stop(brokers) => self.end(brokers, Process::stop).await?,
+            Action::Stop(brokers) => self.end(brokers, async |process| process.stop(&[0]).await).await?,
             Action::Kill(broker) => self.end(broker..broker + 1, Process::kill).await?,
             Action::SetClock { site, error } => self.set_clock(site, error)?,
             Action::Suspend(sites) => self.set_suspended(sites, true)?,
@@ -283,6 +283,8 @@ impl<'a> Fleet<'a> {
             disk_full: false,
             settings,
             is_provisioned: self.plan.is_closed(),
+            profile: Default::default(),
+            ports: None,
         }
     }
 }

@@ -109,12 +109,9 @@ impl<'a> Run<'a> {
             merge: false,
             namespaces: false,
         };
-        let mut network = Network::new(plans).await?;
+        let mut network = Network::with_leaves(plans, LEAVES.collect()).await?;
         for broker in 0..BROKERS.len() {
             network.configure(broker, plan.settings(broker));
-        }
-        for leaf in LEAVES {
-            network.make_leaf(leaf);
         }
         let (ledger, phase) = (Mutex::new(Ledger::new(plan.is_nested())), watch::Sender::new(Phase::Faults));
         let cx = Arc::new(Context { seed: plan.seed, ledger, phase, addresses: Mutex::default() });
@@ -185,7 +182,7 @@ impl<'a> Run<'a> {
         };
         self.cx.ledger.lock().note(format_args!("FAULT {action:?}: {target}"));
         match action {
-            Action::Stop(broker) => self.network.stop(broker).await?,
+            Action::Stop(broker) => self.network.stop(broker, &[0]).await?,
             Action::Kill(broker) => self.network.kill(broker).await?,
             Action::Start(broker) => {
                 self.network.start(broker).await?;
@@ -197,8 +194,8 @@ impl<'a> Run<'a> {
             // The repair discards what has been held back.
             Action::Silence(link) => self.network.stall(link, self.plan.duration + DEADLINE),
             Action::Heal(link) => {
-                self.network.stall(link, Duration::ZERO);
                 self.network.reset(link);
+                self.network.stall(link, Duration::ZERO);
                 self.network.heal(link);
             }
         }

@@ -179,6 +179,7 @@ impl Host {
         command.args(&within[1..]).arg(program).arg("run").arg("--data-dir").arg(&self.data_dir);
         command.args(["--listen", &format!("0.0.0.0:{BROKER_PORT}")]);
         command.stdin(Stdio::null()).stdout(self.open_log()?).stderr(self.open_log()?).kill_on_drop(true);
+        crate::platform::tie_to_this_process(&mut command)?;
         Ok(command)
     }
 

@@ -150,6 +150,20 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<OsString>,
     },
+    /// Start a network of real brokers on this machine, for your own programs and tests.
+    #[command(disable_help_flag = true)]
+    Up {
+        /// The network, the options and a command. Use --help to list them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
+    /// Cause or repair a fault in a network that `netsim up` has started.
+    #[command(disable_help_flag = true)]
+    Do {
+        /// The step and its options. Use --help to list them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run random fault schedules and check every invariant.
     ///
     /// A failing schedule is shrunk and saved as a scenario file. Exits with 0 if every schedule passed, 1 if one

@@ -35,16 +35,15 @@ enum Failure {
     FleetOutput,
     #[error("{}: not a report from `netsim run --json`: {error}", path.display())]
     Report { path: PathBuf, error: serde_json::Error },
-    #[error("{}: {error}; build it with `cargo build -p enroute-real -p enroute-cli`", path.display())]
+    #[error("{}: {error}; build it with `cargo build --release`, or `cargo install --path netsim/real`", path.display())]
     Real { path: PathBuf, error: std::io::Error },
 }
 
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
-        Command::Real { arguments } => match real(&arguments) {
-            Ok(code) => return code,
-            Err(failure) => Err(failure),
-        },
+        Command::Real { arguments } => Err(real(arguments)),
+        // These get the original arguments, because the parser may have dropped a `--`.
+        Command::Up { .. } | Command::Do { .. } => Err(real(std::env::args_os().skip(1))),
         Command::Run { file, seed, leaves, json, trace, html, csv } => match Plan::read(&file, leaves, seed) {
             Ok(None) => run(file, seed, trace, html, csv).map(|it| print(&it, json, it.is_good())),
             Ok(Some(_)) if trace.is_some() || html.is_some() || csv.is_some() => Err(Failure::FleetOutput),
@@ -88,14 +87,20 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs `netsim-real`, which has the networking code, and returns its exit code.
-fn real(arguments: &[OsString]) -> Result<ExitCode, Failure> {
+/// Replaces this process with `netsim-real`, which has the networking code, so that signals reach that program.
+fn real(arguments: impl IntoIterator<Item = OsString>) -> Failure {
     let name = format!("netsim-real{}", std::env::consts::EXE_SUFFIX);
     let path = std::env::current_exe().map(|own| own.with_file_name(&name)).unwrap_or_else(|_| name.into());
-    match std::process::Command::new(&path).args(arguments).status() {
-        Ok(status) => Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2))),
-        Err(error) => Err(Failure::Real { path, error }),
-    }
+    let mut command = std::process::Command::new(&path);
+    command.args(arguments);
+    #[cfg(unix)]
+    let error = std::os::unix::process::CommandExt::exec(&mut command);
+    #[cfg(not(unix))]
+    let error = match command.status() {
+        Ok(status) => std::process::exit(status.code().unwrap_or(2)),
+        Err(error) => error,
+    };
+    Failure::Real { path, error }
 }
 
 /// Prints a report, and passes on whether it is good.

@@ -1,26 +1,41 @@
 //! Broker processes and the links between them.
 
+mod change;
+mod link;
+
+pub(crate) use change::{Change, Way};
+pub(crate) use link::Link;
+
 use crate::RealError;
 use crate::clock::Clock;
 use crate::log::Reader;
 use crate::namespace::Namespace;
-use crate::process::{Gateway, Process, ProcessConfig, multiaddress};
+use crate::ports::Ports;
+use crate::process::{Gateway, Process, ProcessConfig, Profile, multiaddress};
 use crate::proxy::{Proxy, Wire};
-use crate::status::{StatusView, Traffic, counts, reachable_from};
+use crate::status::{Goal, StatusView, Streak, Traffic, parent_id, reachable_from};
 use enroute_client::{Multiaddr, NodeStatus};
 use enroute_netsim::Dial;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::net::TcpSocket;
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// The interval between status polls while the network converges.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of a status request. A broker that is killed or stopped meanwhile never replies.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most brokers that start at the same time.
+const PARALLEL_STARTS: usize = 16;
+/// The file beside the brokers' directories in which a run lists its steps.
+pub(crate) const TIMELINE: &str = "steps";
+/// The most reads in flight in one direction of a link. Many small events on a long link need more than a proxy's default.
+const LINK_CHUNKS: usize = 1_024;
 
 /// The configuration of a [`Network`].
 #[derive(Clone, Debug)]
@@ -57,24 +72,10 @@ struct Broker {
     frozen: bool,
     /// The proxy for clients, which allows their connections to be silenced.
     front: Proxy,
-}
-
-/// A link, which may be cut.
-#[derive(Debug)]
-struct Link {
-    ends: [usize; 2],
-    cut: bool,
-    /// One proxy for each end that dials, in the order of `ends`.
-    proxies: Vec<Proxy>,
-}
-
-impl Link {
-    /// Applies a fault or a repair to each of the link's proxies.
-    fn apply(&self, change: impl Fn(&Proxy)) {
-        for proxy in &self.proxies {
-            change(proxy);
-        }
-    }
+    /// Holds its fixed ports while it is down.
+    reserved: Vec<TcpSocket>,
+    /// The broker to which a leaf was attached at the last poll.
+    parent: Option<usize>,
 }
 
 /// A network of broker processes on this machine. Dropping it kills them.
@@ -82,6 +83,7 @@ pub struct Network {
     program: PathBuf,
     brokers: Vec<Broker>,
     links: Vec<Link>,
+    leaves: BTreeSet<usize>,
     /// The silenced links, as the broker's index and start count, and its id for the link.
     dead: BTreeSet<((usize, u64), u64)>,
     traffic: Traffic,
@@ -93,6 +95,11 @@ impl Network {
     /// # Errors
     /// [`RealError::Io`].
     pub async fn new(plans: Plans) -> Result<Network, RealError> {
+        Network::with_leaves(plans, BTreeSet::new()).await
+    }
+
+    /// Like [`Network::new`]. The links whose first end is a leaf are its uplinks, in dialling order.
+    pub(crate) async fn with_leaves(plans: Plans, leaves: BTreeSet<usize>) -> Result<Network, RealError> {
         let space = |number| if plans.namespaces { Namespace::create(number) } else { Ok(Namespace::loopback()) };
         let spaces = (0..plans.brokers.len()).map(space).collect::<Result<Vec<_>, _>>()?;
         let mut peers = vec![Vec::new(); plans.brokers.len()];
@@ -103,21 +110,27 @@ impl Network {
                 queues[end] = [queues[end], wire.queue].into_iter().flatten().min();
             }
             let diallers = match plans.dial {
-                Dial::One => 1,
-                Dial::Both => 2,
+                Dial::Both if !leaves.contains(&ends[0]) => 2,
+                Dial::One | Dial::Both => 1,
             };
             let mut proxies = Vec::new();
             for &dialler in &ends[..diallers] {
-                let proxy = Proxy::start(spaces[dialler].outside, wire).await?;
+                let proxy = Proxy::with_capacity(spaces[dialler].outside, wire, LINK_CHUNKS).await?;
                 peers[dialler].push(proxy.address());
                 proxies.push(proxy);
             }
-            links.push(Link { ends, cut: false, proxies });
+            links.push(Link::new(ends, wire, proxies));
         }
         let mut brokers = Vec::new();
-        for (((name, peers), space), queue) in plans.brokers.into_iter().zip(peers).zip(spaces).zip(queues) {
+        let mut folders = BTreeSet::from([TIMELINE.to_owned()]);
+        for (((name, mut peers), space), queue) in plans.brokers.into_iter().zip(peers).zip(spaces).zip(queues) {
+            let mut settings = toml::Table::new();
+            if leaves.contains(&brokers.len()) {
+                let parents: Vec<String> = peers.drain(..).map(|peer| multiaddress(peer).to_string()).collect();
+                settings.insert("leaf".into(), parents.into());
+            }
             let plan = ProcessConfig {
-                folder: plans.folder.join(&name),
+                folder: plans.folder.join(folder_name(&name, &mut folders)),
                 name,
                 host: space.inside,
                 peers,
@@ -127,15 +140,27 @@ impl Network {
                 within: space.within(),
                 clock: None,
                 disk_full: false,
-                settings: toml::Table::new(),
+                settings,
+                profile: Profile::default(),
+                ports: None,
                 is_provisioned: false,
             };
             let front = Proxy::start(Namespace::loopback().outside, Wire::default()).await?;
             let id = String::new();
-            brokers.push(Broker { plan, process: None, _space: space, id, starts: 0, frozen: false, front });
+            brokers.push(Broker {
+                plan,
+                process: None,
+                _space: space,
+                id,
+                starts: 0,
+                frozen: false,
+                front,
+                reserved: Vec::new(),
+                parent: None,
+            });
         }
         let (dead, traffic) = (BTreeSet::new(), Traffic::default());
-        Ok(Network { program: plans.program, brokers, links, dead, traffic })
+        Ok(Network { program: plans.program, brokers, links, leaves, dead, traffic })
     }
 
     /// Starts a broker with its previous identity, unless it is running.
@@ -143,22 +168,53 @@ impl Network {
     /// # Errors
     /// [`RealError::Start`].
     pub async fn start(&mut self, broker: usize) -> Result<(), RealError> {
-        let it = &mut self.brokers[broker];
-        if it.process.is_some() {
-            return Ok(());
+        if self.runs(broker) { Ok(()) } else { self.start_together(&[broker]).await }
+    }
+
+    /// Starts brokers that are down, all at the same time.
+    async fn start_together(&mut self, brokers: &[usize]) -> Result<(), RealError> {
+        // Only Linux lets a broker listen on a port that is still reserved.
+        if !cfg!(target_os = "linux") {
+            for &broker in brokers {
+                self.brokers[broker].reserved.clear();
+            }
         }
-        let process = Process::start(&self.program, &it.plan).await?;
+        let starts = brokers.iter().map(|&broker| Process::start(&self.program, &self.brokers[broker].plan));
+        for (&broker, process) in brokers.iter().zip(join_all(starts).await) {
+            self.note_start(broker, process?);
+        }
+        Ok(())
+    }
+
+    fn note_start(&mut self, broker: usize, process: Process) {
+        let it = &mut self.brokers[broker];
+        it.reserved.clear();
         (it.id, it.starts) = (process.id.clone(), it.starts + 1);
+        let address = process.address;
+        if let (Some(ports), Gateway { http: Some(http), mqtt: Some(mqtt) }) = (&mut it.plan.ports, process.gateway) {
+            *ports = Ports { broker: address, http, mqtt };
+        }
+        it.process = Some(process);
+        self.lead_to(broker, Some(address));
+    }
+
+    /// Sets the destination of the proxies through which a broker is dialled.
+    fn lead_to(&self, broker: usize, address: Option<SocketAddr>) {
         for link in &self.links {
             for (side, proxy) in link.proxies.iter().enumerate() {
                 if link.ends[1 - side] == broker {
-                    proxy.lead_to(process.address);
+                    proxy.set_target(address);
                 }
             }
         }
-        it.front.lead_to(process.address);
-        it.process = Some(process);
-        Ok(())
+        self.brokers[broker].front.set_target(address);
+    }
+
+    /// Keeps the ports of a broker that has exited from leading to one of another network.
+    fn note_exit(&mut self, broker: usize) {
+        self.lead_to(broker, None);
+        let it = &mut self.brokers[broker];
+        it.reserved = it.plan.ports.map(Ports::reserve).unwrap_or_default();
     }
 
     /// Starts all brokers that are down.
@@ -166,10 +222,21 @@ impl Network {
     /// # Errors
     /// [`RealError::Start`].
     pub async fn start_all(&mut self) -> Result<(), RealError> {
-        for broker in 0..self.brokers.len() {
-            self.start(broker).await?;
+        loop {
+            // Earlier brokers dial later ones, and wait longer after each failure.
+            let down: Vec<usize> = (0..self.brokers.len()).rev().filter(|&broker| !self.runs(broker)).collect();
+            let Some(&first) = down.last() else { return Ok(()) };
+            let batch: Vec<usize> =
+                down.into_iter().filter(|&it| !self.lacks_first_uplink(it)).take(PARALLEL_STARTS).collect();
+            // Leaves may list each other first.
+            self.start_together(&if batch.is_empty() { vec![first] } else { batch }).await?;
         }
-        Ok(())
+    }
+
+    /// Whether a leaf that started now would fail over, and then stay with that other uplink.
+    fn lacks_first_uplink(&self, broker: usize) -> bool {
+        self.leaves.contains(&broker)
+            && self.links().find(|ends| ends[0] == broker).is_some_and(|ends| !self.runs(ends[1]))
     }
 
     /// Kills a broker with SIGKILL, if it is running.
@@ -180,14 +247,18 @@ impl Network {
         self.brokers[broker].frozen = false;
         if let Some(process) = self.brokers[broker].process.take() {
             process.kill().await?;
+            self.note_exit(broker);
         }
         Ok(())
     }
 
-    /// Stops a broker cleanly, if it is running.
-    pub(crate) async fn stop(&mut self, broker: usize) -> Result<(), RealError> {
+    /// Stops a broker cleanly, if it is running. It must exit with one of these codes.
+    pub(crate) async fn stop(&mut self, broker: usize, codes: &[i32]) -> Result<(), RealError> {
+        self.freeze(broker, false)?;
         let Some(process) = self.brokers[broker].process.take() else { return Ok(()) };
-        process.stop().await.map_err(|error| named(self.name(broker), &error))
+        let stopped = process.stop(codes).await;
+        self.note_exit(broker);
+        stopped.map_err(|error| named(self.name(broker), &error))
     }
 
     /// Adds settings for a broker's next starts.
@@ -195,11 +266,20 @@ impl Network {
         self.brokers[broker].plan.settings.extend(settings);
     }
 
-    /// Makes a broker a leaf of those that it dials. [`Network::settle`] supports only core brokers.
-    pub(crate) fn make_leaf(&mut self, broker: usize) {
-        let plan = &mut self.brokers[broker].plan;
-        let parents: Vec<String> = plan.peers.drain(..).map(|peer| multiaddress(peer).to_string()).collect();
-        plan.settings.insert("leaf".into(), parents.into());
+    /// Gives each broker its name, HTTP and MQTT, and lets it keep the ports of its first start.
+    pub(crate) fn serve_applications(&mut self) {
+        for it in &mut self.brokers {
+            let any = SocketAddr::new(it.plan.host, 0);
+            it.plan.ports = Some(Ports { broker: any, http: any, mqtt: any });
+        }
+    }
+
+    pub(crate) fn plan(&self, broker: usize) -> &ProcessConfig {
+        &self.brokers[broker].plan
+    }
+
+    pub(crate) fn all_links(&self) -> &[Link] {
+        &self.links
     }
 
     /// The id and the gateway of a running broker.
@@ -209,14 +289,12 @@ impl Network {
 
     /// Cuts a link, which closes its connections and refuses new ones.
     pub fn cut(&mut self, link: usize) {
-        self.links[link].cut = true;
-        self.links[link].apply(Proxy::cut);
+        self.links[link].cut(None);
     }
 
     /// Heals a link.
     pub fn heal(&mut self, link: usize) {
-        self.links[link].cut = false;
-        self.links[link].apply(Proxy::heal);
+        self.links[link].heal(None);
     }
 
     /// Resets a link's connections. New ones are accepted immediately.
@@ -236,7 +314,7 @@ impl Network {
         for (place, status) in self.look().await {
             let others = ends.iter().filter(|&&end| end != place && ends.contains(&place));
             let ids: Vec<&str> = others.map(|&end| self.brokers[end].id.as_str()).collect();
-            let dead = status.broker.links.iter().filter(|link| ids.contains(&link.neighbour.as_str()));
+            let dead = status.link_queues.iter().filter(|link| ids.contains(&link.neighbour.as_str()));
             self.dead.extend(dead.map(|link| ((place, self.brokers[place].starts), link.link)));
         }
         self.links[link].apply(Proxy::silence);
@@ -376,34 +454,64 @@ impl Network {
         for (&place, status) in &statuses {
             self.traffic.note((place, self.brokers[place].starts), status, &places);
         }
+        let parents = statuses.iter().map(|(&place, it)| (place, parent_id(it).and_then(|id| places.get(id).copied())));
+        for (place, parent) in parents.collect::<Vec<_>>() {
+            self.brokers[place].parent = parent;
+        }
         statuses
     }
 
     /// Describes why these statuses are not those of a converged network, or returns `None` if they are.
     pub fn unsettled(&self, statuses: &BTreeMap<usize, NodeStatus>) -> Option<String> {
+        self.unmet(Goal::Idle, statuses)
+    }
+
+    /// Describes why these statuses do not meet a goal, or returns `None` if they do.
+    pub(crate) fn unmet(&self, goal: Goal, statuses: &BTreeMap<usize, NodeStatus>) -> Option<String> {
         let running = self.brokers.iter().enumerate().filter(|&(place, _)| self.serves(place));
         let names: BTreeMap<usize, (&str, &str)> =
             running.map(|(place, it)| (place, (it.plan.name.as_str(), it.id.as_str()))).collect();
-        let view = StatusView { names, links: self.intact_links(), statuses };
-        view.unsettled().or_else(|| statuses.iter().find_map(|(&place, status)| self.stale_link(place, status)))
+        let is_frozen = |end: usize| self.brokers[end].frozen;
+        let is_silent = |link: &&Link| {
+            goal == Goal::Routes
+                && !link.is_cut()
+                && (0..2).any(|side| link.is_stalled(side) || is_frozen(link.ends[side]))
+        };
+        let (mut links, mut silent) = (self.intact_links(), BTreeSet::new());
+        for [here, there] in self.links.iter().filter(is_silent).flat_map(|it| [it.ends, [it.ends[1], it.ends[0]]]) {
+            links.retain(|link| *link != [here, there]);
+            silent.insert((here, self.brokers[there].id.as_str()));
+        }
+        let (links, uplinks) = self.split(links);
+        let unmet = StatusView { names, links, uplinks, silent, statuses }.unmet(goal);
+        let stale = || statuses.iter().find_map(|(&place, status)| self.stale_link(place, status));
+        unmet.or_else(|| stale().filter(|_| goal == Goal::Idle))
     }
 
     /// Describes a silenced link that a broker has not yet noticed.
     fn stale_link(&self, place: usize, status: &NodeStatus) -> Option<String> {
         let it = &self.brokers[place];
-        let dead = status.broker.links.iter().find(|link| self.dead.contains(&((place, it.starts), link.link)));
+        let dead = status.link_queues.iter().find(|link| self.dead.contains(&((place, it.starts), link.link)));
         dead.map(|link| format!("{} holds a dead link to {}", it.plan.name, link.neighbour))
     }
 
-    /// The intact links between responsive brokers, in both directions.
-    fn intact_links(&self) -> BTreeSet<[usize; 2]> {
-        let intact_links = |&link: &&Link| !link.cut && link.ends.iter().all(|&end| self.serves(end));
-        self.links.iter().filter(intact_links).flat_map(|link| [link.ends, [link.ends[1], link.ends[0]]]).collect()
+    /// The intact links between responsive brokers.
+    fn intact_links(&self) -> Vec<[usize; 2]> {
+        let is_intact = |link: &&Link| link.is_intact() && link.ends.iter().all(|&end| self.serves(end));
+        self.links.iter().filter(is_intact).map(|link| link.ends).collect()
     }
 
-    /// The connected component of each broker.
+    /// Divides links into those of the core, in both directions, and uplinks.
+    fn split(&self, links: Vec<[usize; 2]>) -> (BTreeSet<[usize; 2]>, BTreeSet<[usize; 2]>) {
+        let (uplinks, core): (BTreeSet<_>, _) = links.into_iter().partition(|ends| self.leaves.contains(&ends[0]));
+        (core.into_iter().flat_map(|[a, b]| [[a, b], [b, a]]).collect(), uplinks)
+    }
+
+    /// The connected component of each broker. Of a leaf's uplinks, only the one in use counts.
     pub(crate) fn parts(&self) -> Vec<usize> {
-        let links = self.intact_links();
+        let (mut links, uplinks) = self.split(self.intact_links());
+        let used = uplinks.into_iter().filter(|&[leaf, parent]| self.brokers[leaf].parent == Some(parent));
+        links.extend(used.flat_map(|[a, b]| [[a, b], [b, a]]));
         let part = |broker| reachable_from(&links, broker).first().copied().unwrap_or(broker);
         (0..self.brokers.len()).map(part).collect()
     }
@@ -414,26 +522,35 @@ impl Network {
     /// # Errors
     /// [`RealError::Unsettled`] with the condition that was not met.
     pub async fn settle(&mut self, within: Duration) -> Result<(Duration, BTreeMap<usize, NodeStatus>), RealError> {
-        let start = Instant::now();
+        self.reach(Goal::Idle, within).await
+    }
+
+    /// Like [`Network::settle`], for any goal.
+    pub(crate) async fn reach(
+        &mut self,
+        goal: Goal,
+        within: Duration,
+    ) -> Result<(Duration, BTreeMap<usize, NodeStatus>), RealError> {
+        let mut streak = Streak::new(goal, within);
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut before: Option<(Duration, Vec<u64>)> = None;
         loop {
             ticks.tick().await;
             let statuses = self.look().await;
-            let why = self.unsettled(&statuses);
-            let now = counts(&statuses);
-            before = match (before, &why) {
-                (Some((took, known)), None) if known == now => return Ok((took, statuses)),
-                (_, None) => Some((start.elapsed(), now)),
-                (_, Some(_)) => None,
-            };
-            if start.elapsed() > within {
-                let why = why.unwrap_or_else(|| "the network is still active".into());
-                return Err(RealError::Unsettled { within, why });
+            if let Some(took) = streak.note(self.unmet(goal, &statuses), &statuses)? {
+                return Ok((took, statuses));
             }
         }
     }
+}
+
+/// The name of a broker's directory: its own name, as far as that is a valid and unused one, also where case is ignored.
+fn folder_name(broker: &str, used: &mut BTreeSet<String>) -> String {
+    let mut name = broker[..broker.floor_char_boundary(200)].replace(['/', '\0'], "_");
+    while ["", ".", ".."].contains(&name.as_str()) || !used.insert(name.to_lowercase()) {
+        name = format!("{name}-{}", used.len());
+    }
+    name
 }
 
 /// Adds a broker's name to an error.

@@ -1,0 +1,188 @@
+//! `netsim up`, which keeps a network of real brokers running for other programs, and `netsim do`, which causes its
+//! faults. This module belongs to the program `netsim-real`, and is not a stable API.
+
+mod arguments;
+mod command;
+mod control;
+mod description;
+mod orders;
+mod plan;
+mod registry;
+
+use crate::network::{Network, POLL_INTERVAL};
+use crate::status::{Goal, Streak};
+use crate::{RealError, Settings, StopSignals, find_broker, setup};
+use arguments::{Arguments, Order, Up};
+use clap::Parser;
+use control::{Caller, Listener, Request};
+use description::Description;
+use plan::Plan;
+use registry::Entry;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval};
+
+/// The time that the brokers have to find each other.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The message and the exit code of a command that has failed.
+#[derive(Debug, Serialize, Deserialize)]
+struct Failure {
+    message: String,
+    code: u8,
+}
+
+impl<T: ToString> From<T> for Failure {
+    fn from(error: T) -> Failure {
+        Failure { message: error.to_string(), code: 2 }
+    }
+}
+
+/// Runs the command on this process's command line.
+pub async fn main() -> ExitCode {
+    let result = match Arguments::parse() {
+        Arguments::Up(arguments) => up(arguments).await,
+        Arguments::Do { network, within_ms, order } => send(network, Request { order, within_ms }).await,
+    };
+    ExitCode::from(result.unwrap_or_else(|Failure { message, code }| {
+        note(&message);
+        code
+    }))
+}
+
+/// Writes to standard error. A closed pipe must not end the network.
+fn note(message: &str) {
+    let _ = writeln!(io::stderr(), "netsim: {message}");
+}
+
+fn print(text: &str) -> io::Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
+    }
+}
+
+async fn send(network: Option<String>, request: Request) -> Result<u8, Failure> {
+    let folder = registry::find(network.as_deref().filter(|name| !name.is_empty())).await?;
+    print(&control::call(&folder, &request).await?)?;
+    Ok(0)
+}
+
+async fn up(arguments: Up) -> Result<u8, Failure> {
+    let plan = Plan::read(&arguments)?;
+    let program = find_broker(arguments.enroute.clone())?;
+    let mut signals = StopSignals::install()?;
+    let entry = Entry::claim(arguments.name.as_deref(), &arguments.scenario)?;
+    let mut listener = Listener::open(&entry.folder).await?;
+    let folder = std::path::absolute(arguments.keep.clone().unwrap_or_else(|| entry.folder.join("brokers")))?;
+    let settings = Settings { program, folder, seed: plan.layout.settings.seed, namespaces: false };
+    let network = setup::network(&plan.scenario, &plan.layout, settings).await?;
+    let mut host = Host { network, plan, entry };
+    let result = host.run(&arguments, &mut listener, &mut signals).await;
+    // The ports are free, and nothing writes to the directory, before it is removed and the command returns.
+    for broker in 0..host.network.brokers() {
+        host.network.kill(broker).await?;
+    }
+    result
+}
+
+/// The running network.
+struct Host {
+    network: Network,
+    plan: Plan,
+    entry: Entry,
+}
+
+impl Host {
+    async fn run(&mut self, arguments: &Up, listener: &mut Listener, signals: &mut StopSignals) -> Result<u8, Failure> {
+        tokio::select! {
+            started = self.start() => started?,
+            _ = signals.recv() => return Err("interrupted before the network was ready".into()),
+        }
+        let description = self.describe();
+        std::fs::write(self.entry.file(), description.json())?;
+        let text = if arguments.json { description.json() } else { description.greeting() };
+        let lifetime = async {
+            let Some((program, words)) = arguments.command.split_first() else {
+                print(&text)?;
+                note("press Ctrl-C to stop the network, and see `netsim do --help` for its faults");
+                signals.recv().await;
+                return Ok(0);
+            };
+            // Standard output belongs to the command.
+            let _ = io::stderr().write_all(text.as_bytes());
+            command::run(program, words, description.variables(), signals).await
+        };
+        tokio::select! {
+            biased;
+            code = lifetime => code,
+            Err(error) = self.serve(listener) => Err(error.into()),
+        }
+    }
+
+    async fn start(&mut self) -> Result<(), RealError> {
+        self.network.serve_applications();
+        for change in &self.plan.profiles {
+            self.network.apply(change).await?;
+        }
+        self.network.start_all().await?;
+        self.network.reach(Goal::Routes, READY_TIMEOUT).await.map(drop)
+    }
+
+    fn describe(&self) -> Description {
+        Description::of(&self.network, &self.plan.layout, &self.entry)
+    }
+
+    /// Carries out the steps of `netsim do`. A caller that waits for convergence does not hold up the others.
+    async fn serve(&mut self, listener: &mut Listener) -> Result<Infallible, RealError> {
+        let mut waiting = Vec::new();
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                (Request { order, within_ms }, caller) = listener.next() => match (self.execute(&order).await, order.goal()) {
+                    (Ok(_), Some(goal)) => waiting.push((Streak::new(goal, Duration::from_millis(within_ms)), caller)),
+                    (reply, _) => caller.reply(reply),
+                },
+                _ = ticks.tick() => self.poll(&mut waiting).await?,
+            }
+        }
+    }
+
+    /// Returns the text for the caller to print.
+    async fn execute(&mut self, order: &Order) -> Result<String, Failure> {
+        for change in order.changes(&self.plan.layout)? {
+            self.network.apply(&change).await?;
+        }
+        Ok(match order {
+            Order::Status { json: true } => self.describe().json(),
+            Order::Status { json: false } => self.describe().status(),
+            Order::Env => self.describe().exports(),
+            _ => String::new(),
+        })
+    }
+
+    /// Reports the brokers that have exited, and answers the callers whose wait is over.
+    async fn poll(&mut self, waiting: &mut Vec<(Streak, Caller)>) -> Result<(), RealError> {
+        for (broker, status) in self.network.ended()? {
+            let (name, log) = (self.network.name(broker), self.network.plan(broker).folder.join("log"));
+            note(&format!("broker {name} has exited unexpectedly ({status}); see {}", log.display()));
+            self.network.kill(broker).await?;
+        }
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let statuses = self.network.look().await;
+        for (mut streak, caller) in std::mem::take(waiting) {
+            match streak.note(self.network.unmet(streak.goal, &statuses), &statuses) {
+                Ok(None) => waiting.push((streak, caller)),
+                Ok(Some(_)) => caller.reply(Ok(String::new())),
+                Err(error) => caller.reply(Err(Failure { code: 1, ..error.into() })),
+            }
+        }
+        Ok(())
+    }
+}
