@@ -1,5 +1,5 @@
-//! The reader of JSON records that `enroute pub` and the HTTP gateway share. This crate is internal to Enroute, and its
-//! API may change in any release.
+//! The reader of records that `enroute pub`, the HTTP gateway and netsim share. This crate is internal to Enroute, and
+//! its API may change in any release.
 //!
 //! A [`Splitter`] does no I/O, so it serves blocking and asynchronous callers alike. It finds the same records however
 //! the input is divided into chunks, and holds only one record and one chunk.
@@ -7,6 +7,8 @@
 #![doc(hidden)]
 
 mod elements;
+#[cfg(feature = "files")]
+pub mod files;
 mod gunzip;
 mod objects;
 mod window;

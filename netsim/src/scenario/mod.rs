@@ -15,6 +15,7 @@ pub(crate) mod population;
 mod publish;
 pub(crate) mod rates;
 pub(crate) mod reader;
+pub(crate) mod recording;
 pub(crate) mod run;
 pub(crate) mod script;
 mod setup;

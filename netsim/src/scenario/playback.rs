@@ -4,6 +4,7 @@ use super::error::ensure;
 use crate::ScenarioError;
 use enroute_broker::Mode;
 use enroute_filter::{Event, Timestamp, ValueRef};
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,21 +23,44 @@ pub(crate) struct Playback {
     pub(crate) speed: Option<f64>,
 }
 
+/// The key in [`Playback::clients`] for the events without a value.
+const NO_VALUE: &str = "";
+
+/// Reads the clients by value, or the name of the only one.
+pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected the name of a client, or a table with a client for each value of `by`")]
+    enum Written {
+        One(String),
+        ByValue(BTreeMap<String, String>),
+    }
+    Ok(match Written::deserialize(deserializer)? {
+        Written::One(client) => [(NO_VALUE.to_owned(), client)].into(),
+        Written::ByValue(clients) => clients,
+    })
+}
+
 impl Playback {
+    /// Checks that the step says who publishes.
+    pub(crate) fn check(&self) -> Result<(), ScenarioError> {
+        let is_clear = !self.by.is_empty() || self.clients.len() == 1 || self.clients.contains_key(NO_VALUE);
+        ensure(is_clear, "`replay` needs one `client`, or an attribute `by` and the `clients` for its values")
+    }
+
     /// The events to publish in their order, with the time until the next one is due.
     ///
     /// # Errors
     /// [`ScenarioError::Events`] if an event has no time, and [`ScenarioError::Value`] for an invalid speed.
-    pub(crate) fn events<'a>(&self, events: &'a [Event]) -> Result<Vec<(&'a Event, Duration)>, ScenarioError> {
-        let chosen = events.iter().enumerate().skip(self.skip).take(self.limit.unwrap_or(usize::MAX));
+    pub(crate) fn events<'a>(&self, events: &'a [(usize, Event)]) -> Result<Vec<(&'a Event, Duration)>, ScenarioError> {
+        let chosen = events.iter().skip(self.skip).take(self.limit.unwrap_or(usize::MAX));
         let gap = Duration::from_micros(self.gap_us);
         let Some(attribute) = &self.time else { return Ok(chosen.map(|(_, event)| (event, gap)).collect()) };
         let speed = self.speed.unwrap_or(1.0);
         ensure((1e-9..=1e12).contains(&speed), "speed must be above 0")?;
-        let time = |(place, event): (usize, &'a Event)| {
+        let time = |(line, event): &'a (usize, Event)| {
             let missing = || ScenarioError::Events {
                 path: self.file.clone(),
-                line: place + 1,
+                line: *line,
                 reason: format!("'{attribute}' is missing or is not a valid time"),
             };
             Ok((moment(event.get(attribute)).ok_or_else(missing)?, event))
@@ -53,12 +77,21 @@ impl Playback {
     /// # Errors
     /// [`ScenarioError::UnknownClient`] if there is none for the event's value.
     pub(crate) fn client(&self, event: &Event) -> Result<&str, ScenarioError> {
-        let value = match event.get(&self.by) {
-            Some(ValueRef::String(value)) => value,
-            Some(_) | None => "",
+        let (by, value) = (&self.by, event.get(&self.by));
+        let text = match value {
+            Some(ValueRef::String(text)) => text.to_owned(),
+            Some(ValueRef::Int(number)) => number.to_string(),
+            Some(ValueRef::Float(number)) => number.to_string(),
+            Some(ValueRef::Bool(flag)) => flag.to_string(),
+            Some(ValueRef::Time(_)) | None => NO_VALUE.to_owned(),
         };
-        let client = self.clients.get(value).map(String::as_str);
-        client.ok_or_else(|| ScenarioError::UnknownClient { name: format!("{} = {value}", self.by) })
+        let client = self.clients.get(&text).or_else(|| match value {
+            _ if by.is_empty() => self.clients.values().next(),
+            Some(ValueRef::String(_)) => None,
+            _ => self.clients.get(NO_VALUE),
+        });
+        let name = || if value.is_some() { format!("{by} = {text}") } else { format!("{by} IS NULL") };
+        client.map(String::as_str).ok_or_else(|| ScenarioError::UnknownClient { name: name() })
     }
 }
 
@@ -87,7 +120,7 @@ mod tests {
             r#"{"at":"2013-01-01T06:00:00Z","n":1}"#,
             r#"{"at":1357020001,"n":2}"#,
         ];
-        let events = lines.map(|line| read_event(line).expect("an event"));
+        let events = [0, 1, 2].map(|place| (place + 1, read_event(lines[place]).expect("an event")));
         let replay = Playback {
             file: "f".into(),
             by: "x".into(),

@@ -2,7 +2,8 @@
 
 use super::error::ensure;
 use crate::scenario::playback::Playback;
-use crate::{Action, Actions, ScenarioError, Script, Stream, read_event, read_events, seeded};
+use crate::scenario::recording::Recording;
+use crate::{Action, Actions, ScenarioError, Script, Stream, read_event, seeded};
 use enroute_broker::Mode;
 use rand::RngExt;
 use std::collections::btree_map::Entry;
@@ -34,16 +35,19 @@ impl Script {
     }
 
     pub(crate) fn replay(&mut self, replay: Playback) -> Result<Actions<'_>, ScenarioError> {
-        let events = match self.files.entry(self.folder.join(&replay.file)) {
+        replay.check()?;
+        let recording = match self.files.entry(self.folder.join(&replay.file)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(file) => {
-                let events = read_events(file.key())?;
-                file.insert(events)
+                let recording = Recording::read(file.key())?;
+                recording.warn(file.key());
+                file.insert(recording)
             }
         };
         replay.clients.values().try_for_each(|client| self.names.client(client).map(drop))?;
         let by = |(event, until)| Ok((self.names.client(replay.client(event)?)?, event, until));
-        let publications: Vec<_> = replay.events(events)?.into_iter().map(by).collect::<Result<_, ScenarioError>>()?;
+        let publications: Vec<_> =
+            replay.events(&recording.events)?.into_iter().map(by).collect::<Result<_, ScenarioError>>()?;
         Ok(Box::new(publications.into_iter().flat_map(move |(client, event, until)| {
             [Action::Publish { client, event: event.clone(), mode: replay.mode }, Action::Wait(until)]
         })))

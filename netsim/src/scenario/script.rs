@@ -3,6 +3,7 @@
 use super::error::ensure;
 use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
+use crate::scenario::recording::Recording;
 use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::failover::Failover;
 use crate::world::mqtt::messages::{check_topic, message};
@@ -59,7 +60,7 @@ pub struct Script {
     pub(crate) populations: BTreeMap<String, Option<Zipf>>,
     pub(crate) traffic: Traffic,
     /// The events of files, each read once.
-    pub(crate) files: BTreeMap<PathBuf, Vec<Event>>,
+    pub(crate) files: BTreeMap<PathBuf, Recording>,
     pub(crate) folder: PathBuf,
     pub(crate) seed: u64,
     /// The client that published last when clients take turns.

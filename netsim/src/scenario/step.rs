@@ -185,13 +185,15 @@ pub enum Step {
         /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
     },
-    /// Publish the events of a file of JSON lines.
+    /// Publish the events of a file in any format that `enroute pub` detects.
     Replay {
         /// The file, relative to the scenario's directory. It may be compressed with gzip.
         file: PathBuf,
-        /// The attribute that selects the publisher.
+        /// The attribute that selects the publisher. It may be empty if there is only one.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
         by: String,
-        /// The client for each value of that attribute.
+        /// The client for each value of that attribute. A file names a single publisher as `client = "NAME"`.
+        #[serde(default, alias = "client", deserialize_with = "super::playback::clients")]
         clients: BTreeMap<String, String>,
         /// The delivery guarantee.
         #[serde(default, skip_serializing_if = "crate::is_default")]

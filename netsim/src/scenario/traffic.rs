@@ -1,16 +1,12 @@
 //! Events and filters for simulations. Random ones use a small domain, so that filters often match and cover each
-//! other. Recorded events come from a file.
+//! other.
 
 use super::expressions;
 use crate::{Random, ScenarioError};
 use enroute_filter::{Event, Filter, JsonError, JsonReader, Limit};
-use flate2::read::GzDecoder;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
 use std::num::{NonZeroU8, NonZeroU16};
-use std::path::Path;
 
 /// The domain of random events and filters.
 ///
@@ -187,7 +183,7 @@ pub fn read_event(line: &str) -> Result<Event, ScenarioError> {
 }
 
 /// A record that exceeds the limits on attributes is read as a document.
-fn event_or_document(line: &str) -> Result<Event, JsonError> {
+pub(super) fn event_or_document(line: &str) -> Result<Event, JsonError> {
     match JsonReader::default().read(line) {
         Ok((event, 0)) => Ok(event),
         Ok((event, _)) => Event::from_document(line).or(Ok(event)),
@@ -204,25 +200,6 @@ fn event_or_document(line: &str) -> Result<Event, JsonError> {
 /// If the text is not a valid filter. The message shows the position.
 pub fn read_filter(text: &str) -> Result<Filter, ScenarioError> {
     Filter::parse(text).map_err(|error| ScenarioError::Filter(error.render(text)))
-}
-
-/// Reads events from a file of JSON lines, which is decompressed if its name ends in `.gz`.
-///
-/// # Errors
-/// If the file cannot be read or a line is not a valid event.
-pub fn read_events(path: &Path) -> Result<Vec<Event>, ScenarioError> {
-    let failed = |line: usize, reason: String| ScenarioError::Events { path: path.to_owned(), line, reason };
-    let file = File::open(path).map_err(|error| failed(0, error.to_string()))?;
-    let zipped = path.extension().is_some_and(|extension| extension == "gz");
-    let bytes: Box<dyn Read> = if zipped { Box::new(GzDecoder::new(file)) } else { Box::new(file) };
-    let mut events = Vec::new();
-    for (number, line) in BufReader::new(bytes).lines().enumerate() {
-        let line = line.map_err(|error| failed(number + 1, error.to_string()))?;
-        if !line.trim().is_empty() {
-            events.push(event_or_document(&line).map_err(|error| failed(number + 1, error.to_string()))?);
-        }
-    }
-    Ok(events)
 }
 
 #[cfg(test)]

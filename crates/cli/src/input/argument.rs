@@ -1,7 +1,8 @@
 //! Arguments that hold JSON text or say where to read it.
 
-use super::{MAX_RECORD_BYTES, Source};
+use super::open_source;
 use crate::failure::{Context, Failure};
+use enroute_input::files::MAX_RECORD_BYTES;
 use std::io::Read;
 use std::path::Path;
 
@@ -19,7 +20,7 @@ pub(crate) fn json_argument(argument: &str, what: &str) -> Result<String, Failur
         return Err(failure.hint("put JSON in single quotes, or use - for standard input"));
     }
     let mut bytes = Vec::new();
-    let mut reader = Source::open(Some(path))?.text()?.take(MAX_RECORD_BYTES as u64 + 1);
+    let mut reader = open_source(Some(path))?.text()?.take(MAX_RECORD_BYTES as u64 + 1);
     reader.read_to_end(&mut bytes).context(format!("cannot read the {what}"))?;
     if bytes.len() > MAX_RECORD_BYTES {
         return Err(Failure::usage(format!("the {what} is longer than {MAX_RECORD_BYTES} bytes")));

@@ -1,6 +1,6 @@
 //! Reads numbered lines of bounded length.
 
-use super::{BUFFER_BYTES, GZIP_MAGIC, MAX_RECORD_BYTES, Reader};
+use enroute_input::files::{BUFFER_BYTES, GZIP_MAGIC, MAX_RECORD_BYTES, Reader};
 use flate2::bufread::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader};
 
@@ -87,8 +87,8 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::input::tests::gzip;
-    use std::io::Cursor;
+    use flate2::{Compression, read::GzEncoder};
+    use std::io::{Cursor, Read};
 
     fn read(bytes: Vec<u8>) -> Vec<(u64, Result<String, ()>)> {
         let mut lines = Lines::of(Box::new(Cursor::new(bytes)));
@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn gzip_is_noticed() {
-        let mut bytes = gzip(b"a\nb\n");
+        let mut bytes = Vec::new();
+        GzEncoder::new(&b"a\nb\n"[..], Compression::fast()).read_to_end(&mut bytes).unwrap();
         assert_eq!(read(bytes.clone()).len(), 2);
         bytes.truncate(bytes.len() - 6);
         let mut lines = Lines::of(Box::new(Cursor::new(bytes)));

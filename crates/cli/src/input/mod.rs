@@ -1,182 +1,48 @@
-//! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
+//! Opens a file or standard input as text.
 
 mod argument;
 mod lines;
-mod text;
 
 pub(crate) use argument::json_argument;
 pub(crate) use lines::Lines;
-pub(crate) use text::Text;
 
 use crate::failure::{Context, Failure};
-use encoding_rs::{UTF_16BE, UTF_16LE};
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use enroute_input::Gunzip;
+use enroute_input::files::{InputError, Source};
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
+use std::io::Read;
 use std::path::Path;
 
-/// The limit on a line, object or row. It exceeds the limits on events and filters, so that those report their own
-/// errors.
-pub(crate) const MAX_RECORD_BYTES: usize = 16 << 20;
-
-pub(crate) const NOT_UTF8: &str =
-    "the line is not UTF-8; if a Windows program wrote it, convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`";
-
-const BUFFER_BYTES: usize = 64 << 10;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-
-/// The most bytes that format detection reads.
-const MAX_SNIFF_BYTES: usize = 64 << 10;
-
-pub(crate) type Reader = Box<dyn Read + Send>;
-
-/// A file or standard input.
-pub(crate) struct Source {
-    file: File,
-    /// The start offset, if the input is seekable.
-    start: Option<u64>,
-}
-
-impl Source {
-    /// Opens a file, or standard input for `None` or `-`. Reads nothing yet.
-    pub(crate) fn open(path: Option<&Path>) -> Result<Source, Failure> {
-        let (file, name) = match path {
-            Some(path) if path != Path::new("-") => (File::open(path), path.display().to_string()),
-            _ => (crate::platform::standard_input(), "standard input".to_owned()),
-        };
-        let mut file = file.map_err(|error| {
-            let failure = Failure::new(format!("cannot open {name}")).because(&error);
-            match name.starts_with('{') {
-                true => failure.hint("events come from a file or standard input: echo '{\"a\":1}' | enroute pub"),
-                false => failure,
-            }
-        })?;
-        let is_file = file.metadata().is_ok_and(|metadata| metadata.is_file());
-        let start = if is_file { file.stream_position().ok() } else { None };
-        Ok(Source { file, start })
-    }
-
-    /// Whether the input can be read more than once.
-    pub(crate) fn is_file(&self) -> bool {
-        self.start.is_some()
-    }
-
-    /// Returns a reader for the text, from the start if the input is seekable. This invalidates earlier readers.
-    pub(crate) fn text(&mut self) -> Result<Reader, Failure> {
-        let failed = |error| Failure::new("cannot read the input").because(&error);
-        if let Some(start) = self.start {
-            self.file.seek(SeekFrom::Start(start)).map_err(failed)?;
-        }
-        let mut reader: Reader = Box::new(self.file.try_clone().map_err(failed)?);
-        loop {
-            let (head, whole) = sniff(reader, |head| head.len() >= 4 || head.contains(&b'\n')).map_err(failed)?;
-            if !head.starts_with(&GZIP_MAGIC) {
-                return Ok(decode(&head, whole));
-            }
-            reader = Box::new(Gunzip::new(BufReader::new(whole)));
-        }
-    }
-}
-
-/// Reads until `enough` accepts the prefix. Returns the prefix, and a reader for the whole input including it.
-pub(crate) fn sniff(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::Result<(Vec<u8>, Reader)> {
-    let mut head = vec![0; MAX_SNIFF_BYTES];
-    let mut length = 0;
-    while length < MAX_SNIFF_BYTES && !enough(&head[..length]) {
-        match reader.read(&mut head[length..]) {
-            Ok(0) => break,
-            Ok(count) => length += count,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    head.truncate(length);
-    let whole = Cursor::new(head.clone()).chain(reader);
-    Ok((head, Box::new(whole)))
-}
-
-/// Decodes the input to UTF-8 if its first bytes indicate UTF-16.
-fn decode(head: &[u8], whole: Reader) -> Reader {
-    let encoding = match head {
-        // UTF-16 without a byte-order mark. JSON and tables start with ASCII characters.
-        [1..=0xfe, 0, 1..=0xff, 0, ..] => Some(UTF_16LE),
-        [0, 1..=0xff, 0, 1..=0xff, ..] => Some(UTF_16BE),
-        // The decoder detects a byte-order mark itself.
-        _ => None,
+/// Opens a file, or standard input for `None` or `-`. Reads nothing yet.
+pub(crate) fn open_source(path: Option<&Path>) -> Result<Source, Failure> {
+    let (file, name) = match path {
+        Some(path) if path != Path::new("-") => (File::open(path), path.display().to_string()),
+        _ => (crate::platform::standard_input(), "standard input".to_owned()),
     };
-    let decoder = DecodeReaderBytesBuilder::new().encoding(encoding).utf8_passthru(true).strip_bom(true).build(whole);
-    Box::new(decoder)
+    file.map(Source::new).map_err(|error| {
+        let failure = Failure::new(format!("cannot open {name}")).because(&error);
+        match name.starts_with('{') {
+            true => failure.hint("events come from a file or standard input: echo '{\"a\":1}' | enroute pub"),
+            false => failure,
+        }
+    })
 }
 
 /// Reads a text file in UTF-8 or UTF-16.
 pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
-    Source::open(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
+    open_source(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
     Ok(text)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use flate2::{Compression, write::GzEncoder};
-    use std::io::Write;
-
-    pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(bytes).unwrap();
-        encoder.finish().unwrap()
-    }
-
-    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(to_bytes).collect()
-    }
-
-    /// Returns the text of a file with this content.
-    fn read(bytes: &[u8]) -> Result<String, String> {
-        let directory = enroute_testkit::TempDir::new("input");
-        let mut file = File::create_new(directory.join("input")).unwrap();
-        file.write_all(bytes).unwrap();
-        let mut source = Source { file, start: Some(0) };
-        let mut texts = Vec::new();
-        // A second read must return the same text.
-        for _ in 0..2 {
-            let mut text = String::new();
-            let reader = source.text().map_err(|failure| format!("{failure:?}"))?;
-            { reader }.read_to_string(&mut text).map_err(|error| error.to_string())?;
-            texts.push(text);
+impl From<InputError> for Failure {
+    fn from(InputError { what, cause, hint }: InputError) -> Failure {
+        let mut failure = Failure::new(what);
+        if let Some(cause) = cause {
+            failure = failure.because(&cause);
         }
-        assert_eq!(texts[0], texts[1]);
-        Ok(texts.remove(0))
-    }
-
-    #[test]
-    fn all_encodings_yield_the_same_text() {
-        const TEXT: &str = "{\"city\":\"Zürich ☂ 🚀\"}\n{}\n";
-        let marked = format!("\u{feff}{TEXT}");
-        let mut padded = [gzip(&TEXT.as_bytes()[..9]), gzip(&TEXT.as_bytes()[9..])].concat();
-        padded.resize(padded.len() + 100_000, 0);
-        let forms = [
-            TEXT.into(),
-            marked.clone().into(),
-            utf16(&marked, u16::to_le_bytes),
-            utf16(&marked, u16::to_be_bytes),
-            utf16(TEXT, u16::to_le_bytes),
-            utf16(TEXT, u16::to_be_bytes),
-            gzip(TEXT.as_bytes()),
-            gzip(&utf16(&marked, u16::to_le_bytes)),
-            padded,
-        ];
-        for (number, form) in forms.into_iter().enumerate() {
-            assert_eq!(read(&form).as_deref(), Ok(TEXT), "form {number}");
+        match hint {
+            Some(hint) => failure.hint(hint),
+            None => failure,
         }
-        assert_eq!(read(b"").as_deref(), Ok(""));
-    }
-
-    #[test]
-    fn truncated_gzip_is_an_error() {
-        let mut bytes = gzip(b"{}\n{}\n");
-        bytes.truncate(bytes.len() - 6);
-        assert!(read(&bytes).is_err());
     }
 }

@@ -1,12 +1,9 @@
 //! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
-use super::json::EACH_HINT;
-use super::numbers::Decimal;
-use super::records::{Format, Record, Records};
 use crate::event_text::read_event;
 use crate::failure::{Context, Failure};
-use crate::input::Source;
 use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit};
+use enroute_input::files::{EACH_HINT, Record, RecordOptions, Records, Source};
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -35,10 +32,7 @@ pub(super) enum Item {
 
 /// The options that control how records become events.
 pub(super) struct ReadOptions {
-    pub(super) format: Option<Format>,
-    pub(super) decimal: Option<Decimal>,
-    /// The name of the array whose elements are the records.
-    pub(super) each: Option<String>,
+    pub(super) records: RecordOptions,
     pub(super) reader: JsonReader,
     /// Whether the text of an event becomes its payload.
     pub(super) payload: bool,
@@ -102,7 +96,7 @@ impl Batch {
 
 /// Reads the whole input, and flushes the batch before it waits for a pipe.
 fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Result<(), Failure> {
-    let mut records = Records::begin(&mut source, &read_options)?;
+    let mut records = Records::begin(&mut source, &read_options.records)?;
     let mut events = JsonEvents::new(read_options.reader.clone());
     let (mut is_empty, is_file) = (true, source.is_file());
     while !batch.sender.is_closed() {

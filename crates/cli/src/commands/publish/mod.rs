@@ -3,22 +3,15 @@
 mod digest;
 mod feed;
 mod in_flight;
-mod json;
-mod numbers;
-mod preamble;
 mod rate_limit;
-mod records;
 mod resume;
-mod rows;
 mod stall_timeout;
 mod summary;
-mod table;
-mod unsupported;
 
 use crate::connection::{BrokerOption, advertise_all, close_session, report_notices};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
-use crate::input::Source;
+use crate::input::open_source;
 use crate::output::{Progress, tell};
 use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
@@ -27,10 +20,10 @@ use clap::Args;
 use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
+use enroute_input::files::{Decimal, Format, RecordOptions};
 use feed::{Feed, Item, ReadOptions};
 use in_flight::{Answered, InFlight};
 use rate_limit::RateLimit;
-use records::Format;
 use resume::{Producer, Skipped};
 use stall_timeout::StallTimeout;
 use std::future::pending;
@@ -58,7 +51,7 @@ pub(crate) struct Options {
     format: Option<Format>,
     /// The decimal separator in a table. With this option, thousands separators are read too [default: detected]
     #[arg(long, value_enum, value_name = "SIGN")]
-    decimal: Option<numbers::Decimal>,
+    decimal: Option<Decimal>,
     /// Publish the elements of this array inside each JSON document, such as `features` for GeoJSON
     ///
     /// A nested array has a dotted name, which may lead through other arrays. The documents may be of any size.
@@ -132,7 +125,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.advertise)?;
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
     let Options { format, decimal, payload, document, .. } = options;
-    let read_options = ReadOptions { format, decimal, each: options.each, reader, payload, document };
+    let records = RecordOptions { format, decimal, each: options.each };
+    let read_options = ReadOptions { records, reader, payload, document };
     let producer_id = options.producer_id.or(options.old_producer_id);
     let mode = match (options.reliable, options.durable) {
         (true, _) if producer_id.is_some() => {
@@ -148,7 +142,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         return Err(Failure::usage("--allow-failover needs more than one --broker"));
     }
     let producer = producer_id.map(|id| Producer { id, force_resume, allow_failover });
-    let source = Source::open(options.file.as_deref())?;
+    let source = open_source(options.file.as_deref())?;
     let stall_timeout = StallTimeout::new(source.is_file());
     let feed = Feed::start(source, read_options)?;
     current_thread(async {

@@ -2,7 +2,7 @@
 
 use crate::failure::{Context, Failure};
 use crate::filter_text::Parameters;
-use crate::input::{Lines, Source};
+use crate::input::{Lines, open_source};
 use crate::output::tell;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(super) struct FilterList {
 
 impl FilterList {
     pub(super) fn from_lines(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
-        let (mut lines, mut list) = (Lines::of(Source::open(Some(file))?.text()?), FilterList::default());
+        let (mut lines, mut list) = (Lines::of(open_source(Some(file))?.text()?), FilterList::default());
         while let Some(line) = lines.next().context("cannot read the filters")? {
             if line.text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
                 continue;
@@ -46,7 +46,7 @@ impl FilterList {
 
     /// Unlike lines, an array shows whether it is complete.
     pub(super) fn from_array(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
-        let text = std::io::read_to_string(Source::open(Some(file))?.text()?).context("cannot read the filters")?;
+        let text = std::io::read_to_string(open_source(Some(file))?.text()?).context("cannot read the filters")?;
         let entries: Vec<FilterLine> = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
             if error.is_data() && text.trim_start_matches('\u{feff}').trim_start().starts_with('[') {
                 return Failure::new(format!("the array has an invalid entry: {error}"))

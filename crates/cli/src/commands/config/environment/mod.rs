@@ -9,7 +9,7 @@ mod tests;
 mod value;
 
 use crate::failure::{Context, Failure};
-use crate::input::Source;
+use crate::input::open_source;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use enroute_node::Settings;
 use schema::Setting;
@@ -132,7 +132,7 @@ fn read_variable(name: &str, text: &OsStr, settings: &[Setting]) -> Result<Overr
 
 fn read_file(file: &Path) -> Result<String, Failure> {
     let (what, mut text) = (format!("cannot read {}", file.display()), String::new());
-    Source::open(Some(file))?.text()?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).context(&what)?;
+    open_source(Some(file))?.text()?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).context(&what)?;
     if text.len() as u64 > MAX_FILE_BYTES {
         return Err(Failure::new(format!("{what}: it is larger than 16 MiB")));
     }

@@ -1,7 +1,7 @@
 //! Reads a Mosquitto configuration, including the files of its `include_dir`.
 
 use crate::failure::{Context, Failure};
-use crate::input::Source;
+use crate::input::open_source;
 use std::cell::Cell;
 use std::fmt;
 use std::io::Read;
@@ -39,7 +39,7 @@ pub(super) fn read(file: &Path) -> Result<Vec<Directive>, Failure> {
 
 fn read_file(file: &Path, file_number: usize) -> Result<Vec<Directive>, Failure> {
     let mut bytes = Vec::new();
-    Source::open(Some(file))?.text()?.read_to_end(&mut bytes).context(format!("cannot read {}", file.display()))?;
+    open_source(Some(file))?.text()?.read_to_end(&mut bytes).context(format!("cannot read {}", file.display()))?;
     // Comments may be in any encoding.
     let (text, file) = (String::from_utf8_lossy(&bytes), Rc::<Path>::from(file));
     let mut directives = Vec::new();

@@ -9,11 +9,18 @@ const SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’']
 
 /// The decimal separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Decimal {
+pub enum Decimal {
     /// For example 1,234.5
     Point,
     /// For example 1.234,5
     Comma,
+}
+
+impl Decimal {
+    /// Parses a finite number, which may have thousands separators.
+    pub fn parse(self, cell: &str) -> Option<f64> {
+        Notation::Given(self).number(cell)?.parse().ok().filter(|number: &f64| number.is_finite())
+    }
 }
 
 /// A table's number format.

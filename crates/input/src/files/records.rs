@@ -1,18 +1,18 @@
 //! Splits the input into records: JSON objects or table rows. The format is detected from the first bytes unless given.
 
-use super::feed::ReadOptions;
+use super::InputError;
 use super::json::JsonRecords;
+use super::numbers::Decimal;
 use super::rows::{Row, Rows};
+use super::{Source, Text, sniff};
 use super::{table::Table, unsupported};
-use crate::failure::Failure;
-use crate::input::{Source, Text, sniff};
 use clap::ValueEnum;
 use enroute_filter::JsonScanner;
 use std::io;
 
 /// An input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// JSON objects: one per line, spanning several lines, or in an array
     Json,
     /// A header and one row per event, separated by commas, semicolons or vertical bars
@@ -21,32 +21,46 @@ pub(crate) enum Format {
     Tsv,
 }
 
+/// The options that control how an input is split.
+#[derive(Default)]
+pub struct RecordOptions {
+    /// The format, which is detected by default.
+    pub format: Option<Format>,
+    /// The decimal separator of a table, which is detected by default.
+    pub decimal: Option<Decimal>,
+    /// The name of the array whose elements are the records.
+    pub each: Option<String>,
+}
+
 /// The text of one event.
-pub(super) struct Record<'a> {
+pub struct Record<'a> {
     /// The first line, counted from 1.
-    pub(super) line: u64,
+    pub line: u64,
     /// The byte offset within that line.
-    pub(super) column: usize,
+    pub column: usize,
     /// The record as JSON, not yet validated, or the reason why it is unreadable.
-    pub(super) json: Result<&'a str, String>,
+    pub json: Result<&'a str, String>,
     /// The record as it appears in the input.
-    pub(super) original: &'a [u8],
-    pub(super) warnings: Warnings,
+    pub original: &'a [u8],
+    /// The guesses and changes that its conversion to JSON has needed.
+    pub warnings: Warnings,
 }
 
 /// Line numbers and messages.
 pub(super) type Warnings = Vec<(u64, String)>;
 
 /// A reader for one of the formats.
-pub(super) enum Records {
+pub struct Records(Layout);
+
+enum Layout {
     Json(Box<JsonRecords>),
     Table(Box<Table>),
 }
 
 impl Records {
     /// Detects the format and starts reading. Fails if the format is not supported.
-    pub(super) fn begin(source: &mut Source, options: &ReadOptions) -> Result<Records, Failure> {
-        let failed = |error| Failure::new("cannot read the input").because(&error);
+    pub fn begin(source: &mut Source, options: &RecordOptions) -> Result<Records, InputError> {
+        let failed = |error| InputError::new("cannot read the input").because(error);
         let (head, text) = sniff(source.text()?, identifies_format).map_err(failed)?;
         if let Some(refusal) = unsupported::refusal(&head) {
             return Err(refusal);
@@ -67,26 +81,26 @@ impl Records {
             },
         };
         match (delimiter, &options.each) {
-            (Some(_), Some(_)) => Err(Failure::new("--each needs JSON, but the input is a table")),
+            (Some(_), Some(_)) => Err(InputError::new("--each needs JSON, but the input is a table")),
             (Some(delimiter), None) => Table::begin(source, head, text, delimiter, options.decimal)
-                .map(|table| Records::Table(Box::new(table))),
-            (None, each) => Ok(Records::Json(Box::new(JsonRecords::new(text, each.clone())))),
+                .map(|table| Records(Layout::Table(Box::new(table)))),
+            (None, each) => Ok(Records(Layout::Json(Box::new(JsonRecords::new(text, each.clone()))))),
         }
     }
 
     /// Explains why the input has no records.
-    pub(super) fn empty_reason(&self) -> String {
-        match self {
-            Records::Json(json) => json.empty_reason(),
-            Records::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
+    pub fn empty_reason(&self) -> String {
+        match &self.0 {
+            Layout::Json(json) => json.empty_reason(),
+            Layout::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
         }
     }
 
     /// Returns the next record, or `None` at the end. Calls `before_wait` before it may block on input.
-    pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
-        match self {
-            Records::Json(json) => json.next(before_wait),
-            Records::Table(table) => table.next(before_wait),
+    pub fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
+        match &mut self.0 {
+            Layout::Json(json) => json.next(before_wait),
+            Layout::Table(table) => table.next(before_wait),
         }
     }
 }
@@ -137,14 +151,17 @@ fn is_log_or_json_line(row: &Row) -> bool {
     begins_with_time || row.original.windows(2).any(|pair| pair == b"\":")
 }
 
-fn unknown(head: &[u8]) -> Failure {
+fn unknown(head: &[u8]) -> InputError {
     if let Some(hint) = super::preamble::title_hint(head) {
-        return Failure::new("the input does not start with JSON or with the header of a table").hint(hint);
+        return InputError::new("the input does not start with JSON or with the header of a table").hint(hint);
     }
     let line = head.trim_ascii_start().split(|&byte| byte == b'\n').next().unwrap_or_default();
     let line: String = String::from_utf8_lossy(line).chars().take(60).collect();
-    Failure::new(format!("the input is neither JSON nor a table with a header; it begins with '{}'", line.trim_end()))
-        .hint("use --format json, csv or tsv to override the detection")
+    InputError::new(format!(
+        "the input is neither JSON nor a table with a header; it begins with '{}'",
+        line.trim_end()
+    ))
+    .hint("use --format json, csv or tsv to override the detection")
 }
 
 #[cfg(test)]

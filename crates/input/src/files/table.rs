@@ -1,12 +1,12 @@
 //! Converts a table with a header row to JSON records. A column's type is inferred from all of its cells: one postal
 //! code such as 01234 makes the whole column text.
 
+use super::InputError;
 use super::numbers::{Decimal, Notation};
 use super::preamble::{declared_delimiter, title_hint};
 use super::records::{Record, Warnings};
 use super::rows::Rows;
-use crate::failure::Failure;
-use crate::input::{NOT_UTF8, Reader, Source, Text};
+use super::{NOT_UTF8, Reader, Source, Text};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::io::{self, Cursor};
@@ -64,14 +64,14 @@ impl Table {
         text: Reader,
         delimiter: u8,
         decimal: Option<Decimal>,
-    ) -> Result<Table, Failure> {
+    ) -> Result<Table, InputError> {
         let has_directive = declared_delimiter(&head).is_some();
         let rows = |text: Reader| {
             let mut rows = Rows::new(Text::new(text), delimiter);
             if has_directive {
                 rows.next(&mut || ()).map_err(failed)?;
             }
-            Ok::<_, Failure>(rows)
+            Ok::<_, InputError>(rows)
         };
         // The last row of `head` may be incomplete.
         let length = head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1);
@@ -89,23 +89,23 @@ impl Table {
     }
 
     /// Skips the header in `rows`.
-    fn of(mut rows: Rows, columns: Vec<Column>, notation: Notation, warnings: Warnings) -> Result<Table, Failure> {
+    fn of(mut rows: Rows, columns: Vec<Column>, notation: Notation, warnings: Warnings) -> Result<Table, InputError> {
         rows.next(&mut || ()).map_err(failed)?;
         rows.check_quotes().map_err(failed)?;
         Ok(Table { rows, columns, notation, json: String::new(), warnings })
     }
 
     /// Checks that the header has unique column names.
-    fn check_header(&mut self, head: &[u8]) -> Result<(), Failure> {
+    fn check_header(&mut self, head: &[u8]) -> Result<(), InputError> {
         let mut names = HashSet::new();
         for (number, column) in self.columns.iter().enumerate() {
             let name = column.name.as_str();
             if name.is_empty() && column.kind != Kind::Unknown && number > 0 {
                 let hint = title_hint(head).unwrap_or_else(|| "give the column a name in the header row".to_owned());
-                return Err(Failure::new(format!("column {} has values but no name", number + 1)).hint(hint));
+                return Err(InputError::new(format!("column {} has values but no name", number + 1)).hint(hint));
             }
             if !name.is_empty() && !names.insert(name) {
-                return Err(Failure::new(format!("two columns are named {name:?}")).hint("rename one of them"));
+                return Err(InputError::new(format!("two columns are named {name:?}")).hint("rename one of them"));
             }
         }
         if self.columns.first().is_some_and(|column| column.name.is_empty() && column.kind != Kind::Unknown) {
@@ -298,8 +298,8 @@ fn guess_decimal(mut rows: Rows, delimiter: u8) -> io::Result<Decimal> {
     Ok(Decimal::Point)
 }
 
-fn failed(error: io::Error) -> Failure {
-    Failure::new("cannot read the table").because(&error)
+fn failed(error: io::Error) -> InputError {
+    InputError::new("cannot read the table").because(error)
 }
 
 fn quoted(text: &str) -> String {
@@ -309,13 +309,13 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::Path;
+    use std::fs::File;
 
     /// Returns the records and warnings of a piped table, each prefixed with its line. Type inference sees only the
     /// first `head` bytes.
     fn read(text: &str, delimiter: u8, head: usize) -> Result<(Vec<String>, Vec<String>), String> {
         let reader = |text: &str| -> Reader { Box::new(Cursor::new(text.as_bytes().to_vec())) };
-        let mut source = Source::open(Some(Path::new(if cfg!(windows) { "NUL" } else { "/dev/null" }))).unwrap();
+        let mut source = Source::new(File::open(if cfg!(windows) { "NUL" } else { "/dev/null" }).unwrap());
         let table = Table::begin(&mut source, text.as_bytes()[..head].to_vec(), reader(text), delimiter, None);
         let mut table = table.map_err(|failure| format!("{failure:?}"))?;
         let (mut objects, mut warnings) = (Vec::new(), Vec::new());

@@ -1,6 +1,6 @@
 //! Splits CSV or TSV text into rows.
 
-use crate::input::{MAX_RECORD_BYTES, Text};
+use super::{MAX_RECORD_BYTES, Text};
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use std::io;
 

@@ -1,8 +1,8 @@
 //! Lines that spreadsheets write above the header of a table: a `sep=;` directive, a title, or empty rows.
 
+use super::Text;
 use super::numbers::{Decimal, Notation};
 use super::rows::{Row, Rows};
-use crate::input::Text;
 
 const DELIMITERS: &[u8] = b",;|\t";
 
@@ -10,7 +10,7 @@ const DELIMITERS: &[u8] = b",;|\t";
 const SEARCHED_ROWS: usize = 50;
 
 /// Returns the delimiter that Excel's `sep=` directive in the first line declares.
-pub(super) fn declared_delimiter(head: &[u8]) -> Option<u8> {
+pub fn declared_delimiter(head: &[u8]) -> Option<u8> {
     let line = head.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
     let (keyword, rest) = line.strip_prefix(b"\"").unwrap_or(line).split_at_checked(4)?;
     let (&delimiter, padding) = rest.split_first()?;

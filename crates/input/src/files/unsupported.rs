@@ -1,6 +1,6 @@
 //! Recognises unsupported formats by their magic bytes, and suggests a conversion.
 
-use crate::failure::Failure;
+use super::InputError;
 
 /// The magic bytes, description and hint of each format.
 const FORMATS: [(&[u8], &str, &str); 10] = [
@@ -22,7 +22,7 @@ const SAVE_AS_CSV: &str = "save the sheet as CSV, which `enroute pub` reads";
 const SPREADSHEETS: [&[u8]; 3] = [b"[Content_Types].xml", b"xl/", b"opendocument.spreadsheet"];
 
 /// Returns the error for an input that starts with `head`, or `None` if it is text.
-pub(super) fn refusal(head: &[u8]) -> Option<Failure> {
+pub(super) fn refusal(head: &[u8]) -> Option<InputError> {
     let holds = |part: &&[u8]| head.windows(part.len()).any(|window| window == *part);
     let known = FORMATS.iter().find(|(magic, _, _)| head.starts_with(magic));
     let (what, hint) = match known {
@@ -35,7 +35,7 @@ pub(super) fn refusal(head: &[u8]) -> Option<Failure> {
         }
         None => return None,
     };
-    Some(Failure::new(format!("the input is {what}, which is not supported")).hint(hint))
+    Some(InputError::new(format!("the input is {what}, which is not supported")).hint(hint))
 }
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! Reads JSON records from a file or pipe.
 
 use super::records::Record;
-use crate::input::{MAX_RECORD_BYTES, NOT_UTF8, Reader, Text};
-use enroute_input::{Flaw, Splitter};
+use super::{MAX_RECORD_BYTES, NOT_UTF8, Reader, Text};
+use crate::{Flaw, Splitter};
 use std::io;
 use std::task::Poll;
 
-pub(super) const EACH_HINT: &str = "--each publishes the elements of an array in it as separate events";
+/// The advice for a document that is too large for one event.
+pub const EACH_HINT: &str = "--each publishes the elements of an array in it as separate events";
 
 pub(super) struct JsonRecords {
     text: Text,
@@ -36,7 +37,7 @@ impl JsonRecords {
                 Poll::Pending => self.read(before_wait)?,
             }
         };
-        let enroute_input::Record { line, column, json, original } = self.splitter.record(found);
+        let crate::Record { line, column, json, original } = self.splitter.record(found);
         let json = json.map_err(|flaw| self.describe(&flaw));
         Ok(Some(Record { line, column, json, original, warnings: Vec::new() }))
     }

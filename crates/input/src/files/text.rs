@@ -4,23 +4,23 @@ use super::{BUFFER_BYTES, Reader};
 use memchr::memchr_iter;
 use std::io::{self, BufRead, BufReader};
 
-pub(crate) struct Text {
+pub(super) struct Text {
     reader: BufReader<Reader>,
     /// Counts from 1.
-    pub(crate) line: u64,
+    pub(super) line: u64,
 }
 
 impl Text {
-    pub(crate) fn new(reader: Reader) -> Text {
+    pub(super) fn new(reader: Reader) -> Text {
         Text { reader: BufReader::with_capacity(BUFFER_BYTES, reader), line: 1 }
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Text {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Text {
         Text::new(Box::new(io::Cursor::new(bytes.to_vec())))
     }
 
     /// Returns the buffered input, which is empty only at the end. Calls `before_wait` before it may block.
-    pub(crate) fn fill_buf(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
+    pub(super) fn fill_buf(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
         if self.reader.buffer().is_empty() {
             before_wait();
         }
@@ -28,7 +28,7 @@ impl Text {
     }
 
     /// Consumes `count` buffered bytes.
-    pub(crate) fn consume(&mut self, count: usize) {
+    pub(super) fn consume(&mut self, count: usize) {
         self.line += memchr_iter(b'\n', &self.reader.buffer()[..count]).count() as u64;
         self.reader.consume(count);
     }
