@@ -1,15 +1,14 @@
 //! Converts parsed nodes and links to a scenario with unique broker names and one link per pair of brokers.
 
-use super::links::{capacities, delay, delay_of, lengths};
-use super::parsed::Parsed;
+use super::links::{FIBRE_US_PER_KM, Properties, properties};
+use super::parsed::{Parsed, some_of};
 use super::places::{Place, distance, places};
-use super::{Import, Imported};
+use super::{Import, Imported, write};
 use crate::ScenarioError;
 use crate::oracle::paths::parts;
-use crate::scenario::link_plan::MAX_DELAY_US;
 use crate::scenario::topology;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 /// The default delay in microseconds, which corresponds to about 1,000 km.
 const DEFAULT_DELAY_US: f64 = 5_000.0;
@@ -17,15 +16,8 @@ const DEFAULT_DELAY_US: f64 = 5_000.0;
 /// The minimum delay in microseconds. Even links within a city pass through equipment.
 const MIN_DELAY_US: f64 = 50.0;
 
-/// The merged links between two brokers.
-#[derive(Default)]
-struct MergedLink {
-    delay: Option<f64>,
-    /// The highest stated capacity, in bytes per second.
-    bandwidth: Option<u64>,
-    /// The number of links in each direction. Some files list each link from both ends.
-    links: [usize; 2],
-}
+/// One link for each pair of brokers, by their ids.
+pub(super) type Links = BTreeMap<[String; 2], Properties>;
 
 /// Writes the scenario. `file` is its name if the network has none.
 pub(super) fn scenario(mut parsed: Parsed, file: &str, import: &Import) -> Result<Imported, ScenarioError> {
@@ -36,64 +28,94 @@ pub(super) fn scenario(mut parsed: Parsed, file: &str, import: &Import) -> Resul
     if order.is_empty() {
         return Err(ScenarioError::value("the file has no links between different brokers"));
     }
-    if order.len() > topology::MAX_BROKERS {
-        let (brokers, limit) = (order.len(), topology::MAX_BROKERS);
+    let (brokers, limit) =
+        (order.iter().filter(|id| parsed.nodes[*id].uplinks.is_empty()).count(), topology::MAX_BROKERS);
+    if !(1..=limit).contains(&brokers) {
         return Err(ScenarioError::Brokers { brokers, limit });
     }
     let names = names(&parsed, &order);
+    note_similar_names(&mut parsed);
     note_isolated(&mut parsed, &order);
     note_components(&mut parsed, &order, &links);
     fill_in_delays(&mut parsed, &mut links, import);
     let name = if parsed.name.trim().is_empty() { file.to_owned() } else { one_line(&parsed.name) };
-    let toml = text(&name, &parsed.notes, &names, &order, &links, &places);
+    let toml = write::scenario(&name, &parsed, &names, &order, &links, &places);
     Ok(Imported { toml, notes: parsed.notes })
 }
 
-fn joined(parsed: &mut Parsed, places: &BTreeMap<String, Place>, import: &Import) -> BTreeMap<[String; 2], MergedLink> {
-    let (lengths, capacities) = (lengths(parsed), capacities(parsed, import));
-    let mut links: BTreeMap<[String; 2], MergedLink> = BTreeMap::new();
-    let mut said = 0;
-    for ((link, length), bandwidth) in parsed.links.iter().zip(lengths).zip(capacities) {
+fn joined(parsed: &mut Parsed, places: &BTreeMap<String, Place>, import: &Import) -> Links {
+    let stated = properties(parsed, import);
+    // The links in each direction. Some files list each link from both ends.
+    let mut listed: BTreeMap<[String; 2], [Vec<Properties>; 2]> = BTreeMap::new();
+    let (mut loops, mut unequal, mut doubled, mut estimated) = (Vec::new(), Vec::new(), 0, 0);
+    let label = |id: &String| parsed.nodes[id].label.clone().unwrap_or_else(|| id.clone());
+    for (link, stated) in parsed.links.iter().zip(stated) {
         let [from, to] = link.ends.clone();
-        if from == to {
-            continue;
+        match from.cmp(&to) {
+            Ordering::Less => listed.entry([from, to]).or_default()[0].push(stated),
+            Ordering::Greater => listed.entry([to, from]).or_default()[1].push(stated),
+            Ordering::Equal => loops.push(label(&from)),
         }
-        let between = || Some(distance(*places.get(&from)?, *places.get(&to)?));
-        let own = delay(link);
-        said += usize::from(own.or(length).is_some());
-        let delay = own.or_else(|| length.or_else(between).map(delay_of)).map(|delay| delay.max(MIN_DELAY_US));
-        let back = usize::from(from > to);
-        let joined = links.entry(if back == 0 { [from, to] } else { [to, from] }).or_default();
-        joined.delay = [joined.delay, delay].into_iter().flatten().reduce(f64::min);
-        joined.bandwidth = bandwidth.max(joined.bandwidth);
-        joined.links[back] += 1;
     }
-    if said == 0 && links.values().any(|link| link.delay.is_some()) {
-        parsed.note("delays are estimated from the brokers' coordinates, at the speed of light in fibre");
+    let mut links = Links::new();
+    for (ends, directions) in listed {
+        let [forth, back] =
+            directions.each_ref().map(|it| it.iter().copied().fold(Properties::default(), Properties::best));
+        let has_both = directions[0].len() == directions[1].len();
+        let mut link = if has_both { forth.worst(back) } else { forth.best(back) };
+        if link != forth.best(back) {
+            unequal.push(ends.each_ref().map(label).join(" - "));
+        }
+        doubled += usize::from(directions.iter().any(|links| links.len() > 1));
+        if let (None, Some(from), Some(to)) = (link.delay, places.get(&ends[0]), places.get(&ends[1])) {
+            link.delay = Some(distance(*from, *to) * FIBRE_US_PER_KM);
+            estimated += 1;
+        }
+        links.insert(ends, Properties { delay: link.delay.map(|delay| delay.max(MIN_DELAY_US)), ..link });
     }
-    let doubled = links.values().filter(|link| link.links.iter().any(|&links| links > 1)).count();
+    if estimated > 0 {
+        parsed.note(format!(
+            "{estimated} delays are estimated from the brokers' coordinates, at the speed of light in fibre"
+        ));
+    }
     if doubled > 0 {
         parsed.note(format!(
             "{doubled} pairs of brokers have parallel links, merged with the lowest delay and highest capacity"
         ));
     }
+    if !unequal.is_empty() {
+        parsed.note(format!("the two directions differ, and both get the slower values: {}", some_of(&unequal)));
+    }
+    if !loops.is_empty() {
+        parsed.note(format!("omitted the links from a broker to itself: {}", some_of(&loops)));
+    }
     links
 }
 
-/// Gives the links without a delay the median of the others.
-fn fill_in_delays(parsed: &mut Parsed, links: &mut BTreeMap<[String; 2], MergedLink>, import: &Import) {
-    let mut known: Vec<f64> = links.values().filter_map(|link| link.delay).collect();
-    known.sort_by(f64::total_cmp);
-    let middle = known.get(known.len() / 2).copied().unwrap_or(DEFAULT_DELAY_US);
-    let some = import.delay_us.map_or(middle, |delay| delay as f64).round();
-    let unknown: Vec<&mut MergedLink> = links.values_mut().filter(|link| link.delay.is_none()).collect();
-    if !unknown.is_empty() && import.delay_us.is_none() {
-        let count = unknown.len();
-        parsed
-            .note(format!("{count} links have no delay, so {some} us is assumed; set it with --delay-us or --places"));
+/// Gives each link without a delay the median of the others of its kind.
+fn fill_in_delays(parsed: &mut Parsed, links: &mut Links, import: &Import) {
+    let mut kinds: BTreeMap<&str, Vec<&mut Option<f64>>> = BTreeMap::new();
+    for (ends, link) in links {
+        let kind = match ends.each_ref().map(|end| &parsed.nodes[end]) {
+            [one, other] if one.uplinks.len() + other.uplinks.len() > 0 => "uplinks",
+            [one, other] if one.region != other.region => "links between regions",
+            _ => "links",
+        };
+        kinds.entry(kind).or_default().push(&mut link.delay);
     }
-    for link in unknown {
-        link.delay = Some(some);
+    for (kind, delays) in kinds {
+        let mut known: Vec<f64> = delays.iter().filter_map(|delay| **delay).collect();
+        known.sort_by(f64::total_cmp);
+        let middle = known.get(known.len() / 2).copied().unwrap_or(DEFAULT_DELAY_US);
+        let some = import.delay_us.map_or(middle, |delay| delay as f64).round();
+        let count = delays.len() - known.len();
+        if count > 0 && import.delay_us.is_none() {
+            let advice = "set it with --delay-us or --places";
+            parsed.note(format!("{count} {kind} have no delay, so {some} us is assumed; {advice}"));
+        }
+        for delay in delays {
+            delay.get_or_insert(some);
+        }
     }
 }
 
@@ -121,7 +143,7 @@ fn names(parsed: &Parsed, order: &[String]) -> BTreeMap<String, String> {
 }
 
 /// Replaces line breaks and control characters with single spaces.
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     let plain = |letter: char| if letter.is_control() { ' ' } else { letter };
     let text: String = text.chars().map(plain).collect();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -140,7 +162,7 @@ fn note_isolated(parsed: &mut Parsed, order: &[String]) {
 }
 
 /// Warns if the network is not connected.
-fn note_components(parsed: &mut Parsed, order: &[String], links: &BTreeMap<[String; 2], MergedLink>) {
+fn note_components(parsed: &mut Parsed, order: &[String], links: &Links) {
     let indices: BTreeMap<&String, usize> = order.iter().zip(0..).collect();
     let links = links.keys().map(|ends| ends.each_ref().map(|end| indices[end]));
     let parts = parts(order.len(), links).into_iter().collect::<BTreeSet<_>>().len();
@@ -149,59 +171,14 @@ fn note_components(parsed: &mut Parsed, order: &[String], links: &BTreeMap<[Stri
     }
 }
 
-fn text(
-    name: &str,
-    notes: &[String],
-    names: &BTreeMap<String, String>,
-    order: &[String],
-    links: &BTreeMap<[String; 2], MergedLink>,
-    places: &BTreeMap<String, Place>,
-) -> String {
-    let quoted = |text: &str| toml::Value::from(text).to_string();
-    let mut toml = format!("# {name}: {} brokers, {} links.\n", order.len(), links.len());
-    for note in notes {
-        let _ = writeln!(toml, "# - {}", one_line(note));
+/// Warns of names that are probably meant to be one.
+fn note_similar_names(parsed: &mut Parsed) {
+    let mut spellings: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for name in parsed.nodes.iter().map(|(id, node)| node.label.as_ref().unwrap_or(id)) {
+        spellings.entry(name.to_lowercase().split_whitespace().collect()).or_default().insert(format!("{name:?}"));
     }
-    let _ = write!(toml, "name = {}\n\n{CLIENTS}\n[topology]\nnames = [\n", quoted(name));
-    for id in order {
-        let _ = writeln!(toml, "  {},", quoted(&names[id]));
+    for names in spellings.into_values().filter(|names| names.len() > 1) {
+        let names = Vec::from_iter(names).join(" and ");
+        parsed.note(format!("warning: {names} differ only in case or spaces, but are separate brokers"));
     }
-    toml.push_str("]\nlinks = [\n");
-    for ([from, to], link) in links {
-        let delay = link.delay.unwrap_or(DEFAULT_DELAY_US).round().min((MAX_DELAY_US - 1) as f64);
-        let _ = write!(toml, "  {{ ends = [{}, {}], delay_us = {delay}", quoted(&names[from]), quoted(&names[to]));
-        let _ = link.bandwidth.map_or(Ok(()), |bandwidth| write!(toml, ", bandwidth = {bandwidth}"));
-        toml.push_str(" },\n");
-    }
-    toml.push_str("]\n");
-    if !places.is_empty() {
-        toml.push_str("\n# Degrees north and east, for the drawing.\n[topology.places]\n");
-        for (id, [north, east]) in order.iter().filter_map(|id| Some((id, places.get(id)?))) {
-            let _ = writeln!(toml, "{} = [{north:.3}, {east:.3}]", quoted(&names[id]));
-        }
-    }
-    toml + STEPS
 }
-
-/// The default clients, which the user can edit.
-const CLIENTS: &str = "# One client on each broker, with one random subscription.
-clients_per_broker = 1
-subscriptions_per_client = 1
-
-[links]
-measured = true # Brokers measure round trips and use the fastest paths.
-";
-
-const STEPS: &str = "
-[[step]]
-do = \"settle\"
-
-# Random clients publish random events.
-[[step]]
-do = \"traffic\"
-seconds = 20
-rate = 100
-
-[[step]]
-do = \"settle\"
-";

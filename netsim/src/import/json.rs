@@ -9,7 +9,7 @@ pub(super) fn read(text: &str) -> Result<Parsed, String> {
     let value: Value = serde_json::from_str(&without_nan(text)).map_err(|error| format!("invalid JSON: {error}"))?;
     let list = |name: &str| value.get(name).and_then(Value::as_array);
     let mut parsed = Parsed::default();
-    let nodes = list("nodes").ok_or("expected NetworkX JSON with a \"nodes\" list")?;
+    let nodes = list("nodes").ok_or("expected `enroute status --json`, or NetworkX JSON with a \"nodes\" list")?;
     let ids: Vec<String> = nodes.iter().enumerate().map(|(place, node)| id(node, place)).collect();
     let known: BTreeSet<&String> = ids.iter().collect();
     for (id, node) in ids.iter().zip(nodes) {
@@ -28,13 +28,13 @@ pub(super) fn read(text: &str) -> Result<Parsed, String> {
     if let Some(links) = list("links").or_else(|| list("edges")) {
         for link in links {
             let ends = link.get("source").zip(link.get("target")).ok_or("a link lacks \"source\" or \"target\"")?;
-            parsed.link([&end_id(ends.0), &end_id(ends.1)], link.as_object().map(attributes).unwrap_or_default());
+            parsed.link([&end_id(ends.0), &end_id(ends.1)], properties(link));
         }
     } else if let Some(adjacency) = list("adjacency") {
         for (id, links) in ids.iter().zip(adjacency) {
             for link in links.as_array().into_iter().flatten() {
                 let end = link.get("id").ok_or("a neighbour in \"adjacency\" lacks its \"id\"")?;
-                parsed.link([id, &end_id(end)], link.as_object().map(attributes).unwrap_or_default());
+                parsed.link([id, &end_id(end)], properties(link));
             }
         }
     } else {
@@ -57,6 +57,13 @@ fn name(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     }
+}
+
+/// The attributes of a link, without those that identify it.
+fn properties(link: &Value) -> BTreeMap<String, String> {
+    let mut properties = link.as_object().map(attributes).unwrap_or_default();
+    properties.retain(|name, _| !["source", "target", "id", "key"].contains(&name.as_str()));
+    properties
 }
 
 fn attributes(fields: &Map<String, Value>) -> BTreeMap<String, String> {

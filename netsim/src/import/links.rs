@@ -1,93 +1,212 @@
-//! Derives delays and capacities from link attributes.
+//! Derives delays, capacities and loss rates from link attributes, and notes every attribute that it cannot use.
 
 use super::Import;
-use super::parsed::{Link, Parsed, first, number};
-use crate::scenario::units::parse_rate;
+use super::columns::Quantity;
+use super::parsed::{Parsed, first, number, some_of};
+use enroute_input::files::Decimal;
+use std::collections::BTreeMap;
 
 /// The delay of one kilometre of fibre, in microseconds.
-const FIBRE_US_PER_KM: f64 = 4.9;
+pub(super) const FIBRE_US_PER_KM: f64 = 4.9;
 
 /// The longest distance on Earth, in kilometres.
 const MAX_DISTANCE_KM: f64 = 20_040.0;
 
-/// Parses a number and applies the first unit that matches its text or the attribute's name.
-fn with_unit(name: &str, text: &str, units: &[(&str, f64)], otherwise: f64) -> Option<f64> {
-    let text = text.trim();
-    let end = text.find(|letter: char| letter.is_alphabetic() || letter == 'µ').unwrap_or(text.len());
-    let (value, unit) = (number(&text[..end])?, text[end..].trim().to_lowercase());
-    let in_text = units.iter().find(|(known, _)| !unit.is_empty() && unit == *known);
-    let in_name = || units.iter().find(|(known, _)| unit.is_empty() && name.ends_with(known));
-    let factor = in_text.or_else(in_name).map_or(otherwise, |(_, factor)| *factor);
-    (value >= 0.0 && (unit.is_empty() || in_text.is_some())).then_some(value * factor)
+/// The highest loss rate and the highest capacity that a scenario accepts.
+const MAX_LOSS: f64 = 0.5;
+const MAX_RATE: f64 = 9e15;
+
+/// The known properties of a link.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Properties {
+    /// In microseconds.
+    pub(super) delay: Option<f64>,
+    /// In bytes per second.
+    pub(super) bandwidth: Option<f64>,
+    pub(super) loss: Option<f64>,
 }
 
-/// A link's stated delay in microseconds. A number without a unit is in milliseconds.
-pub(super) fn delay(link: &Link) -> Option<f64> {
-    let units =
-        [("us", 1.0), ("µs", 1.0), ("usec", 1.0), ("ns", 1e-3), ("ms", 1e3), ("msec", 1e3), ("s", 1e6), ("sec", 1e6)];
-    link.attributes.iter().find_map(|(name, text)| {
-        let half = if name.contains("rtt") || name.contains("roundtrip") { 0.5 } else { 1.0 };
-        let is_delay = half < 1.0 || name.contains("delay") || name.contains("latency") || name == "ms" || name == "us";
-        is_delay.then(|| with_unit(name, text, &units, 1e3).map(|delay| delay * half))?
+impl Properties {
+    pub(super) fn best(self, other: Properties) -> Properties {
+        self.merge(other, [f64::min, f64::max])
+    }
+
+    pub(super) fn worst(self, other: Properties) -> Properties {
+        self.merge(other, [f64::max, f64::min])
+    }
+
+    fn merge(self, other: Properties, [of_costs, of_rates]: [fn(f64, f64) -> f64; 2]) -> Properties {
+        Properties {
+            delay: self.delay.into_iter().chain(other.delay).reduce(of_costs),
+            bandwidth: self.bandwidth.into_iter().chain(other.bandwidth).reduce(of_rates),
+            loss: self.loss.into_iter().chain(other.loss).reduce(of_costs),
+        }
+    }
+}
+
+/// One attribute of all links.
+struct Column<'a> {
+    heading: &'a str,
+    quantity: Quantity,
+    /// The size of the unit in its heading.
+    unit: Option<f64>,
+    /// The cells that have a value, with the indices of their links.
+    cells: Vec<(usize, &'a str)>,
+}
+
+/// The stated properties of each link.
+pub(super) fn properties(parsed: &mut Parsed, import: &Import) -> Vec<Properties> {
+    for link in &mut parsed.links {
+        keep_one_speed(&mut link.attributes);
+    }
+    let (columns, mut unused) = columns(parsed, import);
+    let (decimal, mut notes) = (decimal(&columns), Vec::new());
+    let mut links = vec![Properties::default(); parsed.links.len()];
+    let mut sources: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for column in &columns {
+        let (heading, mut property) = (format!("{:?}", column.heading), None);
+        for (link, value) in column.values(decimal, parsed, &mut notes) {
+            let none = Properties::default();
+            let (name, stated) = match column.quantity {
+                Quantity::Length if links[link].delay.is_some() => continue,
+                Quantity::Length => ("length", Properties { delay: Some(value * FIBRE_US_PER_KM), ..none }),
+                Quantity::Delay => ("delay", Properties { delay: Some(value), ..none }),
+                Quantity::RoundTrip => ("delay", Properties { delay: Some(value / 2.0), ..none }),
+                Quantity::Rate => ("capacity", Properties { bandwidth: Some(value), ..none }),
+                Quantity::Loss => ("loss", Properties { loss: Some(value), ..none }),
+            };
+            (property, links[link]) = (Some(name), links[link].worst(stated));
+        }
+        property.map_or(&mut unused, |name| sources.entry(name).or_default()).push(heading);
+    }
+    for (property, headings) in sources.into_iter().filter(|(_, headings)| headings.len() > 1) {
+        let headings = headings.join(", ");
+        notes.push(format!("a link has one {property} for both directions, so it gets the worst of {headings}"));
+    }
+    if !unused.is_empty() {
+        let what = if parsed.headings.is_empty() { "link attributes" } else { "columns" };
+        notes.push(format!("these {what} are not used: {}", unused.join(", ")));
+    }
+    parsed.notes.extend(notes);
+    links
+}
+
+/// The Topology Zoo states a speed in up to three ways. This keeps the most exact one.
+fn keep_one_speed(attributes: &mut BTreeMap<String, String>) {
+    let said = |name: &str| first(attributes, &[name]);
+    let raw = said("linkspeedraw").and_then(number).filter(|&bits| bits >= 8.0).map(|bits| format!("{bits} bit/s"));
+    if let Some(speed) = raw.or_else(|| Some(format!("{} {}", said("linkspeed")?, said("linkspeedunits")?))) {
+        attributes.retain(|name, _| !name.starts_with("linkspeed") && name != "linklabel");
+        attributes.insert("linkspeed".into(), speed);
+    }
+}
+
+/// The recognised columns, with lengths last because they only replace delays, and the headings of the others.
+fn columns<'a>(parsed: &'a Parsed, import: &Import) -> (Vec<Column<'a>>, Vec<String>) {
+    let mut cells: BTreeMap<&String, Vec<_>> = parsed.headings.keys().map(|name| (name, Vec::new())).collect();
+    for (index, link) in parsed.links.iter().enumerate() {
+        for name in link.attributes.keys() {
+            cells.entry(name).or_default().extend(first(&link.attributes, &[name]).map(|cell| (index, cell)));
+        }
+    }
+    let (mut columns, mut unused) = (Vec::new(), Vec::new());
+    for (name, cells) in cells {
+        let heading = parsed.headings.get(name).unwrap_or(name);
+        let Some(quantity) = Quantity::of(heading) else {
+            unused.push(format!("{heading:?}"));
+            continue;
+        };
+        let given = || quantity.unit(import.unit.as_deref().filter(|_| quantity == Quantity::Rate)?);
+        let unit = quantity.unit_in(heading, !parsed.headings.is_empty()).or_else(given);
+        columns.push(Column { heading, quantity, unit, cells });
+    }
+    columns.sort_by_key(|column| column.quantity == Quantity::Length);
+    (columns, unused)
+}
+
+/// Splits a cell into its number and its unit.
+fn split(cell: &str) -> (&str, &str) {
+    let cell = cell.trim_start_matches(['<', '>', '~', '=', '+', ' ']);
+    let (number, unit) = cell.split_at(cell.rfind(|letter: char| letter.is_ascii_digit()).map_or(0, |last| last + 1));
+    (number, unit.trim_start_matches('.').trim())
+}
+
+/// The decimal separator, if a number shows it.
+fn decimal(columns: &[Column<'_>]) -> Option<Decimal> {
+    columns.iter().flat_map(|column| &column.cells).find_map(|(_, cell)| {
+        match [Decimal::Point, Decimal::Comma].map(|decimal| decimal.parse(split(cell).0)) {
+            [Some(_), None] => Some(Decimal::Point),
+            [None, Some(_)] => Some(Decimal::Comma),
+            _ => None,
+        }
     })
 }
 
-/// The stated length of each link in kilometres. If one exceeds the longest distance on Earth, all are read as metres.
-pub(super) fn lengths(parsed: &mut Parsed) -> Vec<Option<f64>> {
-    let units = [("km", 1.0), ("miles", 1.609), ("mi", 1.609), ("m", 1e-3)];
-    let length = |link: &Link| {
-        link.attributes.iter().find_map(|(name, text)| {
-            let is_length = ["length", "distance", "dist", "km"].iter().any(|word| name.starts_with(word));
-            is_length.then(|| with_unit(name, text, &units, 1.0))?
-        })
-    };
-    let lengths: Vec<Option<f64>> = parsed.links.iter().map(length).collect();
-    if lengths.iter().flatten().all(|&length| length <= MAX_DISTANCE_KM) {
-        return lengths;
+impl Column<'_> {
+    /// The values in the unit of the quantity, with the indices of their links.
+    fn values(&self, decimal: Option<Decimal>, parsed: &Parsed, notes: &mut Vec<String>) -> Vec<(usize, f64)> {
+        let (heading, mut guess) = (self.heading, None);
+        let mut read = |text: &str| match [Decimal::Point, Decimal::Comma].map(|decimal| decimal.parse(text)) {
+            [Some(point), Some(comma)] if point != comma && !parsed.headings.is_empty() => {
+                let looks_like_comma = parsed.has_semicolons && text.contains(',');
+                let value = if decimal.map_or(looks_like_comma, |it| it == Decimal::Comma) { comma } else { point };
+                if decimal.is_none() && (parsed.has_semicolons || text.contains(',')) {
+                    guess.get_or_insert_with(|| format!("{text} in {heading:?} is ambiguous, and is read as {value}"));
+                }
+                Some(value)
+            }
+            [point, comma] => point.or(comma).or_else(|| number(text)),
+        };
+        let numbers = Vec::from_iter(self.cells.iter().map(|(_, cell)| split(cell)).map(|(it, unit)| (read(it), unit)));
+        notes.extend(guess);
+        let bare = Vec::from_iter(numbers.iter().filter_map(|(number, unit)| number.filter(|_| unit.is_empty())));
+        let usual = self.unit.or_else(|| self.assumed_unit(&bare, notes));
+        let range = match self.quantity {
+            Quantity::Loss => 0.0..=MAX_LOSS,
+            Quantity::Rate => 1.0..=MAX_RATE,
+            Quantity::Delay | Quantity::RoundTrip | Quantity::Length => 0.0..=f64::MAX,
+        };
+        let (mut values, mut invalid) = (Vec::new(), Vec::new());
+        for (&(link, cell), (number, unit)) in self.cells.iter().zip(numbers) {
+            let unit = match (unit, usual, number) {
+                // Zero needs no unit. As a capacity, it means an unknown one.
+                ("", None, Some(0.0)) if self.quantity != Quantity::Rate => Some(1.0),
+                ("", None, Some(_)) => continue,
+                ("", ..) => usual,
+                _ => self.quantity.unit(unit),
+            };
+            match number.zip(unit).map(|(number, unit)| number * unit).filter(|value| range.contains(value)) {
+                Some(value) => values.push((link, value)),
+                None => invalid.push(format!("{cell:?} ({})", parsed.links[link].ends.join(" - "))),
+            }
+        }
+        if !invalid.is_empty() {
+            notes.push(format!(
+                "ignored values of {heading:?} that are unreadable or out of range: {}",
+                some_of(&invalid)
+            ));
+        }
+        values
     }
-    parsed.note("link lengths are read as metres, because they are too large to be kilometres");
-    lengths.into_iter().map(|length| length.map(|length| length / 1e3)).collect()
-}
 
-/// The delay of a length of fibre, in microseconds.
-pub(super) fn delay_of(kilometres: f64) -> f64 {
-    kilometres * FIBRE_US_PER_KM
-}
-
-/// The stated capacity of each link, in bytes per second.
-pub(super) fn capacities(parsed: &mut Parsed, import: &Import) -> Vec<Option<u64>> {
-    let mut unread = 0;
-    let mut capacity = |link: &Link| {
-        let said = |name: &str| first(&link.attributes, &[name]);
-        if let Some(bits) = said("linkspeedraw").and_then(number).filter(|&bits| bits >= 8.0) {
-            return Some((bits / 8.0) as u64);
-        }
-        if let Some(rate) = said("linkspeed").zip(said("linkspeedunits")).map(|(speed, unit)| format!("{speed} {unit}"))
-        {
-            return parse_rate(&rate);
-        }
-        for (name, text) in &link.attributes {
-            let is_rate = ["bandwidth", "capacity", "speed", "linkspeed", "linklabel", "bw", "rate"];
-            if !is_rate.iter().any(|word| name.starts_with(word)) {
-                continue;
+    /// The unit of numbers for which the file states none.
+    fn assumed_unit(&self, numbers: &[f64], notes: &mut Vec<String>) -> Option<f64> {
+        let (heading, largest) = (self.heading, numbers.iter().copied().filter(|&it| it > 0.0).reduce(f64::max)?);
+        let unit = match self.quantity {
+            Quantity::Delay | Quantity::RoundTrip => "milliseconds",
+            Quantity::Length if largest > MAX_DISTANCE_KM => "metres",
+            Quantity::Length => "kilometres",
+            Quantity::Loss if largest >= MAX_LOSS => "percent",
+            Quantity::Loss => "probability",
+            // Such a large number can only be bits per second.
+            Quantity::Rate if largest >= 1e6 => "bit/s",
+            Quantity::Rate => {
+                let count = numbers.len();
+                notes.push(format!("ignored {heading:?} of {count} links because it has no unit; set one with --unit"));
+                return None;
             }
-            let unit = ["gbps", "mbps", "kbps", "bps"].into_iter().find(|unit| name.ends_with(unit));
-            let unit = unit.or(import.unit.as_deref()).map(|unit| format!("{text} {unit}"));
-            if let Some(rate) = parse_rate(text).or_else(|| parse_rate(&unit?)) {
-                return Some(rate);
-            }
-            match number(text) {
-                // Such a large number without a unit can only be bits per second.
-                Some(bits @ 1e6..) => return Some((bits / 8.0) as u64),
-                Some(rate) if rate > 0.0 => unread += 1,
-                Some(_) | None => {}
-            }
-        }
-        None
-    };
-    let capacities = parsed.links.iter().map(&mut capacity).collect();
-    if unread > 0 {
-        parsed.note(format!("ignored the capacity of {unread} links because it has no unit; set one with --unit"));
+        };
+        notes.push(format!("{heading:?} is read as {unit}; to change that, add a unit to its name"));
+        self.quantity.unit(unit)
     }
-    capacities
 }

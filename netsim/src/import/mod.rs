@@ -3,6 +3,7 @@
 //! Each format has a parser that returns raw nodes and links (`parsed.rs`). One conversion for all formats then derives
 //! brokers and links from them (`convert.rs`).
 
+mod columns;
 mod convert;
 mod edges;
 mod graphml;
@@ -12,10 +13,13 @@ mod parsed;
 mod places;
 mod rocketfuel;
 mod sndlib;
+mod status;
+mod write;
 
 use crate::ScenarioError;
 use crate::scenario::parse::decode;
 use parsed::Parsed;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// The options that supply data which a file lacks.
@@ -39,12 +43,15 @@ pub struct Imported {
 }
 
 impl Import {
-    /// Converts a file in GraphML, SNDlib, Rocketfuel, NetworkX JSON or edge list format.
+    /// Converts the output of `enroute status --json`, or a file in GraphML, SNDlib, Rocketfuel, NetworkX JSON or edge
+    /// list format. The path `-` means standard input.
     ///
     /// # Errors
     /// [`ScenarioError::Read`], or [`ScenarioError::Value`] if the content is invalid.
     pub fn read(&self, path: &Path) -> Result<Imported, ScenarioError> {
-        let bytes = std::fs::read(path).map_err(ScenarioError::Read)?;
+        let (mut bytes, is_piped) = (Vec::new(), path == Path::new("-"));
+        let read = if is_piped { std::io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { std::fs::read(path) };
+        let bytes = read.map_err(ScenarioError::Read)?;
         let (text, is_latin) = match decode(bytes.clone()) {
             Ok(text) => (text, false),
             // Decode the file as Latin-1.
@@ -54,19 +61,24 @@ impl Import {
         if is_latin {
             parsed.note("the file is not UTF-8 and was read as Latin-1");
         }
-        let file = path.file_stem().unwrap_or_default().to_string_lossy();
+        let file = if is_piped { "network".into() } else { path.file_stem().unwrap_or_default().to_string_lossy() };
         convert::scenario(parsed, &file, self)
     }
 }
 
 fn parse(text: &str) -> Result<Parsed, String> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    // Concatenated files have a byte-order mark each.
+    let whole = text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
+    let text = whole.trim();
     let first = text.lines().find(|line| !line.trim().is_empty() && !line.starts_with('#')).unwrap_or_default().trim();
     match first.chars().next() {
         None => Err("the file is empty".into()),
-        Some(_) if text.contains('\0') => Err("the file is not text; unpack it first if it is compressed".into()),
+        Some(_) if text.contains('\0') => {
+            Err("the file is not text; save a spreadsheet as CSV, and unpack a compressed file".into())
+        }
         Some(_) if text.contains("[[step]]") => Err("the file is already a scenario; run it with `netsim run`".into()),
         Some('<') => graphml::read(text),
+        Some('{' | '[') if status::is_one(text) => status::read(text),
         Some('{' | '[') => json::read(text),
         Some(_) if sndlib::is_one(text) => sndlib::read(text),
         Some(_) if first == "graph" || first.starts_with("graph [") || first.starts_with("Creator") => {
@@ -76,7 +88,7 @@ fn parse(text: &str) -> Result<Parsed, String> {
             Err("Graphviz DOT is not supported; export the network as GraphML or as a CSV edge list".into())
         }
         Some(_) if rocketfuel::is_routers(text) => Ok(rocketfuel::routers(text)),
-        Some(_) => edges::read(text),
+        Some(_) => edges::read(&whole),
     }
 }
 

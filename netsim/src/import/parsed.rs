@@ -12,14 +12,42 @@ pub(super) struct Parsed {
     /// The ids of nodes, in the order of the file.
     pub(super) order: Vec<String>,
     pub(super) links: Vec<Link>,
+    /// A table's headings as they were written, by the names of their attributes.
+    pub(super) headings: BTreeMap<String, String>,
+    /// Whether the cells are separated by semicolons, as they are where numbers have a decimal comma.
+    pub(super) has_semicolons: bool,
+    /// The settings of most links.
+    pub(super) profile: LinkProfile,
     /// Notes for the user.
     pub(super) notes: Vec<String>,
+}
+
+/// The settings that determine a link's bytes on the wire.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LinkProfile {
+    pub(super) keep_alive_ms: u64,
+    pub(super) compression: &'static str,
+}
+
+impl LinkProfile {
+    pub(super) const METERED: LinkProfile = LinkProfile { keep_alive_ms: 60_000, compression: "on" };
+}
+
+impl Default for LinkProfile {
+    fn default() -> LinkProfile {
+        LinkProfile { keep_alive_ms: 1_000, compression: "auto" }
+    }
 }
 
 /// A broker.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     pub(super) label: Option<String>,
+    pub(super) region: Option<String>,
+    /// The ids of a leaf's parents, in dialling order. A core broker has none.
+    pub(super) uplinks: Vec<String>,
+    /// Whether it is a metered leaf in a network with other settings.
+    pub(super) is_metered: bool,
     /// The attributes, by normalised name.
     pub(super) attributes: BTreeMap<String, String>,
 }
@@ -52,6 +80,15 @@ pub(super) fn number(text: &str) -> Option<f64> {
     let text = text.trim();
     let read = text.parse::<f64>().or_else(|_| text.replacen(',', ".", 1).parse());
     read.ok().filter(|number| number.is_finite())
+}
+
+/// Lists the first few items for a note.
+pub(super) fn some_of(items: &[String]) -> String {
+    const SHOWN: usize = 5;
+    match items.split_at_checked(SHOWN) {
+        Some((shown, rest @ [_, ..])) => format!("{} and {} more", shown.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
 }
 
 impl Parsed {
