@@ -61,6 +61,8 @@ pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule,
 #[doc(hidden)]
 pub use experiment::fail_each::Ranking;
 pub use experiment::fail_each::{Failure, Failures, fail_each};
+#[doc(hidden)]
+pub use experiment::study::{Study, StudyOptions};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
 pub use oracle::history::Verdict;

@@ -3,6 +3,7 @@
 pub(crate) mod compare;
 pub(crate) mod explore;
 pub(crate) mod fail_each;
+pub(crate) mod study;
 pub(crate) mod sweep;
 
 use std::num::NonZero;

@@ -1,6 +1,6 @@
 //! Runs a scenario with many seeds and parameter values, and reports means with confidence intervals.
 
-use crate::experiment::in_parallel;
+use super::study::{Study, StudyOptions};
 use crate::report::print::table;
 use crate::scenario::error::ensure;
 use crate::{Report, Run, Scenario, ScenarioError, read_text};
@@ -52,7 +52,7 @@ pub struct Mean {
 }
 
 /// The measurements of one run.
-fn measures(report: &Report) -> [(&'static str, f64); 8] {
+pub(super) fn measures(report: &Report) -> [(&'static str, f64); 8] {
     let (total, publications) = (&report.total, report.publications.max(1) as f64);
 
     [
@@ -68,7 +68,7 @@ fn measures(report: &Report) -> [(&'static str, f64); 8] {
 }
 
 /// The table heading of a measure. The JSON report keeps the released names, because scripts select by them.
-fn column_title(measure: &str) -> &str {
+pub(super) fn column_title(measure: &str) -> &str {
     match measure {
         "lost, %" => "lost (%)",
         "delay, half, ms" => "p50 (ms)",
@@ -83,11 +83,14 @@ fn busiest(report: &Report) -> u64 {
     report.links.iter().map(|line| line.tally.event_bytes + line.tally.control.bytes).max().unwrap_or(0)
 }
 
+/// The fields of one combination, with their values.
+pub(super) type Values = Vec<(String, String)>;
+
 /// A field and its values.
 type Field = (String, Vec<toml::Value>);
 
 /// The limit on runs per sweep.
-const MAX_RUNS: usize = 1_000_000;
+const MAX_RUNS: u64 = 1_000_000;
 
 impl Sweep {
     /// Runs every combination with every seed, on all CPU cores.
@@ -95,15 +98,21 @@ impl Sweep {
     /// # Errors
     /// If the scenario or a combination is invalid. This is checked before anything runs.
     pub fn run(&self, path: &Path, progress: impl Fn(usize, usize) + Sync) -> Result<Swept, ScenarioError> {
+        Study::run(self, path, StudyOptions::default(), progress).map(|study| study.swept)
+    }
+
+    /// The scenario of each combination, with its fields and their values.
+    pub(super) fn scenarios(&self, path: &Path) -> Result<Vec<(Values, Scenario)>, ScenarioError> {
         // Parse the unmodified file first, so that its errors name their lines.
         let plain = Scenario::read(path)?;
-        let text = read_text(path)?;
-        let table: toml::Table = text.trim_start_matches('\u{feff}').parse()?;
         let fields = self.set.iter().map(|set| field(set)).collect::<Result<Vec<Field>, _>>()?;
-        let combinations: usize = fields.iter().map(|(_, values)| values.len()).product();
-        let seeds = usize::try_from(self.seeds.max(1)).unwrap_or(usize::MAX);
-        let runs = combinations.saturating_mul(seeds);
+        let combinations = fields.iter().map(|(_, values)| values.len()).fold(1, usize::saturating_mul);
+        let runs = self.seeds.max(1).saturating_mul(combinations as u64);
         ensure(runs <= MAX_RUNS, format!("the sweep exceeds the limit of {MAX_RUNS} runs"))?;
+        if fields.is_empty() {
+            return Ok(vec![(Vec::new(), plain)]);
+        }
+        let table: toml::Table = read_text(path)?.trim_start_matches('\u{feff}').parse()?;
         let mut scenarios = Vec::new();
         for number in 0..combinations {
             let set = chosen(&fields, number);
@@ -119,26 +128,7 @@ impl Sweep {
             Run::new(scenario.clone(), scenario.seed).map_err(wrong)?;
             scenarios.push((named, scenario));
         }
-
-        let run = |number: usize| {
-            let scenario = scenarios[number / seeds].1.clone();
-            let seed = scenario.seed.wrapping_add((number % seeds) as u64);
-            let report = Run::new(scenario, seed).and_then(Run::run)?;
-
-            Ok((measures(&report), report.first_violation().map(|wrong| format!("seed {seed}: {wrong}"))))
-        };
-        let results = in_parallel(runs, run, progress);
-        let results = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
-        let lines = scenarios.into_iter().zip(results.chunks(seeds)).map(|((set, _), results)| {
-            let of = |place: usize| results.iter().map(|(measures, _)| measures[place].1).collect::<Vec<f64>>();
-            let mean = |(place, (what, _)): (usize, &(&'static str, f64))| Mean::of(what, &of(place));
-            SweptLine {
-                set,
-                means: results[0].0.iter().enumerate().map(mean).collect(),
-                wrong: results.iter().filter_map(|(_, wrong)| wrong.clone()).collect(),
-            }
-        });
-        Ok(Swept { name: plain.name, seeds: seeds as u64, lines: lines.collect() })
+        Ok(scenarios)
     }
 }
 
@@ -217,7 +207,7 @@ const STUDENT_T_95: [f64; 30] = [
 ];
 
 impl Mean {
-    fn of(what: &'static str, values: &[f64]) -> Mean {
+    pub(super) fn of(what: &'static str, values: &[f64]) -> Mean {
         let count = values.len() as f64;
         let mean = values.iter().sum::<f64>() / count;
         let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0).max(1.0);
@@ -252,6 +242,12 @@ impl fmt::Display for Swept {
             values.chain(line.means.iter().map(ToString::to_string)).collect::<Vec<String>>()
         };
         table(f, &head, &self.lines.iter().map(cells).collect::<Vec<_>>())?;
+        self.write_violations(f)
+    }
+}
+
+impl Swept {
+    pub(super) fn write_violations(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let wrong: Vec<&String> = self.lines.iter().flat_map(|line| &line.wrong).collect();
         writeln!(f, "\nviolations: {}", wrong.len())?;
         wrong.into_iter().take(40).try_for_each(|wrong| writeln!(f, "  {wrong}"))

@@ -100,9 +100,16 @@ impl Graph {
 
     /// The shortest-path tree of the first broker, as each broker's parent. Each connected component has its own tree.
     pub(crate) fn shared_tree(&self) -> Vec<Option<usize>> {
+        self.ranked_tree(&Vec::from_iter(0..self.neighbours.len()))
+    }
+
+    /// Like [`Graph::shared_tree`], but the lowest rank selects the roots, and the parent among equally near ones.
+    pub(crate) fn ranked_tree(&self, ranks: &[usize]) -> Vec<Option<usize>> {
+        let mut roots = Vec::from_iter(0..ranks.len());
+        roots.sort_by_key(|&broker| ranks[broker]);
         let mut tree = vec![None; self.neighbours.len()];
         let mut placed = vec![false; self.neighbours.len()];
-        for root in 0..self.neighbours.len() {
+        for root in roots {
             if placed[root] {
                 continue;
             }
@@ -111,7 +118,11 @@ impl Graph {
                 let Some(distance) = distance else { continue };
                 placed[broker] = true;
                 let nearer = |&(&next, &cost): &(&usize, &u64)| distances[next].map(|d| d + cost) == Some(*distance);
-                tree[broker] = self.neighbours[broker].iter().find(nearer).map(|(&next, _)| next);
+                tree[broker] = self.neighbours[broker]
+                    .iter()
+                    .filter(nearer)
+                    .map(|(&next, _)| next)
+                    .min_by_key(|&next| ranks[next]);
             }
         }
         tree

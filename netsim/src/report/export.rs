@@ -20,7 +20,7 @@ pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
 }
 
 /// Writes a CSV file. `head` has the column names, separated by commas.
-fn table(path: PathBuf, head: &str, rows: impl IntoIterator<Item = Vec<String>>) -> io::Result<()> {
+pub(crate) fn table(path: PathBuf, head: &str, rows: impl IntoIterator<Item = Vec<String>>) -> io::Result<()> {
     let mut file = csv::Writer::from_writer(File::create(path)?);
     file.write_record(head.split(','))?;
     for row in rows {

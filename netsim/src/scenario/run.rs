@@ -73,8 +73,12 @@ impl Run {
             true => world.start_settled(),
             false => world.start_all(),
         }
+        world.begin_recording();
         world.play(0, script.begin());
         world.end_warm_start();
+        if scenario.settled {
+            world.settle_if_recorded();
+        }
         let steps = std::mem::take(&mut scenario.steps);
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {

@@ -17,7 +17,7 @@ use std::time::Duration;
 const CONGESTION_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// A network has converged after this time without activity. It exceeds the longest retry delay.
-const QUIET_PERIOD: Duration = Duration::from_secs(6);
+pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 /// The extra time for a network that has missed its limit, so that all its events can still be judged.
 const EXTENDED_SETTLE_TIMEOUT: Duration = Duration::from_secs(10 * 60 * 60);

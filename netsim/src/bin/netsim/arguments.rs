@@ -42,9 +42,10 @@ pub(crate) enum Command {
     },
     /// Convert a topology file to a runnable scenario on standard output.
     ///
-    /// Reads GraphML (Topology Zoo, NetworkX, yEd), SNDlib, Rocketfuel, NetworkX JSON and CSV edge lists.
+    /// Reads the output of `enroute status --json`, spreadsheets of links as CSV, GraphML (Topology Zoo, NetworkX,
+    /// yEd), SNDlib, Rocketfuel and NetworkX JSON.
     Import {
-        /// The topology file.
+        /// The topology file, or - for standard input.
         file: PathBuf,
         /// The delay of links that have none in the file. Default: the median of the other links.
         #[arg(long, value_name = "MICROSECONDS")]
@@ -88,6 +89,12 @@ pub(crate) enum Command {
         /// run every combination.
         #[arg(long, value_name = "FIELD=VALUES")]
         set: Vec<String>,
+        /// Report the figures of `compare`, with a column for each routing scheme.
+        #[arg(long)]
+        schemes: bool,
+        /// Also write runs.csv and means.csv in this directory.
+        #[arg(long, value_name = "FOLDER")]
+        csv: Option<PathBuf>,
         /// Print the report as JSON.
         #[arg(long)]
         json: bool,
@@ -106,10 +113,17 @@ pub(crate) enum Command {
     },
     /// Compare Enroute's routing with flooding and with a shared spanning tree.
     ///
-    /// All three get the same workload and faults. The tree uses hop-by-hop covering, as SIENA does.
+    /// All three get the same workload and faults, and are counted from the first client on. The tree has its root at
+    /// the centre, and uses advertisements and hop-by-hop covering, as SIENA does.
     Compare {
         /// The scenario file (TOML).
         file: PathBuf,
+        /// Run this many consecutive seeds, and report means with confidence intervals.
+        #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+        seeds: Option<u64>,
+        /// Also write runs.csv and means.csv in this directory.
+        #[arg(long, value_name = "FOLDER")]
+        csv: Option<PathBuf>,
         /// Override the scenario's random seed.
         #[arg(long)]
         seed: Option<u64>,

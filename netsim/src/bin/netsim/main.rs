@@ -7,8 +7,8 @@ use clap::Parser;
 use enroute_netsim::fleet::{Plan, simulate};
 use enroute_netsim::import::Import;
 use enroute_netsim::{
-    Comparison, Difference, Explore, Explored, Extended, Findings, Ranking, Run, Scenario, ScenarioError, ScheduleKind,
-    Sweep, Swept, WideArea,
+    Difference, Explore, Explored, Extended, Findings, Ranking, Run, Scenario, ScenarioError, ScheduleKind, Study,
+    StudyOptions, Sweep, WideArea,
 };
 use serde::Serialize;
 use std::ffi::OsString;
@@ -59,14 +59,20 @@ fn main() -> ExitCode {
         Command::FailEach { file, brokers, seed, json, html } => {
             fail_each(&file, seed, brokers, html).map(|it| print(&it, json, it.is_good()))
         }
-        Command::Sweep { file, seeds, set, json } => {
-            sweep(&file, &Sweep { seeds, set }).map(|it| print(&it, json, it.is_good()))
+        Command::Sweep { file, seeds, set, schemes, csv, json } => {
+            let options = StudyOptions { first_seed: None, schemes };
+            study(&file, &Sweep { seeds, set }, options, csv).map(|it| print(&it, json, it.is_good()))
         }
         Command::Diff { first, second, json } => {
             diff(&first, &second).map(|it| print(&it, json, it.changes.is_empty()))
         }
-        Command::Compare { file, seed, json } => {
-            compare(&file, seed).map(|it| print(&it, json, it.complaints.is_empty()))
+        Command::Compare { file, seed, seeds, csv, json } => {
+            let sweep = Sweep { seeds: seeds.unwrap_or(1), set: Vec::new() };
+            let options = StudyOptions { first_seed: seed, schemes: true };
+            study(&file, &sweep, options, csv).map(|it| match it.first_comparison().filter(|_| seeds.is_none()) {
+                Some(only) => print(only, json, it.is_good()),
+                None => print(&it, json, it.is_good()),
+            })
         }
         Command::Siena { sites, objects, events, parties, seed, json } => {
             let wide = WideArea { sites, objects, events, parties, seed };
@@ -115,13 +121,6 @@ fn print(report: &(impl Display + Serialize), json: bool, is_good: bool) -> bool
     is_good
 }
 
-fn compare(file: &Path, seed: Option<u64>) -> Result<Comparison, Failure> {
-    let wrong = |error| Failure::Scenario { path: file.to_owned(), error };
-    let scenario = Scenario::read(file).map_err(wrong)?;
-    let seed = seed.unwrap_or(scenario.seed);
-    enroute_netsim::compare(scenario, seed).map_err(wrong)
-}
-
 /// Replaces the progress line, if standard error is a terminal. An empty text erases it.
 fn show_progress(text: impl Display) {
     if std::io::stderr().is_terminal() {
@@ -157,8 +156,13 @@ fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf
     Ok(failures)
 }
 
-fn sweep(file: &Path, sweep: &Sweep) -> Result<Swept, Failure> {
-    progress(|told| sweep.run(file, told)).map_err(|error| Failure::Scenario { path: file.to_owned(), error })
+fn study(file: &Path, sweep: &Sweep, options: StudyOptions, csv: Option<PathBuf>) -> Result<Study, Failure> {
+    // Fail before the runs rather than after them.
+    csv.clone().map_or(Ok(()), |folder| write(folder, |folder| std::fs::create_dir_all(folder)))?;
+    let study = progress(|told| Study::run(sweep, file, options, told));
+    let study = study.map_err(|error| Failure::Scenario { path: file.to_owned(), error })?;
+    csv.map_or(Ok(()), |folder| write(folder, |folder| study.write_csv(folder)))?;
+    Ok(study)
 }
 
 fn diff(first: &Path, second: &Path) -> Result<Difference, Failure> {

@@ -1,9 +1,9 @@
 //! Compares three routing schemes on one workload: flooding, a shared tree with hop-by-hop covering, and Enroute.
 //!
-//! The scenario runs normally. Its clients' requests are then replayed under the other schemes, with the same links,
-//! faults and detection times. Requests from before the first convergence use the links as they were at that
-//! convergence.
+//! The network starts without clients, and the scenario then runs normally. Its clients' requests are replayed under the
+//! other schemes, with the same links, faults and detection times. All schemes are counted from the first client on.
 
+mod centre;
 mod meter;
 mod replay;
 mod siena;
@@ -12,9 +12,10 @@ pub(crate) mod workload;
 
 pub use wide_area::{Point, WideArea, WideAreaReport};
 
-use crate::experiment::compare::workload::{Workload, WorkloadEntry};
+use crate::experiment::compare::workload::Workload;
+use crate::experiment::study::Figures;
 use crate::report::print::table;
-use crate::{Report, Run, Scenario, ScenarioError, Settle, World};
+use crate::{Report, Run, Scenario, ScenarioError, Settle, Step, World};
 use meter::Meter;
 use replay::Replay;
 use serde::Serialize;
@@ -30,7 +31,7 @@ pub struct Comparison {
     pub seed: u64,
     /// The number of brokers.
     pub brokers: usize,
-    /// The number of links that were up at the first convergence.
+    /// The number of links that were up when the first client arrived.
     pub links: usize,
     /// The number of published events.
     pub events: usize,
@@ -56,8 +57,7 @@ pub struct Scheme {
     /// The mean cost of an event's path to a receiving broker, divided by that of the shortest path in the intact
     /// network.
     pub stretch: f64,
-    /// The frame bytes of control messages. For Enroute these are all messages, and for the tree only those of
-    /// covering.
+    /// The frame bytes of control messages, from the first client on.
     pub control_bytes: u64,
     /// The number of events on the busiest link.
     pub busiest: u64,
@@ -76,41 +76,133 @@ pub struct Loss {
     pub lost: u64,
 }
 
+/// The subscription filters that brokers hold for other brokers.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct TableSize {
+    /// The sum over all brokers.
+    filters: u64,
+    /// The most at one broker.
+    largest: u64,
+}
+
+impl TableSize {
+    fn of(brokers: impl Iterator<Item = u64>) -> TableSize {
+        let add = |sum: TableSize, size| TableSize { filters: sum.filters + size, largest: sum.largest.max(size) };
+        brokers.fold(TableSize::default(), add)
+    }
+
+    fn peak(self, other: TableSize) -> TableSize {
+        TableSize { filters: self.filters.max(other.filters), largest: self.largest.max(other.largest) }
+    }
+}
+
+/// A [`Comparison`] with the figures that it has no field for.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Compared {
+    #[serde(flatten)]
+    pub(super) comparison: Comparison,
+    /// The largest tables of each scheme at any convergence.
+    tables: [TableSize; 3],
+    /// The broker at the root of the shared tree.
+    root: String,
+    /// The control bytes with which Enroute has built its topology, before the compared period.
+    start_bytes: u64,
+    /// The reasons why the figures may not be comparable.
+    pub(super) warnings: Vec<String>,
+}
+
+/// The steps whose traffic the other schemes have no model for.
+const ENROUTE_ONLY_STEPS: [&str; 10] = [
+    "subscribe-durably",
+    "create-from-start",
+    "consume-by-key",
+    "subscribe-since",
+    "start-reader",
+    "join",
+    "request",
+    "start-gateway",
+    "connect-device",
+    "edit-set",
+];
+
 /// Runs a scenario, and replays its workload under the other schemes.
 ///
 /// # Errors
 /// If the scenario is invalid.
 pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioError> {
-    let (report, world, Workload { asked, trips, .. }) = record(scenario, seed)?;
-    let first = asked.iter().find_map(|asked| match asked {
-        WorkloadEntry::Links(links) => Some(links.graph.clone()),
-        WorkloadEntry::Subscribe { .. }
-        | WorkloadEntry::Unsubscribe { .. }
-        | WorkloadEntry::Publish { .. }
-        | WorkloadEntry::Settled { .. } => None,
-    });
-    let (graph, homes) = (first.unwrap_or_else(|| world.net.graph_with_leaves()), world.clients.homes());
-    let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
-    let mut replay = Replay::new(&homes, &graph);
-    for asked in asked {
-        replay.take(asked);
-    }
-    let tree_bytes = replay.control_bytes();
+    Compared::run(scenario, seed).map(|(_, compared)| compared.comparison)
+}
 
-    let losses = report.settles.iter().map(|&Settle { step, expected, lost, .. }| Loss { step, expected, lost });
-    Ok(Comparison {
-        name: report.name,
-        seed,
-        brokers: report.brokers,
-        links: graph.neighbours.iter().map(BTreeMap::len).sum::<usize>() / 2,
-        events: replay.events,
-        schemes: [
-            replay.flooding.scheme("flooding", 0),
-            replay.tree.scheme("one shared tree, covering", tree_bytes),
-            Scheme { losses: losses.collect(), ..own },
-        ],
-        complaints: report.complaints,
-    })
+impl Compared {
+    /// Like [`compare()`], and also returns the report of the Enroute run.
+    pub(super) fn run(scenario: Scenario, seed: u64) -> Result<(Report, Compared), ScenarioError> {
+        let steps: Vec<String> = scenario.steps.iter().map(Step::name).collect();
+        let unmatched = ENROUTE_ONLY_STEPS.into_iter().filter(|name| steps.iter().any(|step| step == name));
+        let warnings = unmatched.map(|name| format!("only Enroute carries the traffic of `{name}` steps")).collect();
+        let (report, world, Workload { asked, trips, graph, start_bytes, tables, .. }) = record(scenario, seed)?;
+        let (names, homes) = (&world.settings.brokers, world.clients.homes());
+        let ranks = centre::ranks(&graph, names);
+        let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes() - start_bytes);
+        let mut replay = Replay::new(&homes, &graph, &ranks);
+        for asked in asked {
+            replay.take(asked);
+        }
+        let tree_bytes = replay.control_bytes();
+
+        let losses = report.settles.iter().map(|&Settle { step, expected, lost, .. }| Loss { step, expected, lost });
+        let comparison = Comparison {
+            name: report.name.clone(),
+            seed,
+            brokers: report.brokers,
+            links: graph.neighbours.iter().map(BTreeMap::len).sum::<usize>() / 2,
+            events: replay.events,
+            schemes: [
+                replay.flooding.scheme("flooding", 0),
+                replay.tree.scheme("one shared tree, covering", tree_bytes),
+                Scheme { losses: losses.collect(), ..own },
+            ],
+            complaints: report.complaints.clone(),
+        };
+        let root = names[ranks.iter().position(|&rank| rank == 0).unwrap_or(0)].clone();
+        let tables = [TableSize::default(), replay.tables, tables];
+        Ok((report, Compared { comparison, tables, root, start_bytes, warnings }))
+    }
+
+    /// The name and the figures of each scheme.
+    pub(super) fn figures(&self) -> Vec<(&'static str, Figures)> {
+        let figures = |(scheme, tables): (&Scheme, &TableSize)| {
+            let figures = vec![
+                ("deliveries", scheme.deliveries as f64),
+                ("lost", scheme.losses.iter().map(|loss| loss.lost).sum::<u64>() as f64),
+                ("links_per_event", scheme.crossings as f64 / self.comparison.events.max(1) as f64),
+                ("event_bytes", scheme.event_bytes as f64),
+                ("wasted_bytes", scheme.useless_bytes as f64),
+                ("control_bytes", scheme.control_bytes as f64),
+                ("stretch", scheme.stretch),
+                ("busiest_link_events", scheme.busiest as f64),
+                ("table_filters", tables.filters as f64),
+                ("largest_table", tables.largest as f64),
+            ];
+            (scheme.name, figures)
+        };
+        self.comparison.schemes.iter().zip(&self.tables).map(figures).collect()
+    }
+}
+
+impl fmt::Display for Compared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.comparison)?;
+        let cells = |(scheme, size): (&Scheme, &TableSize)| {
+            vec![scheme.name.to_owned(), size.filters.to_string(), size.largest.to_string()]
+        };
+        let lines: Vec<_> = self.comparison.schemes.iter().zip(&self.tables).map(cells).collect();
+        table(f, &["routing tables", "table filters", "largest table"], &lines)?;
+        writeln!(f, "\nThe root of the tree is {}. All schemes are counted from the first client on.", self.root)?;
+        if self.start_bytes > 0 {
+            writeln!(f, "Before that, Enroute sent {} bytes to build its topology.", self.start_bytes)?;
+        }
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "warning: {warning}"))
+    }
 }
 
 /// Runs a scenario and records its workload.

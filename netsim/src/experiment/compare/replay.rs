@@ -3,36 +3,44 @@
 //! Events take no time, and are lost at a dead link. As soon as the first end of that link detected the failure in the
 //! recorded run, all brokers use the remaining links.
 
+use super::TableSize;
 use super::meter::Meter;
 use super::siena::Siena;
 use crate::experiment::compare::workload::{EventTrace, Links, WorkloadEntry};
 use crate::oracle::paths::Graph;
 use enroute_broker::{BrokerId, EventFrame, EventId};
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 /// The state of both baseline schemes during a replay.
 pub(super) struct Replay<'a> {
     /// The broker of each client.
     homes: &'a [usize],
+    /// The brokers' ranks in the intact network. The tree keeps its root for as long as that is reachable.
+    ranks: &'a [usize],
     links: Links,
     subscriptions: Subscriptions,
     siena: Siena,
     pub(super) flooding: Meter,
     pub(super) tree: Meter,
+    /// The tree's largest tables at any convergence.
+    pub(super) tables: TableSize,
     /// The number of published events.
     pub(super) events: usize,
 }
 
 impl<'a> Replay<'a> {
     /// Starts a replay with all links intact.
-    pub(super) fn new(homes: &'a [usize], graph: &Graph) -> Replay<'a> {
+    pub(super) fn new(homes: &'a [usize], graph: &Graph, ranks: &'a [usize]) -> Replay<'a> {
         Replay {
             homes,
+            ranks,
+            tables: TableSize::default(),
             links: Links::whole(graph.clone()),
             subscriptions: Subscriptions::default(),
-            siena: Siena::new(graph),
+            siena: Siena::new(&graph.ranked_tree(ranks)),
             flooding: Meter::new(graph),
             tree: Meter::new(graph),
             events: 0,
@@ -56,20 +64,26 @@ impl<'a> Replay<'a> {
                     self.siena.replace(home, None, Some(&filter));
                 }
             }
-            WorkloadEntry::Publish { client, event } => self.publish(self.homes[client], &event),
+            WorkloadEntry::Publish { client, event } => self.publish(client, &event),
+            WorkloadEntry::Advertise { client, filters } => self.siena.advertise(client, self.homes[client], filters),
             WorkloadEntry::Links(links) if links == self.links => {}
             WorkloadEntry::Links(links) => {
-                self.siena = self.siena.rebuilt(&links.graph, self.subscriptions.iter());
+                if links.graph != self.links.graph {
+                    self.siena.repair(&links.graph.ranked_tree(self.ranks));
+                }
                 self.links = links;
             }
             WorkloadEntry::Settled { step } => {
                 self.flooding.settled(step);
                 self.tree.settled(step);
+                self.tables = self.tables.peak(TableSize::of(self.siena.table_sizes()));
             }
         }
     }
 
-    fn publish(&mut self, home: usize, event: &Event) {
+    fn publish(&mut self, client: usize, event: &Event) {
+        let home = self.homes[client];
+        self.siena.admit_publisher(client, home);
         self.events += 1;
         let (wanted, bytes) = (self.subscriptions.wanted(event), plain_frame(event));
         let flooded = flood(&self.links, home, &wanted, bytes);
@@ -90,11 +104,6 @@ impl Subscriptions {
         self.0.insert((client, name), (home, filter));
     }
 
-    /// The filters with their brokers.
-    fn iter(&self) -> impl Iterator<Item = (usize, &Filter)> {
-        self.0.values().map(|(home, filter)| (*home, filter))
-    }
-
     /// The number of matching clients at each broker that has any.
     pub(super) fn wanted(&self, event: &Event) -> BTreeMap<usize, u64> {
         let mut wanted = BTreeMap::new();
@@ -109,32 +118,31 @@ impl Subscriptions {
     }
 }
 
-/// The size of an event's frame with one destination, which is a lower bound for a scheme without destination lists.
+/// The size of an event's frame without destinations, which only Enroute needs.
 pub(super) fn plain_frame(event: &Event) -> u64 {
     let id = EventId { origin: BrokerId(u64::MAX), incarnation: 1 << 40, sequence: 1 << 20 };
     let frame = EventFrame {
         id,
         hop_limit: 16,
-        destinations: std::iter::once(BrokerId(u64::MAX)).collect(),
+        destinations: std::iter::empty::<BrokerId>().collect(),
         event: event.as_bytes().clone(),
     };
     enroute_wire::event_frame_size(&frame) as u64
 }
 
 /// Floods an event. Each broker forwards its first copy to all neighbours except the sender, even over dead links.
+/// That copy has come over the path with the lowest cost.
 fn flood(links: &Links, origin: usize, wanted: &BTreeMap<usize, u64>, bytes: u64) -> EventTrace {
     let mut trip = EventTrace { origin, ..EventTrace::default() };
     let neighbours = &links.graph.neighbours;
     let mut reached = vec![false; neighbours.len()];
-    reached[origin] = true;
-    let mut queue = VecDeque::from([(origin, origin)]);
-    while let Some((broker, from)) = queue.pop_front() {
-        trip.arrive(broker, wanted);
-        for &to in neighbours[broker].keys().filter(|&&to| to != from && links.carry(broker, to)) {
-            trip.crossings.push(([broker, to], bytes));
-            if !std::mem::replace(&mut reached[to], true) {
-                queue.push_back((to, broker));
-            }
+    let mut queue = BinaryHeap::from([Reverse((0, origin, origin))]);
+    while let Some(Reverse((distance, broker, from))) = queue.pop() {
+        trip.crossings.extend((broker != from).then_some(([from, broker], bytes)));
+        if !std::mem::replace(&mut reached[broker], true) {
+            trip.arrive(broker, wanted);
+            let next = neighbours[broker].iter().filter(|&(&to, _)| to != from && links.carry(broker, to));
+            queue.extend(next.map(|(&to, cost)| Reverse((distance + cost, to, broker))));
         }
     }
     trip

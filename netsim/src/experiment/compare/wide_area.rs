@@ -2,7 +2,7 @@
 //! number of interested parties subscribe, and the link traffic is counted (Carzaniga, Rosenblum, Wolf: Design and
 //! evaluation of a wide-area event notification service, 2001).
 //!
-//! All schemes have the same sites and links. SIENA's schemes use the shortest-path tree of the first site:
+//! All schemes have the same sites and links. SIENA's schemes use the shortest-path tree of the central site:
 //!
 //! - **centralised**: one server at the root receives all events and sends each party its own copy;
 //! - **hierarchical**: all events travel up to the root, and down to their subscribers;
@@ -13,7 +13,7 @@
 use super::meter::Meter;
 use super::replay::{Subscriptions, plain_frame};
 use super::siena::{Siena, message_bytes};
-use super::{Scheme, record};
+use super::{Scheme, centre, record};
 use crate::experiment::compare::workload::{EventTrace, Links, Workload, WorkloadEntry};
 use crate::experiment::in_parallel;
 use crate::oracle::paths::Graph;
@@ -115,10 +115,11 @@ impl WideArea {
     }
 
     fn point(&self, parties: usize) -> Result<Point, ScenarioError> {
-        let (report, world, Workload { asked, trips, .. }) = record(self.scenario(parties)?, self.seed)?;
-        let (graph, homes) = (world.net.graph_with_leaves(), world.clients.homes());
-        let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
-        let [centralised, hierarchical, peers] = SienaSchemes::new(&graph, &homes).take(asked);
+        let (report, world, Workload { asked, trips, graph, start_bytes, .. }) =
+            record(self.scenario(parties)?, self.seed)?;
+        let (tree, homes) = (graph.ranked_tree(&centre::ranks(&graph, &world.settings.brokers)), world.clients.homes());
+        let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes() - start_bytes);
+        let [centralised, hierarchical, peers] = SienaSchemes::new(&graph, tree, &homes).take(asked);
         Ok(Point { parties, schemes: [centralised, hierarchical, peers, own], complaints: report.complaints })
     }
 }
@@ -138,14 +139,14 @@ struct SienaSchemes<'a> {
 }
 
 impl<'a> SienaSchemes<'a> {
-    fn new(graph: &Graph, homes: &'a [usize]) -> SienaSchemes<'a> {
+    fn new(graph: &Graph, tree: Vec<Option<usize>>, homes: &'a [usize]) -> SienaSchemes<'a> {
         SienaSchemes {
             homes,
             links: Links::whole(graph.clone()),
-            tree: graph.shared_tree(),
             subscriptions: Subscriptions::default(),
-            hierarchy: Siena::hierarchical(graph),
-            peers: Siena::new(graph),
+            hierarchy: Siena::hierarchical(&tree),
+            peers: Siena::new(&tree),
+            tree,
             meters: [0, 1, 2].map(|_| Meter::new(graph)),
             central_bytes: 0,
         }
@@ -155,7 +156,10 @@ impl<'a> SienaSchemes<'a> {
         for asked in asked {
             match asked {
                 WorkloadEntry::Subscribe { client, name, filter } => self.subscribe(client, name, filter),
-                WorkloadEntry::Publish { client, event } => self.publish(self.homes[client], &event),
+                WorkloadEntry::Publish { client, event } => self.publish(client, &event),
+                WorkloadEntry::Advertise { client, filters } => {
+                    self.peers.advertise(client, self.homes[client], filters)
+                }
                 WorkloadEntry::Unsubscribe { .. } | WorkloadEntry::Links(_) | WorkloadEntry::Settled { .. } => {}
             }
         }
@@ -177,7 +181,9 @@ impl<'a> SienaSchemes<'a> {
         self.subscriptions.add(client, name, home, filter);
     }
 
-    fn publish(&mut self, origin: usize, event: &Event) {
+    fn publish(&mut self, client: usize, event: &Event) {
+        let origin = self.homes[client];
+        self.peers.admit_publisher(client, origin);
         let (wanted, bytes) = (self.subscriptions.wanted(event), plain_frame(event));
         let mut central = EventTrace { origin, ..EventTrace::default() };
         central.crossings.extend(self.up(origin).into_iter().map(|hop| (hop, bytes)));

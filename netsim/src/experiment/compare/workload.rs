@@ -1,9 +1,12 @@
 //! Records a run's requests, link changes and event paths for [`crate::compare()`].
 
-use crate::World;
+use super::TableSize;
 use crate::oracle::paths::Graph;
+use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
 use crate::world::clients::Client;
+use crate::world::convergence::QUIET_PERIOD;
 use crate::world::network::link::EndState;
+use crate::{Count, World};
 use enroute_broker::{EventFrame, EventId};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +23,11 @@ pub(crate) enum WorkloadEntry {
     Unsubscribe {
         client: usize,
         name: Arc<str>,
+    },
+    /// All advertisements of a client from now on.
+    Advertise {
+        client: usize,
+        filters: Vec<Filter>,
     },
     Publish {
         client: usize,
@@ -72,7 +80,12 @@ pub(crate) struct EventTrace {
 pub(crate) struct Workload {
     pub(crate) asked: Vec<WorkloadEntry>,
     pub(crate) trips: BTreeMap<EventId, EventTrace>,
-    /// The last recorded links. Recording starts at the first convergence.
+    /// The links of the started network, and the control bytes that its start has taken.
+    pub(super) graph: Graph,
+    pub(super) start_bytes: u64,
+    /// The largest tables at any convergence.
+    pub(super) tables: TableSize,
+    /// The last recorded links. Recording starts once the network has started.
     links: Option<Links>,
     /// Whether `links` is known to be current.
     links_are_current: bool,
@@ -95,21 +108,68 @@ impl Workload {
         trip.deliveries += 1;
     }
 
-    /// Records the end of a client's subscriptions with its connection.
+    /// Records the end of a client's subscriptions and advertisements with its connection.
     pub(crate) fn disconnected(&mut self, client: usize, gone: &Client) {
         let names = gone.subscriptions.keys().cloned();
         self.asked.extend(names.map(|name| WorkloadEntry::Unsubscribe { client, name }));
+        self.asked.push(WorkloadEntry::Advertise { client, filters: Vec::new() });
     }
 }
 
 impl World {
+    /// Lets a recorded network converge before its first client arrives. The compared period begins there, with the
+    /// links in place and all tables empty, so a warm start hides no subscription and a cold start adds no link state.
+    pub(crate) fn begin_recording(&mut self) {
+        if self.workload.is_some() {
+            self.end_warm_start();
+            self.settle_if_recorded();
+            let (graph, start_bytes) = (self.net.graph_with_leaves(), Count::sum(self.metrics.control.values()).bytes);
+            let links = Some(Links::whole(graph.clone()));
+            self.workload = Some(Workload { graph, start_bytes, links, ..Workload::default() });
+        }
+    }
+
+    /// Lets a recorded network converge outside the scenario's steps.
+    pub(crate) fn settle_if_recorded(&mut self) {
+        // A first `settle` step may allow a slow network much more than the default.
+        let (quiet, limit) = (self.net.propagation_time().max(QUIET_PERIOD), 60 * DEFAULT_SETTLE_TIMEOUT);
+        if self.workload.is_some() {
+            if let Err(unsettled) = self.settle(quiet, limit) {
+                self.complain(format!("before the first step: {unsettled}"));
+            }
+            // The run still needs a `settle` of its own.
+            self.oracle.settled = false;
+        }
+    }
+
+    /// Records the advertisements of a connected client.
+    pub(crate) fn note_advertisements(&mut self, client: usize) {
+        if let Some(workload) = self.workload.as_mut().filter(|_| self.clients[client].session.is_some()) {
+            let filters = self.clients[client].advertisements.values().cloned().collect();
+            workload.asked.push(WorkloadEntry::Advertise { client, filters });
+        }
+    }
+
     /// Records a convergence.
     pub(crate) fn note_settled(&mut self, step: usize) {
-        if let Some(workload) = &mut self.workload {
-            workload.links.get_or_insert_default();
-            self.note_links();
-            self.note(|| WorkloadEntry::Settled { step });
+        self.note_links();
+        let tables = self.workload.is_some().then(|| self.table_size());
+        if let Some((workload, tables)) = self.workload.as_mut().zip(tables) {
+            workload.tables = workload.tables.peak(tables);
+            workload.asked.push(WorkloadEntry::Settled { step });
         }
+    }
+
+    /// Counts the filters that the brokers hold for core brokers, for their leaves and for their parents.
+    fn table_size(&mut self) -> TableSize {
+        // The status grows with the network, so only the brokers at an uplink are asked for it.
+        let at_uplinks = BTreeSet::from_iter(self.net.edges.iter().filter(|it| it.uplink).flat_map(|it| it.hosts));
+        TableSize::of(self.hosts.iter_mut().enumerate().filter_map(|(number, host)| {
+            let core = host.core.as_mut()?;
+            let status = if at_uplinks.contains(&number) { core.status() } else { Default::default() };
+            let of_leaves: u64 = status.leaves.iter().map(|leaf| leaf.interest).sum();
+            Some(core.interest_held_and_told()[0] + of_leaves + status.uplink.map_or(0, |uplink| uplink.interest))
+        }))
     }
 
     /// Records the links if they have changed.

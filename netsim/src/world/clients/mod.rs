@@ -388,6 +388,7 @@ impl World {
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.insert(name.clone(), filter.clone());
         self.clients[client].publishes_anything = false;
+        self.note_advertisements(client);
         self.ask(client, PendingRequest::Advertisement { asked: self.now }, Command::Advertise { name, filter })
     }
 
@@ -396,6 +397,7 @@ impl World {
         self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.remove(&name);
+        self.note_advertisements(client);
         self.ask(client, PendingRequest::Advertisement { asked: self.now }, Command::Unadvertise { name })
     }
 
