@@ -139,9 +139,10 @@ impl World {
                     self.metrics.links[link].useless += 1;
                 }
             }
-            // A broker that has summarised filters sends more.
+            // A broker that has summarised filters sends more, and one that merges them inexactly receives more.
             let may_summarise = |host: &usize| self.hosts[*host].profile.remote_filter_bytes.is_some();
-            let is_exact = !once.iter().flatten().any(may_summarise);
+            let is_exact =
+                self.settings.config.merging.imperfect.is_none() && !once.iter().flatten().any(may_summarise);
             if !once.is_superset(&expected) || is_exact && once != expected || once.len() != event.crossings.len() {
                 let missing: Vec<_> = expected.difference(&once).collect();
                 let useless: Vec<_> = once.difference(&expected).collect();

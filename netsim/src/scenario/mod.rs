@@ -7,6 +7,7 @@ pub(crate) mod error;
 mod expressions;
 pub mod layout;
 pub(crate) mod link_plan;
+mod merging;
 mod mesh;
 pub(crate) mod names;
 pub(crate) mod parse;

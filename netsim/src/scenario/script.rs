@@ -354,6 +354,7 @@ impl Script {
             StepExt::CheckRegions { idle_ms } => {
                 simulator_only(move |world| world.check_regions(Duration::from_millis(idle_ms.into())))
             }
+            StepExt::MergeInexactly { .. } => simulator_only(|_| ()),
             StepExt::CheckSets {} => simulator_only(World::check_sets),
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
             StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),

@@ -39,7 +39,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         uplinks.extend((core..).zip(leaves.uplinks(core, &mut seeded(seed, "leaves"))));
         brokers.extend(leaves.names());
     }
-    let merging = MergingConfig { perfect: scenario.merge, imperfect: None };
+    let merging = MergingConfig { perfect: scenario.merge, imperfect: super::merging::budget(scenario)? };
     let mut links = topology.edges(&mut seeded(seed, "topology"))?;
     let mut clones = BTreeMap::new();
     brokers.extend(scenario.leaf_plans.iter().map(|leaf| leaf.name.clone()));

@@ -15,7 +15,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 39] = [
+pub(crate) const NAMES: [&str; 40] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -55,6 +55,7 @@ pub(crate) const NAMES: [&str; 39] = [
     "choose-links",
     "crash-gateways",
     "check-regions",
+    "merge-inexactly",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -481,6 +482,14 @@ pub enum StepExt {
         /// The idle time, in milliseconds. Default: 0.
         #[serde(default, skip_serializing_if = "crate::is_default")]
         idle_ms: u32,
+    },
+    /// Lets all brokers announce broader filters than their clients have, for the whole scenario.
+    #[non_exhaustive]
+    MergeInexactly {
+        /// The brokers' `merge_filters`.
+        filters: NonZeroUsize,
+        /// Their `merge_false_interest`. Default: 0.01.
+        false_interest: Option<f64>,
     },
 }
 
