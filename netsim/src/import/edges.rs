@@ -137,9 +137,8 @@ fn layout<'a>(rows: &'a [Row], parsed: &mut Parsed) -> Result<Layout<'a>, String
     }
     // A row of words above numbers is also a header.
     let is_measured = |row: &Row| row.cells.iter().skip(2).any(|cell| cell.starts_with(char::is_numeric));
-    let names_quantity =
-        across.iter().any(|cell| Quantity::of(cell).is_some()) && rest.iter().all(|it| it.is_number(1));
-    let has_header = !is_measured(first) && !rest.is_empty() && (rest.iter().any(is_measured) || names_quantity);
+    let heads_numbers = !first.is_number(1) && rest.iter().all(|row| row.is_number(1));
+    let has_header = !is_measured(first) && !rest.is_empty() && (rest.iter().any(is_measured) || heads_numbers);
     let body = if has_header { rest } else { rows };
     check_ends(has_header.then_some(first), body)?;
     if has_header {

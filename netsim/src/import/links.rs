@@ -180,7 +180,8 @@ impl Column<'_> {
                 None => invalid.push(format!("{cell:?} ({})", parsed.links[link].ends.join(" - "))),
             }
         }
-        if !invalid.is_empty() {
+        // A column of mere text is listed as unused.
+        if !invalid.is_empty() && self.cells.iter().any(|(_, cell)| cell.contains(char::is_numeric)) {
             notes.push(format!(
                 "ignored values of {heading:?} that are unreadable or out of range: {}",
                 some_of(&invalid)

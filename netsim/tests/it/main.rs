@@ -1,5 +1,6 @@
 //! Checks the network's invariants against the oracle, with fixed seeds.
 
+mod compare;
 mod compatibility;
 mod confirmations;
 mod crashes;
@@ -12,6 +13,7 @@ mod faults;
 mod filter_sets;
 mod fleet;
 mod groups;
+mod import;
 mod leaves;
 mod long_runs;
 #[cfg(unix)]
@@ -22,6 +24,7 @@ mod operations;
 mod ordinary;
 mod planning;
 mod random;
+mod recordings;
 mod replays;
 mod reports;
 mod scenarios;

@@ -4,23 +4,36 @@ import os
 from statistics import mean
 
 from .cells import markdown
-from .runner import Runner, table, table_in
+from .runner import Json, Runner, table, table_in
 
 STRATEGIES = {"flooding": "flooding", "one shared tree, covering": "shared tree", "enroute": "Enroute"}
 FLEET = "netsim/scenarios/fleet/sites.toml"
 
 
+def with_interval(figure: Json, unit: int, digits: int) -> str:
+    """Formats a mean, and its confidence interval unless that rounds to zero."""
+    value, within = figure["mean"] / unit, round((figure["within"] or 0) / unit, digits)
+    return f"{value:,.{digits}f}" + (f" ± {within:,.{digits}f}" if within else "")
+
+
 @table(is_timed=False)
 def crossings(run: Runner) -> list[str]:
+    columns = {
+        "links per event": ("links_per_event", 1, 2),
+        "stretch": ("stretch", 1, 2),
+        "events on the busiest link": ("busiest_link_events", 1, 0),
+        "event kB": ("event_bytes", 1000, 0),
+        "control kB": ("control_bytes", 1000, 1),
+        "table filters": ("table_filters", 1, 0),
+    }
     rows = []
     for scenario in ["january", "hundred"]:
-        report = run.simulation(f"compare netsim/scenarios/{scenario}.toml")
-        for scheme in report["schemes"]:
-            traffic = [f"{scheme['crossings'] / report['events']:.2f}", f"{scheme['event_bytes']:,}"]
-            paths = [f"{scheme['stretch']:.2f}", f"{scheme['control_bytes']:,}"]
-            rows.append([scenario, STRATEGIES[scheme["name"]], *traffic, *paths])
-    header = ["scenario", "strategy", "links per event", "event bytes", "stretch", "control bytes"]
-    return markdown(header, rows, labels=2)
+        report = run.simulation(f"compare netsim/scenarios/{scenario}.toml --seeds {run.size('5', '1')}")
+        for series in report["series"]:
+            means = {figure["what"]: figure for figure in series["means"]}
+            cells = [with_interval(means[name], unit, digits) for name, unit, digits in columns.values()]
+            rows.append([scenario, STRATEGIES[series["scheme"]], *cells])
+    return markdown(["scenario", "strategy", *columns], rows, labels=2)
 
 
 @table(is_timed=False)

@@ -51,7 +51,10 @@ impl Meter {
         let mut useful = BTreeSet::new();
         for &home in trip.homes.iter().filter(|&&home| home != trip.origin) {
             let way: Vec<[usize; 2]> = way(&from, trip.origin, home);
-            self.stretch(trip.origin, home, &way);
+            // An event that was fetched from a log has no recorded way.
+            if !way.is_empty() {
+                self.stretch(trip.origin, home, &way);
+            }
             useful.extend(way);
         }
         for (number, &(hop, bytes)) in trip.crossings.iter().enumerate() {

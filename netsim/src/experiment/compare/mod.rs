@@ -15,7 +15,8 @@ pub use wide_area::{Point, WideArea, WideAreaReport};
 use crate::experiment::compare::workload::Workload;
 use crate::experiment::study::Figures;
 use crate::report::print::table;
-use crate::{Report, Run, Scenario, ScenarioError, Settle, Step, World};
+use crate::{Report, Run, Scenario, ScenarioError, Settle, Step, Stream, World};
+use enroute_broker::Mode;
 use meter::Meter;
 use replay::Replay;
 use serde::Serialize;
@@ -125,6 +126,15 @@ const ENROUTE_ONLY_STEPS: [&str; 10] = [
     "edit-set",
 ];
 
+fn has_guarantee(step: &Step) -> bool {
+    match step {
+        Step::Publish { mode, .. } | Step::Replay { mode, .. } | Step::Traffic(Stream { mode, .. }) => {
+            *mode != Mode::BestEffort
+        }
+        _ => false,
+    }
+}
+
 /// Runs a scenario, and replays its workload under the other schemes.
 ///
 /// # Errors
@@ -138,7 +148,11 @@ impl Compared {
     pub(super) fn run(scenario: Scenario, seed: u64) -> Result<(Report, Compared), ScenarioError> {
         let steps: Vec<String> = scenario.steps.iter().map(Step::name).collect();
         let unmatched = ENROUTE_ONLY_STEPS.into_iter().filter(|name| steps.iter().any(|step| step == name));
-        let warnings = unmatched.map(|name| format!("only Enroute carries the traffic of `{name}` steps")).collect();
+        let mut warnings =
+            Vec::from_iter(unmatched.map(|name| format!("only Enroute carries the traffic of `{name}` steps")));
+        if scenario.steps.iter().any(has_guarantee) {
+            warnings.push("the other schemes send reliable and durable events as best-effort ones".into());
+        }
         let (report, world, Workload { asked, trips, graph, start_bytes, tables, .. }) = record(scenario, seed)?;
         let (names, homes) = (&world.settings.brokers, world.clients.homes());
         let ranks = centre::ranks(&graph, names);
