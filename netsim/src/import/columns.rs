@@ -64,6 +64,27 @@ const SUFFIXES: [&str; 25] = [
     "ppm",
 ];
 
+/// The names of the quantities, and the words that add nothing to them.
+const NAMES: &str = "delay latency roundtrip rtt ping length distance bandwidth capacity speed bitrate rate bw loss";
+const FILLERS: &str = "link label raw packet oneway time";
+
+/// Each direction precedes its own prefixes.
+const DIRECTIONS: &str = "upload download upstream downstream up down inbound outbound out ingress egress tx rx \
+                          forward fwd reverse rev return backward back atob btoa atoz ztoa ab ba az za";
+
+/// How well a heading fits its quantity, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fit {
+    /// As in `delay_ms` or `uplink_kbps`.
+    Plain,
+    /// As in `avg_delay_ms`.
+    Average,
+    /// As in `max_delay_ms`.
+    Qualified,
+    /// As in `Peak (Mbit/s)`.
+    Unnamed,
+}
+
 fn words(heading: &str) -> impl DoubleEndedIterator<Item = &str> {
     heading.split(|letter: char| !letter.is_alphanumeric() && letter != '/').filter(|word| !word.is_empty())
 }
@@ -87,6 +108,24 @@ impl Quantity {
             () if is_per_second() => Quantity::Rate,
             () => return None,
         })
+    }
+
+    /// How well a heading fits, and whether it names one direction of a link.
+    pub(super) fn fit(self, heading: &str) -> (Fit, bool) {
+        let is_unit = |word: &str| word.len() > 1 && self.unit(word).is_some();
+        let name: String =
+            words(heading).filter(|word| !is_unit(word)).map(plain).filter(|word| word != "in").collect();
+        let rest = words(NAMES).chain(words(FILLERS)).fold(name.clone(), |rest, word| rest.replace(word, ""));
+        let mut units = SUFFIXES.into_iter().filter(|&unit| is_unit(unit) || rest == unit);
+        let rest = units.find_map(|unit| rest.strip_suffix(unit)).unwrap_or(rest.as_str());
+        let undirected = words(DIRECTIONS).find_map(|way| rest.strip_prefix(way).or(rest.strip_suffix(way)));
+        let fit = match undirected.unwrap_or(rest) {
+            "" => Fit::Plain,
+            _ if !words(NAMES).any(|word| name.contains(word)) => Fit::Unnamed,
+            "avg" | "average" | "mean" | "median" => Fit::Average,
+            _ => Fit::Qualified,
+        };
+        (fit, undirected.is_some())
     }
 
     /// The size of a unit.
@@ -116,8 +155,9 @@ impl Quantity {
         if name == "linkspeedraw" {
             return self.unit("bit/s");
         }
+        let bracketed = heading.split(['(', '[']).skip(1).filter_map(|rest| rest.split([')', ']']).next());
         // The B of "Bandwidth A to B" is not a unit.
-        let words = words(heading).rev().filter(|word| self != Quantity::Rate || word.len() > 1);
+        let words = bracketed.chain(words(heading).rev()).filter(|word| self != Quantity::Rate || word.len() > 1);
         let suffixes = SUFFIXES.into_iter().filter(|unit| name.ends_with(unit));
         let suffixes = suffixes.filter(|unit| unit.len() > 1 || !is_verbatim && self != Quantity::Rate);
         // A slash may also precede the unit, as in `delay/s`.
@@ -129,6 +169,6 @@ impl Quantity {
 /// The bytes per second of a unit such as `Mbit/s`.
 fn rate(unit: &str) -> Option<f64> {
     // A multiple keeps one bit per second from being rounded to zero.
-    let thousand = format!("1000 {}", unit.replace("/sec", "/s"));
+    let thousand = format!("1000 {}", unit.replace("/sec", "/s").replace("Bps", "B/s"));
     parse_rate(&thousand).or_else(|| parse_rate(&thousand.to_lowercase())).map(|rate| rate as f64 / 1e3)
 }

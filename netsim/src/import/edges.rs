@@ -6,9 +6,22 @@ use super::rocketfuel;
 use enroute_input::files::declared_delimiter;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The accepted column names for the two ends. One of [`NOUNS`] may precede or follow them, as in `Site A`.
-const FROM: [&str; 9] = ["source", "from", "src", "a", "u", "start", "origin", "local", "1"];
-const TO: [&str; 11] = ["target", "to", "dst", "b", "v", "end", "destination", "dest", "remote", "z", "2"];
+/// The column names for the two ends, best first. One of [`NOUNS`] may precede or follow them, as in `Site A`.
+const ENDS: [[&str; 2]; 13] = [
+    ["from", "to"],
+    ["source", "target"],
+    ["source", "destination"],
+    ["source", "dest"],
+    ["src", "dst"],
+    ["src", "dest"],
+    ["origin", "destination"],
+    ["a", "b"],
+    ["a", "z"],
+    ["u", "v"],
+    ["1", "2"],
+    ["local", "remote"],
+    ["start", "end"],
+];
 const NOUNS: [&str; 11] = ["", "node", "site", "end", "broker", "host", "router", "city", "office", "location", "name"];
 
 const SEPARATORS: [u8; 4] = [b';', b'\t', b',', b'|'];
@@ -39,14 +52,16 @@ impl Row {
 
     /// The columns of the two ends, if this row is a header that names them.
     fn ends(&self) -> Option<[usize; 2]> {
-        let column = |names: &[&str]| {
+        let column = |name: &str| {
             let is_end = |heading: String| {
                 let rests = NOUNS.iter().flat_map(|noun| [heading.strip_prefix(noun), heading.strip_suffix(noun)]);
-                rests.flatten().any(|rest| names.contains(&rest))
+                rests.flatten().any(|rest| rest == name)
             };
             self.cells.iter().position(|cell| number(cell).is_none() && is_end(plain(cell)))
         };
-        Some([column(&FROM)?, column(&TO)?])
+        let unpaired = |side: usize| ENDS.iter().find_map(|pair| column(pair[side]));
+        let pair = ENDS.into_iter().find_map(|[from, to]| Some([column(from)?, column(to)?]));
+        pair.or_else(|| Some([unpaired(0)?, unpaired(1)?]))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Derives delays, capacities and loss rates from link attributes, and notes every attribute that it cannot use.
 
 use super::Import;
-use super::columns::Quantity;
+use super::columns::{Fit, Quantity};
 use super::parsed::{Parsed, first, number, some_of};
 use enroute_input::files::Decimal;
 use std::collections::BTreeMap;
@@ -15,6 +15,9 @@ const MAX_DISTANCE_KM: f64 = 20_040.0;
 /// The highest loss rate and the highest capacity that a scenario accepts.
 const MAX_LOSS: f64 = 0.5;
 const MAX_RATE: f64 = 9e15;
+
+/// From this size, a capacity without a unit can only be in bits per second.
+const MIN_BARE_RATE: f64 = 1e6;
 
 /// The known properties of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,6 +51,8 @@ impl Properties {
 struct Column<'a> {
     heading: &'a str,
     quantity: Quantity,
+    fit: Fit,
+    is_directional: bool,
     /// The size of the unit in its heading.
     unit: Option<f64>,
     /// The cells that have a value, with the indices of their links.
@@ -62,26 +67,23 @@ pub(super) fn properties(parsed: &mut Parsed, import: &Import) -> Vec<Properties
     let (columns, mut unused) = columns(parsed, import);
     let (decimal, mut notes) = (decimal(&columns), Vec::new());
     let mut links = vec![Properties::default(); parsed.links.len()];
-    let mut sources: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for column in &columns {
-        let (heading, mut property) = (format!("{:?}", column.heading), None);
-        for (link, value) in column.values(decimal, parsed, &mut notes) {
-            let none = Properties::default();
-            let (name, stated) = match column.quantity {
-                Quantity::Length if links[link].delay.is_some() => continue,
-                Quantity::Length => ("length", Properties { delay: Some(value * FIBRE_US_PER_KM), ..none }),
-                Quantity::Delay => ("delay", Properties { delay: Some(value), ..none }),
-                Quantity::RoundTrip => ("delay", Properties { delay: Some(value / 2.0), ..none }),
-                Quantity::Rate => ("capacity", Properties { bandwidth: Some(value), ..none }),
-                Quantity::Loss => ("loss", Properties { loss: Some(value), ..none }),
-            };
-            (property, links[link]) = (Some(name), links[link].worst(stated));
+    // Lengths come last, because they only replace missing delays.
+    for quantities in
+        [&[Quantity::Delay, Quantity::RoundTrip][..], &[Quantity::Rate], &[Quantity::Loss], &[Quantity::Length]]
+    {
+        let mut used: Vec<&Column<'_>> = Vec::new();
+        for column in columns.iter().filter(|column| quantities.contains(&column.quantity)) {
+            let fits = used.first().is_none_or(|best| best.fit == column.fit);
+            if fits && column.apply(column.values(decimal, parsed, &mut notes), &mut links) {
+                used.push(column);
+            } else {
+                unused.push(format!("{:?}", column.heading));
+            }
         }
-        property.map_or(&mut unused, |name| sources.entry(name).or_default()).push(heading);
-    }
-    for (property, headings) in sources.into_iter().filter(|(_, headings)| headings.len() > 1) {
-        let headings = headings.join(", ");
-        notes.push(format!("a link has one {property} for both directions, so it gets the worst of {headings}"));
+        if used.len() > 1 && used.iter().any(|column| column.is_directional) {
+            let headings = Vec::from_iter(used.iter().map(|column| format!("{:?}", column.heading))).join(", ");
+            notes.push(format!("a link is the same in both directions, so it gets the worst of {headings}"));
+        }
     }
     if !unused.is_empty() {
         let what = if parsed.headings.is_empty() { "link attributes" } else { "columns" };
@@ -101,7 +103,7 @@ fn keep_one_speed(attributes: &mut BTreeMap<String, String>) {
     }
 }
 
-/// The recognised columns, with lengths last because they only replace delays, and the headings of the others.
+/// The recognised columns, in order of preference, and the headings of the others.
 fn columns<'a>(parsed: &'a Parsed, import: &Import) -> (Vec<Column<'a>>, Vec<String>) {
     let mut cells: BTreeMap<&String, Vec<_>> = parsed.headings.keys().map(|name| (name, Vec::new())).collect();
     for (index, link) in parsed.links.iter().enumerate() {
@@ -118,9 +120,10 @@ fn columns<'a>(parsed: &'a Parsed, import: &Import) -> (Vec<Column<'a>>, Vec<Str
         };
         let given = || quantity.unit(import.unit.as_deref().filter(|_| quantity == Quantity::Rate)?);
         let unit = quantity.unit_in(heading, !parsed.headings.is_empty()).or_else(given);
-        columns.push(Column { heading, quantity, unit, cells });
+        let (fit, is_directional) = quantity.fit(heading);
+        columns.push(Column { heading, quantity, fit, is_directional, unit, cells });
     }
-    columns.sort_by_key(|column| column.quantity == Quantity::Length);
+    columns.sort_by_key(|column| (column.fit, column.is_directional, column.quantity == Quantity::RoundTrip));
     (columns, unused)
 }
 
@@ -143,12 +146,32 @@ fn decimal(columns: &[Column<'_>]) -> Option<Decimal> {
 }
 
 impl Column<'_> {
+    /// Gives the links their values, and returns whether any was used. Only a direction can worsen a known value.
+    fn apply(&self, values: Vec<(usize, f64)>, links: &mut [Properties]) -> bool {
+        let (none, mut is_used) = (Properties::default(), false);
+        for (link, value) in values {
+            let link = &mut links[link];
+            let (known, stated) = match self.quantity {
+                Quantity::Length => (link.delay, Properties { delay: Some(value * FIBRE_US_PER_KM), ..none }),
+                Quantity::Delay => (link.delay, Properties { delay: Some(value), ..none }),
+                Quantity::RoundTrip => (link.delay, Properties { delay: Some(value / 2.0), ..none }),
+                Quantity::Rate => (link.bandwidth, Properties { bandwidth: Some(value), ..none }),
+                Quantity::Loss => (link.loss, Properties { loss: Some(value), ..none }),
+            };
+            if known.is_none() || self.is_directional && self.quantity != Quantity::Length {
+                *link = link.worst(stated);
+                is_used = true;
+            }
+        }
+        is_used
+    }
+
     /// The values in the unit of the quantity, with the indices of their links.
     fn values(&self, decimal: Option<Decimal>, parsed: &Parsed, notes: &mut Vec<String>) -> Vec<(usize, f64)> {
         let (heading, mut guess) = (self.heading, None);
         let mut read = |text: &str| match [Decimal::Point, Decimal::Comma].map(|decimal| decimal.parse(text)) {
-            [Some(point), Some(comma)] if point != comma && !parsed.headings.is_empty() => {
-                let looks_like_comma = parsed.has_semicolons && text.contains(',');
+            [Some(point), Some(comma)] if point != comma && (!parsed.headings.is_empty() || text.contains(',')) => {
+                let looks_like_comma = (parsed.has_semicolons || self.quantity != Quantity::Rate) && text.contains(',');
                 let value = if decimal.map_or(looks_like_comma, |it| it == Decimal::Comma) { comma } else { point };
                 if decimal.is_none() && (parsed.has_semicolons || text.contains(',')) {
                     guess.get_or_insert_with(|| format!("{text} in {heading:?} is ambiguous, and is read as {value}"));
@@ -172,6 +195,7 @@ impl Column<'_> {
                 // Zero needs no unit. As a capacity, it means an unknown one.
                 ("", None, Some(0.0)) if self.quantity != Quantity::Rate => Some(1.0),
                 ("", None, Some(_)) => continue,
+                ("", _, Some(..MIN_BARE_RATE)) if self.quantity == Quantity::Rate && self.unit.is_none() => continue,
                 ("", ..) => usual,
                 _ => self.quantity.unit(unit),
             };
@@ -199,12 +223,14 @@ impl Column<'_> {
             Quantity::Length => "kilometres",
             Quantity::Loss if largest >= MAX_LOSS => "percent",
             Quantity::Loss => "probability",
-            // Such a large number can only be bits per second.
-            Quantity::Rate if largest >= 1e6 => "bit/s",
             Quantity::Rate => {
-                let count = numbers.len();
-                notes.push(format!("ignored {heading:?} of {count} links because it has no unit; set one with --unit"));
-                return None;
+                let count = numbers.iter().filter(|&&it| it < MIN_BARE_RATE).count();
+                if count > 0 {
+                    notes.push(format!(
+                        "ignored {heading:?} of {count} links because it has no unit; set one with --unit"
+                    ));
+                }
+                (largest >= MIN_BARE_RATE).then_some("bit/s")?
             }
         };
         notes.push(format!("{heading:?} is read as {unit}; to change that, add a unit to its name"));

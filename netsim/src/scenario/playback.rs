@@ -26,6 +26,9 @@ pub(crate) struct Playback {
 /// The key in [`Playback::clients`] for the events without a value.
 const NO_VALUE: &str = "";
 
+/// The key in [`Playback::clients`] that `client = "NAME"` stands for.
+const EVERY_EVENT: &str = "<every event>";
+
 /// Reads the clients by value, or the name of the only one.
 pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
     #[derive(Deserialize)]
@@ -35,7 +38,7 @@ pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTre
         ByValue(BTreeMap<String, String>),
     }
     Ok(match Written::deserialize(deserializer)? {
-        Written::One(client) => [(NO_VALUE.to_owned(), client)].into(),
+        Written::One(client) => [(EVERY_EVENT.to_owned(), client)].into(),
         Written::ByValue(clients) => clients,
     })
 }
@@ -43,6 +46,8 @@ pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTre
 impl Playback {
     /// Checks that the step says who publishes.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
+        let is_consistent = self.by.is_empty() || !self.clients.contains_key(EVERY_EVENT);
+        ensure(is_consistent, "`client` and `by` conflict in `replay`; remove `by`, or list `clients` for its values")?;
         let is_clear = !self.by.is_empty() || self.clients.len() == 1 || self.clients.contains_key(NO_VALUE);
         ensure(is_clear, "`replay` needs one `client`, or an attribute `by` and the `clients` for its values")
     }
@@ -88,10 +93,21 @@ impl Playback {
         let client = self.clients.get(&text).or_else(|| match value {
             _ if by.is_empty() => self.clients.values().next(),
             Some(ValueRef::String(_)) => None,
-            _ => self.clients.get(NO_VALUE),
+            _ => {
+                let equal = self.clients.iter().find(|(key, _)| is_same_number(key, &text));
+                equal.map(|(_, client)| client).or_else(|| self.clients.get(NO_VALUE))
+            }
         });
         let name = || if value.is_some() { format!("{by} = {text}") } else { format!("{by} IS NULL") };
         client.map(String::as_str).ok_or_else(|| ScenarioError::UnknownClient { name: name() })
+    }
+}
+
+/// Integers are compared exactly, because long ids may round to the same float.
+fn is_same_number(left: &str, right: &str) -> bool {
+    match (left.parse::<i64>(), right.parse::<i64>()) {
+        (Ok(left), Ok(right)) => left == right,
+        _ => left.parse::<f64>().is_ok_and(|left| right.parse::<f64>() == Ok(left)),
     }
 }
 

@@ -35,6 +35,9 @@ fn spreadsheets_describe_a_link_in_many_ways() {
         "sep=;\r\nOur WAN;;\r\n;;\r\n#;From;To;Delays;kBit/s;Loss %\r\n1;x;y;12,5;2.000;0,1\r\n;;;;;\r\n",
         "\tfrom\tto\tdelay/s\tspeed\tloss_pct\tTraffic (Mbps)\n0\tx\ty\t0.0125\t2 Mbps\t0.1\t1",
         "Office,Partner,Ping,Bandwidth,Loss\nx,y,25 ms,\"2,000 kbit/s\",0.1%",
+        "from,to,max_delay_ms,delay_ms,Avg load (Mbps),Peak (Mbit/s),bandwidth_mbps,loss\nx,y,300,12.5,1,1,2,0.001",
+        "local,remote,from,to,Latency (ms) EU-US,MBps,loss\np,q,x,y,12.5,0.25,0.001",
+        "from,to,Delay A to B,Delay B to A,Mbps,loss\nx,y,3,12.5,2,0.001",
         "from,to,delay_us,Mbps,loss\nx,y,12500,50,0\ny,x,9000,2,0.001",
     ] {
         assert_eq!(scenario(text, &["compression = \"auto\"", "keep_alive_ms = 1000"]).topology.links, link, "{text}");
@@ -51,6 +54,9 @@ fn nothing_is_dropped_or_guessed_silently() {
         ("from,to,Mbps\nx,y,50\ny,x,2", "the slower values: x - y"),
         ("from,to,up_kbps,down_kbps\nx,y,1,2", r#"the worst of "up_kbps", "down_kbps""#),
         ("from,to,bandwidth\nx,y,50", "--unit"),
+        ("from,to,bandwidth\nx,y,100\ny,z,1000000000", r#"ignored "bandwidth" of 1 links"#),
+        ("from,to,max_delay_ms,delay_ms\nx,y,300,5", r#"not used: "max_delay_ms""#),
+        ("from,to,delay\nx,y,\"1,250\"", "is read as 1.25"),
         ("from,to,loss\nx,y,2", "read as percent"),
         ("from,to,loss %\nx,y,90\ny,z,high", r#""90" (x - y), "high" (y - z)"#),
         ("from;to;kbps\nx;y;2.000", "ambiguous"),

@@ -33,6 +33,7 @@ fn every_format_is_replayed() {
 
 #[test]
 fn any_value_or_none_selects_the_publisher() {
+    assert_eq!(replay("site,c\n2.0,2.5\n", "by = 'site', clients = { '2.0' = 'p' }"), Ok(1));
     for fields in ["by = 'site', clients = { 7 = 'p' }", "by = 'site', clients = { '' = 'p' }", "clients = { x = 'p' }"]
     {
         assert_eq!(replay(LINES, fields), Ok(1), "{fields}");
@@ -44,6 +45,7 @@ fn errors_name_the_cause_and_the_line() {
     for (text, fields, words) in [
         (LINES, "by = 'site', clients = { 8 = 'p' }", "site = 7"),
         (LINES, "clients = { 7 = 'p', 8 = 's' }", "`by`"),
+        (LINES, "by = 'site', client = 'p'", "conflict"),
         (LINES, "gap_us = 1", "`client`"),
         ("at,c\n1357020001,1\n\n,2\n", "client = 'p', time = 'at'", "line 4: 'at'"),
         ("a,c\n1,2\n3\n", "client = 'p'", "line 3: the row has 1 cells"),
