@@ -43,8 +43,8 @@ pub(crate) fn tie_to_this_process(_: &mut Command) -> io::Result<()> {
     Ok(())
 }
 
-/// The requests to stop that this process gets: SIGINT and SIGTERM.
-pub struct StopSignals(#[cfg(unix)] [tokio::signal::unix::Signal; 2]);
+/// The requests to stop that this process gets: SIGINT, SIGTERM and, unless it is ignored, SIGHUP.
+pub struct StopSignals(#[cfg(unix)] [tokio::signal::unix::Signal; 2], #[cfg(unix)] Option<tokio::signal::unix::Signal>);
 
 impl StopSignals {
     /// Installs the handlers.
@@ -55,7 +55,8 @@ impl StopSignals {
         #[cfg(unix)]
         {
             use tokio::signal::unix::{SignalKind, signal};
-            Ok(StopSignals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
+            let hangup = if ignores_hangup() { None } else { Some(signal(SignalKind::hangup())?) };
+            Ok(StopSignals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?], hangup))
         }
         #[cfg(not(unix))]
         Err(io::Error::other(NEEDS_UNIX))
@@ -65,12 +66,22 @@ impl StopSignals {
     pub async fn recv(&mut self) -> bool {
         #[cfg(unix)]
         {
-            let [interrupt, terminate] = &mut self.0;
-            tokio::select! { _ = interrupt.recv() => true, _ = terminate.recv() => false }
+            let StopSignals([interrupt, terminate], hangup) = self;
+            tokio::select! {
+                _ = interrupt.recv() => true,
+                _ = terminate.recv() => false,
+                Some(()) = async { hangup.as_mut()?.recv().await } => false,
+            }
         }
         #[cfg(not(unix))]
         std::future::pending().await
     }
+}
+
+/// Whether SIGHUP is ignored, as under `nohup`. A child inherits that, and asking the system would need unsafe code.
+#[cfg(unix)]
+fn ignores_hangup() -> bool {
+    std::process::Command::new("sh").args(["-c", "kill -s HUP $$"]).output().is_ok_and(|it| it.status.success())
 }
 
 #[cfg(not(unix))]
@@ -104,17 +115,35 @@ pub(crate) fn private_directory(_: &str) -> io::Result<PathBuf> {
     Err(io::Error::other(NEEDS_UNIX))
 }
 
-/// Sends a signal to a child process.
 #[cfg(unix)]
-pub(crate) fn signal(child: &Child, signal: Signal) -> io::Result<()> {
-    let signal = match signal {
+fn native(signal: Signal) -> rustix::process::Signal {
+    match signal {
         Signal::Kill => rustix::process::Signal::KILL,
         Signal::Interrupt => rustix::process::Signal::INT,
         Signal::Terminate => rustix::process::Signal::TERM,
         Signal::Stop => rustix::process::Signal::STOP,
         Signal::Continue => rustix::process::Signal::CONT,
-    };
-    Ok(rustix::process::kill_process(pid(child)?, signal)?)
+    }
+}
+
+/// Sends a signal, if one is given, to a process group. Returns whether the group still has a member.
+#[cfg(unix)]
+pub(crate) fn signal_group(group: u32, signal: Option<Signal>) -> bool {
+    rustix::process::Pid::from_raw(group.cast_signed()).is_some_and(|group| match signal {
+        Some(signal) => rustix::process::kill_process_group(group, native(signal)).is_ok(),
+        None => rustix::process::test_kill_process_group(group).is_ok(),
+    })
+}
+
+#[cfg(not(unix))]
+pub(crate) fn signal_group(_: u32, _: Option<Signal>) -> bool {
+    false
+}
+
+/// Sends a signal to a child process.
+#[cfg(unix)]
+pub(crate) fn signal(child: &Child, signal: Signal) -> io::Result<()> {
+    Ok(rustix::process::kill_process(pid(child)?, native(signal))?)
 }
 
 #[cfg(not(unix))]

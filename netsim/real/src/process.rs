@@ -176,6 +176,11 @@ impl Process {
         self.child.try_wait()
     }
 
+    /// The whole log of a process that has exited.
+    pub(crate) async fn into_log(self) -> String {
+        self.log.end().await
+    }
+
     /// Kills the process and waits until it has exited.
     pub(crate) async fn kill(mut self) -> io::Result<()> {
         match self.ended()? {

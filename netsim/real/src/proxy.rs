@@ -13,14 +13,17 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
 /// The size of one read.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// The most chunks in flight in one direction, which is 1 MiB in total.
+/// The most bytes in flight in one direction.
+const MAX_BYTES: usize = 1 << 20;
+
+/// The default limit on the chunks in flight in one direction.
 const MAX_CHUNKS: usize = 64;
 
 /// The payload of a full TCP packet.
@@ -313,7 +316,8 @@ async fn pump(
 ) -> io::Result<()> {
     let ProxyState { wire, max_chunks, .. } = *control.borrow();
     let mut pacer = Pacer { control: control.clone(), direction, free: Instant::now() };
-    let (sender, mut chunks) = mpsc::channel::<(Instant, u32, Vec<u8>)>(max_chunks);
+    let room = &Semaphore::new(MAX_BYTES);
+    let (sender, mut chunks) = mpsc::channel::<(Instant, u32, Vec<u8>, SemaphorePermit<'_>)>(max_chunks);
     let reading = async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut random = seeded(wire.seed, "loss");
@@ -322,13 +326,15 @@ async fn pump(
             meter.lock().record_read(direction, length);
             let loss = control.borrow().wire(direction).loss;
             let trips = 1 + 2 * resent(&mut random, loss, length as u64) as u32;
-            if sender.send((Instant::now(), trips, buffer[..length].to_vec())).await.is_err() {
+            let sent = Instant::now();
+            let Ok(permit) = room.acquire_many(length as u32).await else { break };
+            if sender.send((sent, trips, buffer[..length].to_vec(), permit)).await.is_err() {
                 break;
             }
         }
     };
     let writing = async move {
-        while let Some((sent, trips, bytes)) = chunks.recv().await {
+        while let Some((sent, trips, bytes, _permit)) = chunks.recv().await {
             let mut rest = &bytes[..];
             while !rest.is_empty() {
                 let length = pacer.admit(sent, trips, rest.len()).await;
@@ -387,7 +393,7 @@ mod tests {
 
     /// A proxy, the target's listener, and both ends of a connection through the proxy.
     async fn through(wire: Wire) -> (Proxy, TcpListener, TcpStream, TcpStream) {
-        let proxy = Proxy::start(HERE, wire).await.expect("a free port");
+        let proxy = Proxy::with_capacity(HERE, wire, 1_024).await.expect("a free port");
         let listener = TcpListener::bind((HERE, 0)).await.expect("a free port");
         proxy.lead_to(listener.local_addr().expect("bound"));
         let near = TcpStream::connect(proxy.address()).await.expect("it listens");
@@ -473,6 +479,18 @@ mod tests {
             assert_eq!([proxy.forwarded(0), proxy.forwarded(1)], [0, 1]);
             fault(&proxy, Duration::ZERO);
             assert_eq!(read(&mut far).await.ok(), Some(1));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_bytes_in_flight_are_bounded() {
+        let (proxy, _listener, mut near, mut far) =
+            through(Wire { delay: Duration::from_millis(50), ..Wire::default() }).await;
+        tokio::spawn(async move { near.write_all(&vec![0; 3 * MAX_BYTES]).await });
+        let mut buffer = vec![0; CHUNK_BYTES];
+        for _ in 0..3 * MAX_BYTES / CHUNK_BYTES {
+            timeout(DEADLINE, far.read_exact(&mut buffer)).await.expect("in time").expect("open");
+            assert!(proxy.traffic().bytes - proxy.forwarded(0) <= (MAX_BYTES + CHUNK_BYTES) as u64);
         }
     }
 

@@ -68,12 +68,11 @@ impl StatusView<'_> {
         if let Some((_, (name, _))) = self.names.iter().find(|(place, _)| !self.statuses.contains_key(place)) {
             return Some(format!("{name} does not answer"));
         }
-        // News that is sent into a silent link does not spread, so only the links themselves can be checked meanwhile.
-        let is_spreading = !self.names.keys().any(|&place| self.holds_silent_link(place));
+        let exempt = self.behind_silent_links();
         self.names.iter().find_map(|(&place, (name, _))| {
             let why = self
                 .wrong_link(place)
-                .or_else(|| is_spreading.then(|| self.wrong_route(place))?)
+                .or_else(|| (!exempt.contains(&place)).then(|| self.wrong_route(place))?)
                 .or_else(|| (goal == Goal::Idle).then(|| self.activity(place))?)?;
             Some(format!("{name}: {why}"))
         })
@@ -83,8 +82,21 @@ impl StatusView<'_> {
         self.names.iter().find(|(_, it)| it.1 == id).map(|(&place, _)| place)
     }
 
-    fn holds_silent_link(&self, place: usize) -> bool {
-        self.statuses[&place].link_queues.iter().any(|it| self.silent.contains(&(place, it.neighbour.as_str())))
+    /// The brokers whose routes cannot be checked, because their news may be sent into a silent link. In the core, such
+    /// a link affects all brokers. An uplink affects only its leaf and those below it.
+    fn behind_silent_links(&self) -> BTreeSet<usize> {
+        let (mut leaves, mut downlinks) = (Vec::new(), BTreeSet::new());
+        for (&place, status) in self.statuses {
+            if status.broker.links.iter().any(|it| self.silent.contains(&(place, it.neighbour.as_str()))) {
+                return self.names.keys().copied().collect();
+            }
+            let Some(parent) = parent_id(status) else { continue };
+            downlinks.extend(self.place(parent).map(|parent| [parent, place]));
+            if self.silent.contains(&(place, parent)) {
+                leaves.push(place);
+            }
+        }
+        leaves.into_iter().flat_map(|leaf| reachable_from(&downlinks, leaf)).collect()
     }
 
     /// Whether a broker is in the core, or has intact uplinks that lead there.
@@ -283,6 +295,26 @@ mod tests {
         let names = [(0, ("first", "a")), (1, ("second", "b"))].into();
         let (uplinks, silent) = Default::default();
         StatusView { names, links: links.iter().copied().collect(), uplinks, silent, statuses }.unmet(Goal::Idle)
+    }
+
+    #[test]
+    fn only_a_silent_link_in_the_core_exempts_the_routes_of_the_core() {
+        let mut statuses = statuses();
+        let first = statuses.entry(0).or_default();
+        first.broker.brokers[1].interest = 1;
+        first.link_queues.resize_with(2, Default::default);
+        first.link_queues[1].neighbour = "leaf".to_owned();
+        let mut view = StatusView {
+            names: [(0, ("first", "a")), (1, ("second", "b"))].into(),
+            links: [[0, 1], [1, 0]].into(),
+            uplinks: BTreeSet::new(),
+            silent: [(0, "leaf")].into(),
+            statuses: &statuses,
+        };
+        assert!(view.unmet(Goal::Routes).is_some_and(|why| why.contains("announced 2 filters")));
+        view.links.clear();
+        view.silent.extend([(0, "b"), (1, "a")]);
+        assert_eq!(view.unmet(Goal::Routes), None);
     }
 
     #[test]

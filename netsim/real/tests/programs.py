@@ -49,9 +49,9 @@ class Programs(unittest.TestCase):
         done = self.netsim("do", *line.split(), code=code)
         return done.stderr if code else done.stdout
 
-    def up(self, *words: str, **options: Any) -> tuple[subprocess.Popen[bytes], Any]:
+    def up(self, *words: str, broker: str = BROKER[1], **options: Any) -> tuple[subprocess.Popen[bytes], Any]:
         """Starts a network, and returns it with the first line of its output."""
-        command = [NETSIM, "up", "--json", *BROKER, *words]
+        command = [NETSIM, "up", "--json", "--enroute", broker, *words]
         quiet = subprocess.DEVNULL
         process = subprocess.Popen(command, stdin=quiet, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **options)
         self.addCleanup(process.communicate)
@@ -130,6 +130,40 @@ class Programs(unittest.TestCase):
             process.send_signal(number)
             self.assertEqual(process.wait(DEADLINE), 128 + number)
         self.assertEqual(list(self.folder.glob("*/*")), [])
+
+    def test_a_step_has_an_effect_or_is_refused(self) -> None:
+        _, network = self.up("line", "a", "b")
+        self.do("slow a b --control-us 1000")
+        self.assertEqual(json.loads(self.do("status --json"))["links"][0]["state"], ["slow", "slow"])
+        [before] = status(network["brokers"]["b"])["link_queues"]
+        self.do("restart a")
+        self.assertNotEqual(status(network["brokers"]["b"])["link_queues"][0]["link"], before["link"])
+        self.do("freeze a")
+        self.assertIn("is frozen", self.do("restart a", code=2))
+        self.do("crash a")
+        self.assertIn("is down", self.do("freeze a", code=2))
+
+    def test_a_broker_that_dies_is_a_failure(self) -> None:
+        wrapper = self.folder / "broker"
+        wrapper.write_text(f'#!/bin/sh\necho $$ >"$0.pid"\necho last words >&2\nexec "{BROKER[1]}" "$@" 2>/dev/null\n')
+        wrapper.chmod(0o755)
+        process, _ = self.up("line", "1", broker=str(wrapper))
+        os.kill(int(wrapper.with_suffix(".pid").read_text()), signal.SIGKILL)
+        self.do("settle")
+        process.terminate()
+        self.assertEqual(process.wait(DEADLINE), 1)
+        assert process.stderr
+        self.assertIn(b"last words", process.stderr.read())
+
+    def test_a_signal_ends_the_children_of_the_command(self) -> None:
+        # The tests themselves may run under nohup.
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_DFL))
+        script = 'trap "wait; exit 3" TERM; tail -f "$NETSIM_NETWORK" & wait'
+        for number in [signal.SIGTERM, signal.SIGHUP]:
+            process, _ = self.up("line", "1", "--", "sh", "-c", script)
+            process.send_signal(number)
+            self.assertEqual(process.wait(DEADLINE), 3)
+            self.assertEqual(list(self.folder.glob("*/*")), [])
 
     def test_no_process_survives_sigkill(self) -> None:
         # Every descendant inherits the pipe, so it ends with the last of them.

@@ -30,6 +30,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of a status request. A broker that is killed or stopped meanwhile never replies.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait for the end of a dead broker's log, which the child of a wrapper script may keep open.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most brokers that start at the same time.
 const PARALLEL_STARTS: usize = 16;
 /// The file beside the brokers' directories in which a run lists its steps.
@@ -392,6 +394,14 @@ impl Network {
             }
         }
         Ok(ended)
+    }
+
+    /// Marks a broker that has exited by itself as down, and returns its log.
+    pub(crate) async fn reap(&mut self, broker: usize) -> String {
+        let Some(process) = self.brokers[broker].process.take() else { return String::new() };
+        self.brokers[broker].frozen = false;
+        self.note_exit(broker);
+        timeout(LOG_TIMEOUT, process.into_log()).await.unwrap_or_default()
     }
 
     /// The number of connections that have been reset, on all links.

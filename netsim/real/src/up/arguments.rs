@@ -26,7 +26,7 @@ pub(super) enum Arguments {
     /// Start a network of real brokers on loopback, for your own programs and tests.
     ///
     /// With a command, the network lasts until that ends, and netsim exits with its code. Without one, it lasts until
-    /// Ctrl-C. Exits with 2 if the network cannot be started.
+    /// Ctrl-C, and exits with 1 if a broker has died. Exits with 2 if the network cannot be started.
     #[command(after_help = UP_EXAMPLES, arg_required_else_help = true)]
     Up(Up),
     /// Cause or repair a fault in a network that `netsim up` has started.
@@ -113,7 +113,7 @@ pub(super) enum Order {
     Crash(Broker),
     /// Stop a broker cleanly.
     Stop(Broker),
-    /// Start a crashed or stopped broker again, with its data and its ports.
+    /// Start a broker again, with its data and its ports. A running one is first stopped cleanly.
     Restart(Broker),
     /// Start all crashed and stopped brokers again.
     RestartAll,
@@ -159,6 +159,9 @@ pub(super) struct Impairment {
     /// The same in microseconds, as a scenario has it. It also delays control messages.
     #[arg(long, value_name = "US", conflicts_with = "delay_ms", value_parser = value_parser!(u64).range(..60_000_000))]
     pub(super) events_us: Option<u64>,
+    /// Like --events-us. A real link is one connection, so the longer of the two delays all of it.
+    #[arg(long, value_name = "US", conflicts_with = "delay_ms", value_parser = value_parser!(u64).range(..60_000_000))]
+    pub(super) control_us: Option<u64>,
     /// Bytes per second, or a rate such as '256 kbit/s'.
     #[arg(long, value_name = "RATE", value_parser = bandwidth)]
     pub(super) bandwidth: Option<u64>,

@@ -2,14 +2,15 @@
 
 use super::Failure;
 use crate::StopSignals;
-use crate::platform::{Signal, exit_code, signal};
+use crate::network::POLL_INTERVAL;
+use crate::platform::{Signal, exit_code, signal, signal_group};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 /// The time for which the command can clean up after a signal. The network still runs meanwhile.
 const GRACE: Duration = Duration::from_secs(10);
@@ -23,21 +24,43 @@ pub(super) async fn run(
 ) -> Result<u8, Failure> {
     let mut command = Command::new(program);
     command.args(arguments).envs(variables).envs(search_path().map(|path| ("PATH", path))).kill_on_drop(true);
+    // A process group lets signals reach the command's children, but only the foreground group can read a terminal.
+    let has_group = !io::stdin().is_terminal();
+    #[cfg(unix)]
+    if has_group {
+        command.process_group(0);
+    }
     let mut child = command.spawn().map_err(|error| Failure {
         message: format!("cannot run {}: {error}", program.display()),
         code: if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 },
     })?;
+    let group = child.id().filter(|_| has_group);
+    let tell_group = |signal: Option<Signal>| group.is_some_and(|group| signal_group(group, signal));
     let is_interrupt = tokio::select! {
         status = child.wait() => return Ok(exit_code(status?)),
         is_interrupt = signals.recv() => is_interrupt,
     };
-    // A terminal sends Ctrl-C to the command too, and a second one would interrupt its cleanup.
-    if !(is_interrupt && io::stdin().is_terminal()) {
-        signal(&child, if is_interrupt { Signal::Interrupt } else { Signal::Terminate })?;
+    if has_group {
+        tell_group(Some(if is_interrupt { Signal::Interrupt } else { Signal::Terminate }));
+    } else if !is_interrupt {
+        // A terminal sends Ctrl-C to the command too, and a second one would interrupt its cleanup.
+        signal(&child, Signal::Terminate)?;
     }
-    tokio::select! {
-        _ = child.wait() => {}
-        _ = timeout(GRACE, signals.recv()) => child.kill().await?,
+    let ended = async {
+        let _ = child.wait().await;
+        let mut ticks = interval(POLL_INTERVAL);
+        while tell_group(None) {
+            ticks.tick().await;
+        }
+    };
+    let has_ended = tokio::select! {
+        () = ended => true,
+        _ = timeout(GRACE, signals.recv()) => false,
+    };
+    if !has_ended {
+        tell_group(Some(Signal::Kill));
+        // The command itself may have exited already.
+        let _ = child.start_kill();
     }
     Ok(exit_code(child.wait().await?))
 }

@@ -28,6 +28,9 @@ use tokio::time::{MissedTickBehavior, interval};
 /// The time that the brokers have to find each other.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The number of lines that are shown from the log of a broker that has died.
+const LOG_LINES: usize = 20;
+
 /// The message and the exit code of a command that has failed.
 #[derive(Debug, Serialize, Deserialize)]
 struct Failure {
@@ -80,7 +83,7 @@ async fn up(arguments: Up) -> Result<u8, Failure> {
     let folder = std::path::absolute(arguments.keep.clone().unwrap_or_else(|| entry.folder.join("brokers")))?;
     let settings = Settings { program, folder, seed: plan.layout.settings.seed, namespaces: false };
     let network = setup::network(&plan.scenario, &plan.layout, settings).await?;
-    let mut host = Host { network, plan, entry };
+    let mut host = Host { network, plan, entry, has_lost_broker: false };
     let result = host.run(&arguments, &mut listener, &mut signals).await;
     // The ports are free, and nothing writes to the directory, before it is removed and the command returns.
     for broker in 0..host.network.brokers() {
@@ -94,6 +97,8 @@ struct Host {
     network: Network,
     plan: Plan,
     entry: Entry,
+    /// Whether a broker has ever exited by itself.
+    has_lost_broker: bool,
 }
 
 impl Host {
@@ -116,11 +121,13 @@ impl Host {
             let _ = io::stderr().write_all(text.as_bytes());
             command::run(program, words, description.variables(), signals).await
         };
-        tokio::select! {
+        let result: Result<u8, Failure> = tokio::select! {
             biased;
             code = lifetime => code,
             Err(error) = self.serve(listener) => Err(error.into()),
-        }
+        };
+        self.report_exits().await?;
+        result.map(|code| if self.has_lost_broker && arguments.command.is_empty() { 1 } else { code })
     }
 
     async fn start(&mut self) -> Result<(), RealError> {
@@ -154,7 +161,7 @@ impl Host {
 
     /// Returns the text for the caller to print.
     async fn execute(&mut self, order: &Order) -> Result<String, Failure> {
-        for change in order.changes(&self.plan.layout)? {
+        for change in order.changes(&self.plan.layout, &self.network)? {
             self.network.apply(&change).await?;
         }
         Ok(match order {
@@ -165,13 +172,21 @@ impl Host {
         })
     }
 
+    /// Shows the end of each dead broker's log, because the file is deleted with the network.
+    async fn report_exits(&mut self) -> Result<(), RealError> {
+        for (broker, status) in self.network.ended()? {
+            self.has_lost_broker = true;
+            note(&format!("broker {} has exited unexpectedly ({status})", self.network.name(broker)));
+            let log = self.network.reap(broker).await;
+            let lines: Vec<&str> = log.lines().collect();
+            note(&format!("its log ends with:\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")));
+        }
+        Ok(())
+    }
+
     /// Reports the brokers that have exited, and answers the callers whose wait is over.
     async fn poll(&mut self, waiting: &mut Vec<(Streak, Caller)>) -> Result<(), RealError> {
-        for (broker, status) in self.network.ended()? {
-            let (name, log) = (self.network.name(broker), self.network.plan(broker).folder.join("log"));
-            note(&format!("broker {name} has exited unexpectedly ({status}); see {}", log.display()));
-            self.network.kill(broker).await?;
-        }
+        self.report_exits().await?;
         if waiting.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use super::Failure;
 use super::arguments::{Direction, Order};
 use super::description::keys;
-use crate::network::{Change, Way};
+use crate::network::{Change, Network, Way};
 use crate::proxy::Slowness;
 use crate::status::Goal;
 use enroute_netsim::layout::Layout;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Order {
-    pub(super) fn changes(&self, layout: &Layout) -> Result<Vec<Change>, Failure> {
+    pub(super) fn changes(&self, layout: &Layout, network: &Network) -> Result<Vec<Change>, Failure> {
         let heal = |way| [Change::Heal(way), Change::Stall(way, Some(Duration::ZERO))];
         Ok(match self {
             Order::Cut(link) => ways(layout, link)?.map(Change::Cut).collect(),
@@ -21,7 +21,10 @@ impl Order {
                 vec![Change::Partition { groups: partition(layout, groups)?, one_way: *one_way }]
             }
             Order::Slow { link, by } => {
-                let delay = by.delay_ms.map(Duration::from_millis).or(by.events_us.map(Duration::from_micros));
+                let delay = by
+                    .delay_ms
+                    .map(Duration::from_millis)
+                    .or(by.events_us.max(by.control_us).map(Duration::from_micros));
                 let slowness = Slowness { delay: delay.unwrap_or_default(), bandwidth: by.bandwidth, loss: by.loss };
                 ways(layout, link)?.map(|way| Change::Slow(way, slowness)).collect()
             }
@@ -30,10 +33,16 @@ impl Order {
             }
             Order::Crash(it) => vec![Change::Crash(broker(layout, &it.broker)?)],
             Order::Stop(it) => vec![Change::Stop(broker(layout, &it.broker)?)],
-            Order::Restart(it) => vec![Change::Restart(broker(layout, &it.broker)?)],
+            Order::Restart(it) => {
+                let place = broker(layout, &it.broker)?;
+                if network.runs(place) && !network.serves(place) {
+                    return Err(format!("'{}' is frozen; `thaw` or `crash` it first", it.broker).into());
+                }
+                vec![Change::Stop(place), Change::Restart(place)]
+            }
             Order::RestartAll => (0..layout.settings.brokers.len()).map(Change::Restart).collect(),
-            Order::Freeze(it) => vec![Change::Freeze(broker(layout, &it.broker)?)],
-            Order::Thaw(it) => vec![Change::Thaw(broker(layout, &it.broker)?)],
+            Order::Freeze(it) => vec![Change::Freeze(running(layout, network, &it.broker)?)],
+            Order::Thaw(it) => vec![Change::Thaw(running(layout, network, &it.broker)?)],
             Order::Settle | Order::Status { .. } | Order::Env => Vec::new(),
         })
     }
@@ -59,6 +68,12 @@ fn broker(layout: &Layout, name: &str) -> Result<usize, Failure> {
         let place = keys(brokers).iter().position(|key| key == name);
         place.ok_or_else(|| format!("{error}; the network has {}", list(layout, 0..brokers.len())).into())
     })
+}
+
+/// Finds a broker that has a process.
+fn running(layout: &Layout, network: &Network, name: &str) -> Result<usize, Failure> {
+    let place = broker(layout, name)?;
+    if network.runs(place) { Ok(place) } else { Err(format!("'{name}' is down; `restart` it first").into()) }
 }
 
 /// The links between two brokers. Two leaves that list each other have two.
