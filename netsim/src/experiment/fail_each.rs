@@ -124,18 +124,18 @@ impl Ranking {
         let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
         let place = place
             .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
-        let (whole, intact) = run(scenario.clone(), seed)?;
+        let (whole, intact) = run(&scenario, seed, None)?;
         progress(1, cases.len() + 1);
         let after_ms = duration_us(&whole, place) / 4_000;
         let fail = |number: usize| {
-            let (mut scenario, (what, cut_off)) = (scenario.clone(), cases[number].clone());
+            let (what, cut_off) = cases[number].clone();
             let step = match &what[..] {
                 [from, to] => Step::Cut { link: [from.clone(), to.clone()] },
                 broker => Step::Crash { broker: broker.concat() },
             };
-            scenario.steps.insert(place, Step::Later { after_ms, step: Box::new(step) });
+            let step = Step::Later { after_ms, step: Box::new(step) };
             // The report is not kept, because it is about as large as its network.
-            let (report, deliveries) = run(scenario, seed)?;
+            let (report, deliveries) = run(&scenario, seed, Some((place, step)))?;
             let mut failure = Failure::of(what, cut_off, &report);
             if failure.lost <= whole.total.lost() {
                 // These losses also occur without the failure.
@@ -161,8 +161,9 @@ impl Ranking {
     }
 }
 
-fn run(scenario: Scenario, seed: u64) -> Result<(Report, Deliveries), ScenarioError> {
-    let mut run = Run::new(scenario, seed)?;
+fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result<(Report, Deliveries), ScenarioError> {
+    let mut run = Run::new(scenario.clone(), seed)?;
+    run.injected = failure;
     run.world.metrics.latency.subscribers = Some(Deliveries::new());
     run.run_and_keep().map(|(report, world)| (report, world.metrics.latency.subscribers.unwrap_or_default()))
 }
@@ -339,6 +340,8 @@ mod tests {
         let [worst, others @ ..] = &failures.failures[..] else { panic!("{failures}") };
         assert_eq!((worst.name().as_str(), &worst.cut_off[..]), ("c - d", &["d".to_owned()][..]), "{failures}");
         assert_eq!(others.len(), 3);
+        let expected = failures.whole.total.expected;
+        assert!(others.iter().all(|it| it.expected == expected), "all runs must have the same traffic: {failures}");
         assert!(worst.lost > 0 && others.iter().all(|it| it.cut_off.is_empty() && it.lost < worst.lost), "{failures}");
         assert_eq!(failures.whole.total.lost(), 0);
         let brokers = fail_each(scenario, 1, true, |_, _| {}).expect("a good scenario");

@@ -7,6 +7,7 @@ use enroute_filter::{Event, Timestamp, ValueRef};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 /// The parameters of [`crate::Step::Replay`].
@@ -46,6 +47,11 @@ pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTre
 impl Playback {
     /// Checks that the step says who publishes.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
+        if self.speed.is_some() && self.time.is_none() {
+            // Released scenarios may have this, so it is not refused.
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| eprintln!("netsim: `replay` ignores `speed` unless `time` names an attribute"));
+        }
         let is_consistent = self.by.is_empty() || !self.clients.contains_key(EVERY_EVENT);
         ensure(is_consistent, "`client` and `by` conflict in `replay`; remove `by`, or list `clients` for its values")?;
         let is_clear = !self.by.is_empty() || self.clients.len() == 1 || self.clients.contains_key(NO_VALUE);
@@ -66,7 +72,12 @@ impl Playback {
             let missing = || ScenarioError::Events {
                 path: self.file.clone(),
                 line: *line,
-                reason: format!("'{attribute}' is missing or is not a valid time"),
+                reason: match event.get(attribute) {
+                    None => format!("the event has no attribute '{attribute}'"),
+                    Some(_) => {
+                        format!("'{attribute}' is neither a Unix time nor one with a zone: 2026-01-31T10:00:00Z")
+                    }
+                },
             };
             Ok((moment(event.get(attribute)).ok_or_else(missing)?, event))
         };

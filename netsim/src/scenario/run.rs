@@ -10,6 +10,9 @@ pub struct Run {
     seed: u64,
     pub(crate) world: World,
     script: Script,
+    /// A further step, and the number of the step before which it runs. Inserting it would renumber the later steps,
+    /// which would change their random draws.
+    pub(crate) injected: Option<(usize, Step)>,
 }
 
 impl Run {
@@ -31,7 +34,7 @@ impl Run {
         if scenario.publish_on_answers {
             world.publish_on_answers();
         }
-        Ok(Run { scenario, seed, world, script })
+        Ok(Run { scenario, seed, world, script, injected: None })
     }
 
     /// The network, for traces and progress.
@@ -68,7 +71,7 @@ impl Run {
 
     /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
-        let Run { mut scenario, seed, mut world, mut script } = self;
+        let Run { mut scenario, seed, mut world, mut script, mut injected } = self;
         match scenario.settled {
             true => world.start_settled(),
             false => world.start_all(),
@@ -83,6 +86,9 @@ impl Run {
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {
             moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
+            if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
+                world.play(number, script.read(number, injected)?);
+            }
             match step {
                 Step::Settle { within_ms: None } => world.settle_at(number, None),
                 Step::Wait { .. } | Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) => {
