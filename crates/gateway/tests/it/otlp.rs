@@ -140,6 +140,8 @@ async fn statuses_and_errors_follow_the_specification() {
     for (headers, empty) in [(PROTOBUF, ""), (JSON, ""), (JSON, "{}"), (JSON, r#"{"resourceLogs":[{}]}"#)] {
         assert_eq!(site.call(LOGS, headers, empty).await.status, 200);
     }
+    let other = site.call(LOGS, JSON, r#"{"message":"not OTLP"}"#).await;
+    assert!(other.status == 200 && other.body.contains("nothing was published"), "{other:?}");
     let records = |count| request(vec![json!({}); count].into());
     for (header, body, status) in [
         ("", "[]".into(), 400),

@@ -104,6 +104,13 @@ pub(super) fn split(encoding: Encoding, body: &Bytes, reservation: &mut Reservat
     Ok(groups)
 }
 
+/// Whether a body is a JSON object that has members, but not the one of a request.
+pub(super) fn is_other_json(encoding: Encoding, body: &[u8]) -> bool {
+    matches!(encoding, Encoding::Json)
+        && body.contains(&b':')
+        && json::<JsonRequest<IgnoredAny>>(body).is_ok_and(|request| request.resource_logs.is_none())
+}
+
 impl Level {
     fn open_protobuf(self, bytes: &Bytes, reservation: &mut Reservation) -> Result<Logs, Problem> {
         match self {

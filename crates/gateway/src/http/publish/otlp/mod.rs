@@ -117,11 +117,16 @@ async fn publish(
     let (body, mut reservation) = buffers.read(body, app).await?;
     let groups =
         without_blocking_if(body.len() > LONG_BODY_BYTES, || envelope::split(encoding, &body, &mut reservation))?;
+    if groups.is_empty() && envelope::is_other_json(encoding, &body) {
+        // The specification forbids refusing unknown fields, but permits a warning.
+        let warning = "nothing was published, because the body has no `resourceLogs`; send other JSON to /v1/events";
+        return Ok(success(encoding, 0, &[warning.into()]));
+    }
     let sessions = app.sessions(caller).await?;
     let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
     let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
     let added = add_all(&mut batch, encoding, groups).await;
-    batch.finish_with(added, |published| success(encoding, published)).await
+    batch.finish_with(added, |it: &Published| success(encoding, it.skipped.unwrap_or(0), &it.warnings)).await
 }
 
 async fn add_all(batch: &mut Batch<'_>, encoding: Encoding, groups: Vec<Group>) -> Result<(), Problem> {
@@ -142,11 +147,9 @@ async fn add_all(batch: &mut Batch<'_>, encoding: Encoding, groups: Vec<Group>) 
     Ok(())
 }
 
-fn success(encoding: Encoding, published: &Published) -> Response {
-    let partial_success = (!published.warnings.is_empty()).then(|| PartialSuccess {
-        rejected_log_records: published.skipped.unwrap_or(0),
-        error_message: published.warnings.join("; "),
-    });
+fn success(encoding: Encoding, rejected_log_records: u64, warnings: &[String]) -> Response {
+    let partial_success =
+        (!warnings.is_empty()).then(|| PartialSuccess { rejected_log_records, error_message: warnings.join("; ") });
     ([(CONTENT_TYPE, encoding.content_type())], encoding.encode(&ExportResponse { partial_success })).into_response()
 }
 
