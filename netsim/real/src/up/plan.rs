@@ -88,7 +88,7 @@ fn short_form(shape: &str, brokers: &[String], leaves: Option<u16>) -> Result<Tr
         (Ok(0), None) => return Err("a network needs at least one broker".into()),
         (Ok(count), None) => json!({ "shape": shape, "brokers": count }),
         (Ok(_), Some(word)) if word.parse::<u64>().is_err() => return Err(misplaced(word)),
-        _ if brokers.iter().any(|name| name.contains(',')) => return Err("separate the names by spaces".into()),
+        (_, None) if brokers[0].contains(',') => return Err("separate the names by spaces".into()),
         _ => json!({ "shape": shape, "names": brokers }),
     };
     let scenario = json!({ "topology": topology, "leaves": leaves.map(|count| json!({ "count": count })), "step": [] });
