@@ -117,14 +117,14 @@ async fn publish(
     let (body, mut reservation) = buffers.read(body, app).await?;
     let groups =
         without_blocking_if(body.len() > LONG_BODY_BYTES, || envelope::split(encoding, &body, &mut reservation))?;
+    let sessions = app.sessions(caller).await?;
+    let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
+    let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
     if groups.is_empty() && envelope::is_other_json(encoding, &body) {
         // The specification forbids refusing unknown fields, but permits a warning.
         let warning = "nothing was published, because the body has no `resourceLogs`; send other JSON to /v1/events";
         return Ok(success(encoding, 0, &[warning.into()]));
     }
-    let sessions = app.sessions(caller).await?;
-    let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
-    let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
     let added = add_all(&mut batch, encoding, groups).await;
     batch.finish_with(added, |it: &Published| success(encoding, it.skipped.unwrap_or(0), &it.warnings)).await
 }
