@@ -3,7 +3,7 @@
 use super::parsed::plain;
 use crate::scenario::units::parse_rate;
 
-/// What a column measures.
+/// The quantity that a column measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quantity {
     /// In microseconds.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The cost that a link between regions adds to that of its round trip.
 const REGION_SURCHARGE: u64 = 256;
 
-/// What the statuses show of one link.
+/// The properties of one link, as the statuses show them.
 #[derive(Default)]
 struct Link {
     round_trip_us: Option<u64>,

@@ -1,7 +1,7 @@
 //! The bytes on the wire of one connection, and their timing. Scenarios with `links.compression` and fleets use it.
 //!
 //! The send window, the compression and the timing of heartbeats are the node's own, from [`enroute_link`]. This module
-//! stands in for the rest of the transport: the tasks that write, the multiplexer, TLS and the line. Events and control
+//! models the rest of the transport: the tasks that write, the multiplexer, TLS and the line. Events and control
 //! messages share the line's rate.
 //!
 //! A [`Wire`] needs a timer only while events wait. It catches up with its heartbeats whenever it is next used, so an

@@ -6,7 +6,7 @@
 //!    clients retry when the broker is back.
 //! 4. A full table forgets the oldest key of the owner that has the most, so each owner can keep an equal part of it.
 //!    That depends only on the log and the limit, so a restart or another replica with that limit has the same keys.
-//! 5. Without a limit on memory, the table instead keeps the newest [`MAX_KEYS`] keys, whoever owns them.
+//! 5. Without a limit on memory, the table instead keeps the newest [`MAX_KEYS`] keys of all owners.
 
 use super::Journal;
 use super::notes::Note;

@@ -43,7 +43,7 @@ pub(crate) struct Batch<'c> {
     key: Option<RequestKey>,
     /// The number of events that the broker already had under the key.
     duplicates: u64,
-    /// What the positions in warnings count.
+    /// The unit of the positions in warnings.
     unit: &'static str,
     forbidden: Forbidden,
 }
