@@ -18,7 +18,7 @@ pub struct LinkPlan {
     /// The one-way delay in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "whole")]
     pub delay_us: Option<u64>,
-    /// Bytes per second, or a string such as `"10 Gbit/s"`. Events and control messages each get this rate.
+    /// Bytes per second, or a string such as `"10 Gbit/s"`, in each direction.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "rate")]
     pub bandwidth: Option<u64>,
     /// The most event bytes that may wait for the link. Further events are dropped.

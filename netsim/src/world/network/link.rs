@@ -46,8 +46,7 @@ pub struct LinkSettings {
     /// Whether measured round trips replace `cost`. A round trip has no jitter, because brokers use the minimum of many
     /// samples.
     pub measured: bool,
-    /// Bytes per second, or a string such as `"10 Gbit/s"`. Events and control messages each get this rate. Default: no
-    /// limit.
+    /// Bytes per second, or a string such as `"10 Gbit/s"`, in each direction. Default: no limit.
     #[serde(deserialize_with = "rate")]
     pub bandwidth: Option<u64>,
     /// The most event bytes that may wait for the link. Further events are dropped. Default: 64 MiB, as in a real
