@@ -31,7 +31,7 @@ pub(crate) enum Capability {
     Failover = 5,
     /// Trails and verdicts, and gaps that name their lost range.
     Lineage = 6,
-    // Bits 7 and 18 are stated for each hop on the channels of stored sessions; see `envelope::session`.
+    // Bits 7, 18 and 24 are stated for each hop on the channels of stored sessions; see `envelope::session`.
     /// The broker indexes the expression tests of its peers, so it can be sent any number of them.
     IndexedTests = 8,
     /// The roster, and the goodbye at a clean stop.

@@ -8,6 +8,7 @@
 //! | 3 | not used | [extension commands](supports_extensions); [filters in encoding 3](crate::filter_for), such as array tests |
 //! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //! | 5 | not used | [filters in encoding 4](crate::check_command), with words or large regular expressions |
+//! | 6 | not used | [filters in encoding 5](crate::check_command), whose ORs are not multiplied out |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
@@ -16,7 +17,7 @@ use crate::VersionRange;
 /// The versions of the protocol between brokers that this crate speaks.
 pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The versions of the client protocol that this crate speaks.
-pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 5 };
+pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 6 };
 
 /// Whether this version of the broker protocol carries the [signatures of records](crate::Claim).
 pub const fn supports_signatures(version: u16) -> bool {

@@ -10,16 +10,17 @@
 //! 2. Every other test is evaluated only if the rest of its conjunction matches. It is charged for the strings and
 //!    arrays that it reads, up to [`MAX_STEPS_PER_EVENT`] for all tests.
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
-//! 4. Up to [`MAX_SIMPLE_VALUES`] values such as `LOWER(text)` or `point[0]` are computed at most once per event. A test
-//!    of such a value, or a bound that another test implies for it, then costs what a constraint on an attribute does,
-//!    and goes into a matcher. The other tests of its conjunction fall under rule 2.
-//! 5. A conjunction whose only test is `'text' IN array` goes into a matcher, which looks up each element once.
-//! 6. The [searches] of tests on text go into a matcher, which reads each form of a text once. A test that they decide
-//!    needs nothing else. One that they only narrow down falls under rule 2.
+//! 4. For each attribute, up to [`MAX_SIMPLE_VALUES`] values such as `UPPER(text)` or `point[0]` are computed at most
+//!    once per event. A test of such a value, or a bound that another test implies for it, then costs what a constraint
+//!    on an attribute does, and goes into a matcher. The other tests of its conjunction fall under rule 2.
+//! 5. `value IN array` goes into a matcher, which looks up each element once.
+//! 6. The [searches] of tests on text and arrays go into a matcher, which reads each form of a text once. A test that
+//!    they decide needs nothing else. One that they only narrow down falls under rule 2.
+//! 7. The alternatives of a nested filter become [entries] of their own if they have keys, while rule 3 leaves room.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
-use enroute_filter::keys::{Searched, searches};
-use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, Value, ValueRef};
+use enroute_filter::keys::{Searched, entries, searches};
+use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_tables::Pages;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
 /// Scales the fixed cost of a test on strings to an estimate of its memory.
 const FIXED_WEIGHT: u64 = 16;
-/// A matcher indexes this many computed values.
+/// A matcher indexes this many computed values of one attribute from their first use.
 const MAX_SIMPLE_VALUES: usize = 16;
 /// The weight of the tests that are decoded for one replay or trace.
 const MAX_REQUEST_WEIGHT: u64 = 1 << 26;
@@ -64,7 +65,7 @@ impl CostedTest {
 
     /// Whether the test is of the kind that rule 1 describes.
     fn suits_matcher(&self) -> bool {
-        self.per_kib == 0 && (self.test.outline().is_some() || self.test.bounds().is_empty())
+        self.per_kib == 0 && !self.test.is_nested() && (self.test.outline().is_some() || self.test.bounds().is_empty())
     }
 
     /// The steps for measuring the test's input in an event, and those for evaluating it.
@@ -183,21 +184,38 @@ struct Entry {
 }
 
 impl Contents {
-    fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
-        let mut plain = plain_part(conjunction);
+    fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> Vec<SubscriptionId> {
+        let plain = plain_part(conjunction);
         // Decoding compiles regular expressions. That is wasted if there is no room, and their literals are known.
         let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
-        let mut tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
-        if matches!(&tests[..], [only] if matches!(only.membership(), Some((_, Value::String(_))))) {
-            plain = as_written(&plain, std::mem::take(&mut tests));
+        let tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
+        if self.held_weight >= MAX_HELD_WEIGHT || !tests.iter().any(FormulaTest::is_nested) {
+            return vec![self.insert_entry(owner, plain, tests, is_widened)];
         }
+        let insert =
+            |it: &Conjunction| self.insert_entry(owner, plain_part(&it.with_bounds()), it.formulas().to_vec(), false);
+        entries(&[as_written(&plain, tests)]).iter().map(insert).collect()
+    }
+
+    fn insert_entry(
+        &mut self,
+        owner: Owner,
+        mut plain: Conjunction,
+        mut tests: Vec<FormulaTest>,
+        is_widened: bool,
+    ) -> SubscriptionId {
+        let memberships: Vec<FormulaTest> = tests.extract_if(.., |test| test.membership().is_some()).collect();
         let (searches, searched) = searches(&tests);
         let those = |kind: Searched| tests.iter().zip(&searched).filter(move |it| *it.1 == kind).map(|it| it.0.clone());
-        if !searches.is_empty() && plain.has_patterns() {
+        if !(searches.is_empty() && memberships.is_empty()) && plain.has_patterns() {
             // The patterns that were announced for older brokers would repeat the searches.
-            plain = without_implied(&plain, those(Searched::Partly).chain(those(Searched::Fully)));
+            plain = without_implied(
+                &plain,
+                those(Searched::Partly).chain(those(Searched::Fully)).chain(memberships.clone()),
+            );
         }
         let (mut indexed, values) = self.values.acquire(those(Searched::No));
+        indexed.extend(memberships);
         let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
         for costed in those(Searched::No).chain(those(Searched::Partly)).map(CostedTest::new) {
             let weight = costed.weight;
@@ -261,9 +279,14 @@ impl Contents {
     }
 }
 
-/// The simple values of rule 4, each with the number of conjunctions that are indexed by it.
+/// The simple values of rule 4.
 #[derive(Default)]
-struct SimpleValues(BTreeMap<Formula, usize>);
+struct SimpleValues {
+    /// The number of conjunctions that are indexed by each.
+    uses: BTreeMap<Formula, usize>,
+    /// Their number for each attribute.
+    counts: BTreeMap<Option<Arc<str>>, usize>,
+}
 
 impl SimpleValues {
     /// Returns one bound for each simple value that the tests read and that is within the limit, and counts its use.
@@ -271,9 +294,11 @@ impl SimpleValues {
     fn acquire(&mut self, tests: impl Iterator<Item = FormulaTest>) -> (Vec<FormulaTest>, Vec<Formula>) {
         let (mut bounds, mut values) = (Vec::new(), Vec::new());
         for bound in tests.flat_map(|test| test.simple_bounds()) {
-            let has_room = self.0.len() < MAX_SIMPLE_VALUES || self.0.contains_key(bound.formula());
-            if has_room && !values.contains(bound.formula()) {
-                let uses = self.0.entry(bound.formula().clone());
+            let is_new = !self.uses.contains_key(bound.formula());
+            let count = self.counts.entry(bound.formula().attributes().next().cloned()).or_default();
+            if (*count < MAX_SIMPLE_VALUES || !is_new) && !values.contains(bound.formula()) {
+                *count += usize::from(is_new);
+                let uses = self.uses.entry(bound.formula().clone());
                 values.push(uses.key().clone());
                 *uses.or_default() += 1;
                 bounds.push(bound);
@@ -284,7 +309,10 @@ impl SimpleValues {
 
     fn release(&mut self, values: &[Formula]) {
         for value in values {
-            uncount(&mut self.0, value);
+            uncount(&mut self.uses, value);
+            if !self.uses.contains_key(value) {
+                uncount(&mut self.counts, &value.attributes().next().cloned());
+            }
         }
     }
 }
@@ -320,7 +348,7 @@ impl PeerIndex {
     /// Adds a filter under a new id.
     pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, conjunctions: &[Conjunction]) {
         let contents = self.contents.get_or_insert_default();
-        let entries = conjunctions.iter().map(|conjunction| contents.insert(owner, conjunction)).collect();
+        let entries = conjunctions.iter().flat_map(|conjunction| contents.insert(owner, conjunction)).collect();
         contents.filters.insert(id, entries);
     }
 

@@ -7,7 +7,7 @@
 use super::site::stays_at_site;
 use super::{Layers, PeerKind, Sessions};
 use crate::envelope::session::{
-    CircuitId, MERGES_SESSIONS, READS_WORDS, Request, Response, SessionMessage, SessionValue, Target,
+    CircuitId, MERGES_SESSIONS, READS_NESTED, READS_WORDS, Request, Response, SessionMessage, SessionValue, Target,
 };
 use crate::interest::Network;
 use crate::{BrokerId, Refusal, RejectionKind};
@@ -93,11 +93,15 @@ impl Sessions {
 
     /// Refuses subscriptions that a peer cannot decode, because it would drop their message without an answer.
     fn check_filters(&self, peer: BrokerId, values: &[(Arc<str>, SessionValue)]) -> Result<(), Refusal> {
-        let mut filters = values.iter().filter_map(|(_, value)| value.filter.as_ref());
-        if self.peers.supports(peer, READS_WORDS) == Some(false) && filters.any(|filter| filter.encoding() >= 4) {
-            return Err(RejectionKind::Unsupported.refusal(format_args!(
-                "broker {peer} needs an upgrade for sessions with CONTAINS WORD or large regular expressions"
-            )));
+        for (capability, encoding, what) in [
+            (READS_NESTED, 5, "this many exceptions or alternatives in a filter"),
+            (READS_WORDS, 4, "CONTAINS WORD or large regular expressions"),
+        ] {
+            let mut filters = values.iter().filter_map(|(_, value)| value.filter.as_ref());
+            if self.peers.supports(peer, capability) == Some(false) && filters.any(|it| it.encoding() >= encoding) {
+                return Err(RejectionKind::Unsupported
+                    .refusal(format_args!("broker {peer} needs an upgrade for sessions with {what}")));
+            }
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use super::site::stays_at_site;
 use super::{Layers, SessionTimer, Sessions};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, READS_WORDS, SessionMessage};
+use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, READS_NESTED, READS_WORDS, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time};
@@ -390,7 +390,7 @@ impl Sessions {
             if !self.peers.is_leaf(from) {
                 self.send_listings(from, lower);
             }
-            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS | READS_WORDS));
+            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS | READS_WORDS | READS_NESTED));
         }
         let Some(channel) = self.peers.channel(from) else { return };
         if channel.on_segment(&header, &data) || !was_up {

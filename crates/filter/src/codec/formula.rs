@@ -8,14 +8,18 @@
 //!                   | 65 SIZE: attribute | 66 ANY, 67 ALL: attribute, count, conjunctions
 //!                   | 68 EXISTS name.*: name | 69 MATCHES, 70 IN_CIDR, 71 IN_POLYGON: the literal as a string
 //!   from version 4  | 72 CONTAINS WORD: the sorted terms as one string, with line feeds between them
+//!   from version 5  | 96 a nested filter: count, conjunctions
 //! ```
 //!
 //! A test that stands alone has the version in front.
 
 use super::{
-    DecodeError, NOT_CANONICAL, Reader, VERSION_WITH_ARRAYS, VERSION_WITH_FORMULAS, VERSION_WITH_WORDS, Writer,
+    DecodeError, NOT_CANONICAL, Reader, VERSION_WITH_ARRAYS, VERSION_WITH_FORMULAS, VERSION_WITH_NESTING,
+    VERSION_WITH_WORDS, Writer,
 };
-use crate::formula::{Check, CheckKind, Constant, Formula, Index, Operation, Quantifier, Quantity, Step};
+use crate::formula::{
+    Check, CheckKind, Constant, Formula, Index, MAX_NESTED_DEPTH, Nested, Operation, Quantifier, Quantity, Step,
+};
 use crate::formula::{Checks, MAX_ARRAY_DEPTH, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WIDTH, array_name};
 use crate::{Conjunction, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef};
 use std::sync::Arc;
@@ -36,11 +40,13 @@ const ALL: u8 = 67;
 const BELOW: u8 = 68;
 /// The first check tag. A check is encoded as this plus its index in [`CheckKind::ALL`].
 const CHECK: u8 = 69;
+const NESTED: u8 = 96;
 
 impl FormulaTest {
     /// Encodes the test in a versioned binary format. Equal tests produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut writer = Writer::new(match self.formula().needs_encoding_3() {
+            true if self.nested_depth() > 0 => VERSION_WITH_NESTING,
             true if Checks::of([self]).need_encoding_4() => VERSION_WITH_WORDS,
             true => VERSION_WITH_ARRAYS,
             false => VERSION_WITH_FORMULAS,
@@ -70,6 +76,10 @@ impl Writer {
     fn tagged_string(&mut self, tag: u8, string: &str) {
         self.0.push(tag);
         self.string(string);
+    }
+
+    fn body(&mut self, body: &Filter) {
+        self.list(body.conjunctions(), |writer, one| writer.conjunction(one, VERSION_WITH_ARRAYS));
     }
 
     fn step(&mut self, step: &Step) {
@@ -103,7 +113,11 @@ impl Writer {
             Step::Size(array) => self.tagged_string(SIZE, array),
             Step::Quantifier(quantifier) => {
                 self.tagged_string(if quantifier.quantity == Quantity::Any { ANY } else { ALL }, &quantifier.array);
-                self.list(quantifier.body.conjunctions(), |writer, one| writer.conjunction(one, VERSION_WITH_ARRAYS));
+                self.body(&quantifier.body);
+            }
+            Step::Nested(nested) => {
+                self.0.push(NESTED);
+                self.body(&nested.body);
             }
             Step::Below(name) => self.tagged_string(BELOW, name),
         }
@@ -159,6 +173,7 @@ impl Reader<'_> {
             }
             ANY => self.quantifier(Quantity::Any)?,
             ALL => self.quantifier(Quantity::All)?,
+            NESTED => self.nested()?,
             BELOW => Step::Below(self.name()?.into()),
             tag => {
                 let index_from = |first: u8| tag.checked_sub(first).map_or(usize::MAX, usize::from);
@@ -177,16 +192,30 @@ impl Reader<'_> {
         }
         let array = self.name()?;
         self.depth += 1;
-        let conjunctions = self.list(Reader::conjunction)?;
+        let body = self.body()?;
         self.depth -= 1;
+        let quantifier = Quantifier::new(quantity, array.into(), body).filter(Quantifier::is_valid);
+        Ok(Step::Quantifier(Arc::new(quantifier.ok_or(NOT_CANONICAL)?)))
+    }
+
+    fn nested(&mut self) -> Result<Step, DecodeError> {
+        if self.nested_depth == MAX_NESTED_DEPTH {
+            return Err(DecodeError("filters are nested too deeply"));
+        }
+        self.nested_depth += 1;
+        let body = self.body()?;
+        self.nested_depth -= 1;
+        if body.alternative_count() > 1 { Ok(Step::Nested(Arc::new(Nested::new(body)))) } else { Err(NOT_CANONICAL) }
+    }
+
+    fn body(&mut self) -> Result<Filter, DecodeError> {
+        let conjunctions = self.list(Reader::conjunction)?;
         // Check the limits first, because validation compares the conjunctions pairwise.
         if conjunctions.len() > Limit::Conjunctions.default_maximum() {
             return Err(DecodeError("too many conjunctions"));
         }
         self.count_steps(conjunctions.len().saturating_sub(1))?;
-        let body = Filter::from_canonical(conjunctions).ok_or(NOT_CANONICAL)?;
-        let quantifier = Quantifier::new(quantity, array.into(), body).filter(Quantifier::is_valid);
-        Ok(Step::Quantifier(Arc::new(quantifier.ok_or(NOT_CANONICAL)?)))
+        Filter::from_canonical(conjunctions).ok_or(NOT_CANONICAL)
     }
 
     fn check(&mut self, kind: CheckKind) -> Result<Arc<Check>, DecodeError> {

@@ -20,12 +20,12 @@
 //! ```
 //!
 //! A filter takes the oldest version that can represent it: 1 without formulas, 2 with formulas on numbers and strings,
-//! 3 with the steps that version 0.1.2 added, such as tests of arrays, and 4 with words, or with more or larger regular
-//! expressions than version 0.1.3 reads. See also [`differences`].
+//! 3 with the steps that version 0.1.2 added, such as tests of arrays, 4 with words, or with more or larger regular
+//! expressions than version 0.1.3 reads, and 5 with nested filters. See also [`differences`].
 //!
 //! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
-//! re-encodes its result and rejects the input if the bytes differ. Only quantifiers nest. The decoder checks their
-//! depth before it descends, and never trusts a count for an allocation.
+//! re-encodes its result and rejects the input if the bytes differ. The decoder checks the depth of quantifiers and
+//! nested filters before it descends, and never trusts a count for an allocation.
 
 mod differences;
 mod formula;
@@ -48,6 +48,8 @@ const VERSION_WITH_FORMULAS: u8 = 2;
 const VERSION_WITH_ARRAYS: u8 = 3;
 /// The layout version that adds the test for words, and raises the limits on regular expressions.
 const VERSION_WITH_WORDS: u8 = 4;
+/// The layout version that adds nested filters.
+const VERSION_WITH_NESTING: u8 = 5;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
@@ -89,7 +91,8 @@ impl Filter {
     }
 
     /// Returns the version of the encoding that [`Filter::to_bytes`] uses: 1 without expressions, 2 with expressions
-    /// that version 0.1.1 reads, 3 with those that version 0.1.3 reads, and otherwise 4.
+    /// that version 0.1.1 reads, 3 with those that version 0.1.3 reads, 4 with those that version 0.1.4 reads, and
+    /// otherwise 5.
     pub fn encoding(&self) -> u8 {
         layout(self.conjunctions()).0
     }
@@ -178,6 +181,8 @@ fn layout(conjunctions: &[Conjunction]) -> (u8, Cow<'_, [Conjunction]>) {
     let formulas = || conjunctions.iter().flat_map(Conjunction::formulas).map(|test| test.formula());
     let version = if formulas().next().is_none() {
         VERSION
+    } else if conjunctions.iter().flat_map(Conjunction::formulas).any(|test| test.nested_depth() > 0) {
+        VERSION_WITH_NESTING
     } else if Checks::of(conjunctions.iter().flat_map(Conjunction::formulas)).need_encoding_4() {
         VERSION_WITH_WORDS
     } else if formulas().any(|formula| formula.needs_encoding_3()) {
@@ -327,6 +332,8 @@ struct Reader<'a> {
     steps: usize,
     /// The number of quantifiers around the current position.
     depth: usize,
+    /// The number of nested filters around it.
+    nested_depth: usize,
     regexes: RegexPool,
 }
 
@@ -336,10 +343,17 @@ impl<'a> Reader<'a> {
         if bytes.len() > Limit::FilterBytes.default_maximum() {
             return Err(DecodeError("too long"));
         }
-        let mut reader =
-            Reader { rest: bytes, version: 0, patterns: 0, steps: 0, depth: 0, regexes: RegexPool::default() };
+        let mut reader = Reader {
+            rest: bytes,
+            version: 0,
+            patterns: 0,
+            steps: 0,
+            depth: 0,
+            nested_depth: 0,
+            regexes: RegexPool::default(),
+        };
         reader.version = reader.byte()?;
-        let is_known = (VERSION..=VERSION_WITH_WORDS).contains(&reader.version);
+        let is_known = (VERSION..=VERSION_WITH_NESTING).contains(&reader.version);
         if is_known { Ok(reader) } else { Err(DecodeError("unknown version")) }
     }
 

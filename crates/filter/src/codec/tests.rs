@@ -86,7 +86,7 @@ fn refuses() {
     assert!(Filter::from_bytes(&number(&[1, INT | SAME << 4, 2])).is_ok());
     for (bytes, reason) in [
         (vec![], "cut short"),
-        (vec![5, 0], "unknown version"),
+        (vec![6, 0], "unknown version"),
         (vec![VERSION_WITH_ARRAYS, 0], "not in canonical form"),
         (vec![VERSION_WITH_FORMULAS, 0], "not in canonical form"),
         (vec![VERSION, 0, 0], "bytes are left over"),

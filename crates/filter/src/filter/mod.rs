@@ -208,10 +208,11 @@ impl<'a> Union<'a> {
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
         self.limits.check(Limit::Patterns, patterns)?;
         let checks = Checks::of(self.conjunctions.iter().flat_map(Conjunction::formulas));
+        let has_nested = self.conjunctions.iter().flat_map(Conjunction::formulas).any(|it| it.nested_depth() > 0);
         for (limit, found, maximum) in [
             (Limit::Patterns, checks.regex_count(), MAX_REGEXES),
             (Limit::FilterBytes, checks.compiled_bytes(), MAX_COMPILED_BYTES),
-            (Limit::Patterns, checks.limited_width(), MAX_WIDTH),
+            (Limit::Patterns, checks.limited_width(has_nested), MAX_WIDTH),
             // An event may have to be evaluated against every formula, so their total size is limited too.
             (Limit::Tokens, self.cost, self.limits.maximum(Limit::Tokens).min(MAX_STEPS)),
         ] {

@@ -14,9 +14,12 @@ impl Conjunction {
     }
 
     /// Adds a copy of each `ANY` and `ALL` with a narrower body. The original stays, because a quantifier covers only
-    /// an equal one. Returns `None` if nothing can match.
+    /// an equal one. Returns `None` if nothing can match, or if there is a nested filter, which no guard can narrow.
     #[doc(hidden)]
     pub fn with_narrowed_bodies(&self, narrow: fn(&Filter) -> Filter) -> Option<Conjunction> {
+        if self.formulas().iter().any(|test| test.nested_depth() > 0) {
+            return None;
+        }
         let mut quantifiers = self.formulas().iter().filter_map(|test| test.formula().as_quantifier());
         quantifiers.try_fold(self.clone(), |all, it| {
             all.and(&Quantifier::new(it.quantity, it.array.clone(), narrow(&it.body))?.into_conjunction()?)

@@ -140,12 +140,9 @@ impl Quantifier {
     pub(crate) fn is_valid(&self) -> bool {
         let is_element = |name: &Arc<str>| after_variable(name, ELEMENT).is_some();
         let names_only_element = |conjunction: &Conjunction| {
-            let mut steps = conjunction.formulas().iter().flat_map(|test| test.formula().steps());
+            let mut formulas = conjunction.formulas().iter().map(FormulaTest::formula);
             conjunction.constraints().iter().all(|constraint| is_element(constraint.attribute()))
-                && steps.all(|step| match step {
-                    Step::Below(name) => is_element(name),
-                    step => step.attribute().is_none_or(is_element),
-                })
+                && formulas.all(|formula| formula.attributes().chain(formula.objects()).all(is_element))
         };
         array_name(&self.array).is_some() && self.body.conjunctions().iter().all(names_only_element)
     }
@@ -253,6 +250,13 @@ impl Element {
     }
 }
 
+/// Like [`ArrayCache::for_each_scalar`], for the text of an array.
+pub(crate) fn for_each_element(array: &str, mut found: impl FnMut(ValueRef<'_>)) {
+    for element in serde_json::from_str::<Vec<&RawValue>>(array).unwrap_or_default() {
+        with_scalar(element.get(), &mut found);
+    }
+}
+
 fn split(array: &str) -> Option<Vec<Element>> {
     let elements: Vec<&RawValue> = serde_json::from_str(array).ok()?;
     let locate = |element: &RawValue| {
@@ -315,7 +319,7 @@ fn unreadable(name: String) -> (String, Value) {
 ///
 /// Brokers find values by their [`spelling`]. A value that is written differently, such as `4.2e1`, is therefore
 /// skipped, so that a filter gives the same result wherever it is evaluated.
-fn with_scalar(json: &str, found: impl FnOnce(ValueRef<'_>)) {
+pub(crate) fn with_scalar(json: &str, found: impl FnOnce(ValueRef<'_>)) {
     let unescaped: String;
     let value = match json.as_bytes().first() {
         Some(b't') => return found(ValueRef::Bool(true)),

@@ -8,7 +8,7 @@ use super::check::{Check, Compiled};
 use super::distance::{latitude_reach, longitude_reach, wrapped};
 use super::regex::{Widened, widen};
 use super::{Constant, Formula, FormulaTest, Operation, Step, address};
-use crate::keys::string_literals;
+use crate::keys::{is_computed_equality, string_literals};
 use crate::{Conjunction, Constraint, Filter, Limit, Test, ValueRef, ValueSet};
 use enroute_tables::Order;
 use std::net::IpAddr;
@@ -66,6 +66,7 @@ impl FormulaTest {
     /// | `ANY(t IN tags WHERE t PREFIX 'team/')` | `tags[] CONTAINS 'team/'` |
     /// | `code MATCHES 'ERR-[0-9]+-disk'` | `code LIKE 'ERR-%-disk'` |
     /// | `IN_CIDR` with an IPv4 block | a `PREFIX` of up to three octets |
+    /// | `COALESCE(price, 0) > 5` | `price > 5` |
     /// | `IN_POLYGON` | the bounding box |
     /// | a maximum `DISTANCE` from a fixed point | ranges of latitude and longitude |
     pub fn bounds(&self) -> Vec<Constraint> {
@@ -90,7 +91,8 @@ impl FormulaTest {
     }
 
     /// Returns those among this test and its derived bounds that are on a *simple value*: an array element, or a value
-    /// that one function computes from an attribute or an element. Its cost is linear in the size of the attribute.
+    /// that one function computes from an attribute or an element. Its cost is linear in the size of the attribute. The
+    /// result of one operator or `COALESCE` also counts, if the test lists its values.
     ///
     /// This method is internal to Enroute. Its results must not be encoded.
     #[doc(hidden)]
@@ -105,6 +107,9 @@ impl FormulaTest {
     #[doc(hidden)]
     pub fn is_on_simple_value(&self) -> bool {
         use Operation::{Address, Casefold, Longitude, Lower, Upper};
+        if let [Step::Attribute(_), Step::Attribute(_) | Step::Constant(_), Step::Apply(_)] = self.formula().steps() {
+            return is_computed_equality(self);
+        }
         matches!(
             self.formula().steps(),
             [Step::Index(_)]
@@ -117,6 +122,11 @@ impl FormulaTest {
             [Step::Quantifier(quantifier)] => quantifier_bound(quantifier).map(|bound| vec![bound]),
             [steps @ .., Step::Check(check)] if !self.values().bools().contains(false) => check_bounds(check, steps),
             [steps @ .., Step::Apply(Operation::Distance)] => self.distance_bounds(steps),
+            [source @ Step::Attribute(_), Step::Constant(default), Step::Apply(Operation::Coalesce)]
+                if !self.values().contains(default.as_ref()) =>
+            {
+                Some(vec![(vec![source.clone()], Test::In(self.values().clone()))])
+            }
             _ => None,
         };
         bounds.unwrap_or_default()

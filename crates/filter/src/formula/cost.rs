@@ -72,6 +72,7 @@ fn of_step(step: &Step) -> Cost {
             Compiled::Area(_) => (check.points().len() as u64, 0),
             Compiled::Polygon(polygon) => (polygon.points.len() as u64, 0),
         },
+        Step::Nested(nested) => return nested.body.conjunctions().iter().map(of_conjunction).sum(),
         Step::Size(_) => (10, SPLIT_ARRAY),
         Step::Index(index) => (30 * index.path.len() as u64, FLATTEN_ARRAY + SPLIT_ARRAY * index.path.len() as u64),
         Step::Quantifier(quantifier) => {

@@ -109,6 +109,7 @@ impl Formula {
                     array::size(name, event, cache).map(|size| StackValue::Number((size as i64).into()))
                 }
                 Step::Quantifier(quantifier) => quantifier.evaluate(event, cache).map(StackValue::Bool),
+                Step::Nested(nested) => Some(StackValue::Bool(nested.body.matches_with(event, cache))),
                 Step::Below(name) => Some(StackValue::Bool(has_attribute_below(event, name))),
             };
             results[first] = result.unwrap_or(StackValue::Unknown);

@@ -2,7 +2,7 @@
 //!
 //! An index finds candidate filters by their constraints on single attributes, and then evaluates each candidate's
 //! [`FormulaTest`]s. A formula is a flat list of steps in postfix order, `price quantity *`, so comparing, encoding and
-//! dropping it needs no recursion, except into the body of a quantifier, whose nesting is limited.
+//! dropping it needs no recursion, except into the body of a quantifier or a nested filter, whose depth is limited.
 
 mod address;
 mod area;
@@ -13,6 +13,7 @@ mod cost;
 mod distance;
 mod eval;
 mod fold;
+mod nested;
 mod order;
 mod outline;
 mod predicate;
@@ -24,12 +25,14 @@ use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub(crate) use area::{Area, Band};
 pub use array::ArrayCache;
 pub(crate) use array::{
-    ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name,
+    ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name, for_each_element,
+    with_scalar,
 };
 pub(crate) use bounds::{operands, points};
 pub(crate) use check::{Check, CheckKind};
 pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;
+pub(crate) use nested::{MAX_NESTED_DEPTH, Nested};
 pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
@@ -68,6 +71,7 @@ pub(crate) enum Step {
     Quantifier(Arc<Quantifier>),
     /// Whether the name of some attribute starts with this name and a dot.
     Below(Arc<str>),
+    Nested(Arc<Nested>),
 }
 
 /// A literal.
@@ -182,7 +186,7 @@ impl Step {
             Step::Constant(constant) => Some(constant.as_ref().class()),
             Step::Apply(operation) => operation.result_class(),
             Step::Size(_) => Some(Class::Number),
-            Step::Check(_) | Step::Quantifier(_) | Step::Below(_) => Some(Class::Bool),
+            Step::Check(_) | Step::Quantifier(_) | Step::Below(_) | Step::Nested(_) => Some(Class::Bool),
         }
     }
 
@@ -207,7 +211,7 @@ impl Step {
             Step::Attribute(name) | Step::Size(name) => Some(name),
             Step::Index(index) => Some(&index.array),
             Step::Quantifier(quantifier) => Some(&quantifier.array),
-            Step::Constant(_) | Step::Apply(_) | Step::Check(_) | Step::Below(_) => None,
+            Step::Constant(_) | Step::Apply(_) | Step::Check(_) | Step::Below(_) | Step::Nested(_) => None,
         }
     }
 }
@@ -236,12 +240,14 @@ impl Formula {
     /// Iterates over the attributes in the expression, in order and with repetitions. An array appears as its
     /// attribute, such as `tags[]`. `EXISTS after.*` names no attribute.
     pub fn attributes(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.steps.iter().filter_map(Step::attribute)
+        let nested = self.as_nested().map_or(&[][..], |nested| &nested.attributes);
+        self.steps.iter().filter_map(Step::attribute).chain(nested)
     }
 
     /// Iterates over the objects that the expression asks about: `after` for `EXISTS after.*`.
     pub fn objects(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.steps.iter().filter_map(|step| if let Step::Below(name) = step { Some(name) } else { None })
+        let nested = self.as_nested().map_or(&[][..], |nested| &nested.objects);
+        self.steps.iter().filter_map(|step| if let Step::Below(name) = step { Some(name) } else { None }).chain(nested)
     }
 
     /// Returns an attribute without which the expression has no value. There may be none: `COALESCE(a, 0)` has a value
@@ -258,7 +264,10 @@ impl Formula {
 
     /// Returns whether the expression has no literal, which makes it likely that other filters share it.
     pub fn is_without_constants(&self) -> bool {
-        !self.steps.iter().any(|step| matches!(step, Step::Constant(_) | Step::Check(_) | Step::Quantifier(_)))
+        !self
+            .steps
+            .iter()
+            .any(|step| matches!(step, Step::Constant(_) | Step::Check(_) | Step::Quantifier(_) | Step::Nested(_)))
     }
 
     /// Returns whether the value is the same for every event.
@@ -280,6 +289,11 @@ impl Formula {
         self.steps
             .windows(3)
             .any(|steps| matches!(steps, [Step::Attribute(_), Step::Attribute(_), Step::Apply(Subtract)]))
+    }
+
+    /// Returns the nested filter if the formula is one.
+    pub(crate) fn as_nested(&self) -> Option<&Nested> {
+        if let [Step::Nested(nested)] = self.steps() { Some(nested) } else { None }
     }
 
     /// Returns the quantifier if the formula is one.

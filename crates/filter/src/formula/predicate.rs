@@ -109,16 +109,20 @@ impl FormulaTest {
                     && !is_constant(second)
                     && (first <= second || *last == Step::Apply(Operation::Less))
             }
-            ([Step::Quantifier(_)], _) => !self.values.bools().contains(false),
+            ([Step::Quantifier(_) | Step::Nested(_)], _) => !self.values.bools().contains(false),
             ([Step::Attribute(_), Step::Apply(Operation::Missing)], _) => false,
             ([.., Step::Constant(_), Step::Apply(Operation::Same)], _) => !self.values.bools().contains(true),
             _ => true,
         }
     }
 
-    /// Returns the conjunctions in the body if the formula is a quantifier.
+    /// Returns the conjunctions in the body if the formula is a quantifier or a nested filter.
     fn body(&self) -> &[Conjunction] {
-        self.formula.as_quantifier().map_or(&[], |quantifier| quantifier.body.conjunctions())
+        match self.formula.steps() {
+            [Step::Quantifier(quantifier)] => quantifier.body.conjunctions(),
+            [Step::Nested(nested)] => nested.body.conjunctions(),
+            _ => &[],
+        }
     }
 
     /// Returns the number of steps in the formula. Each further conjunction of a body counts as a step.
@@ -133,7 +137,7 @@ impl FormulaTest {
     }
 }
 
-/// The distinct regular expressions and lists of words in some tests, including those in the bodies of quantifiers.
+/// The distinct regular expressions and lists of words in some tests, including those in bodies.
 pub(crate) struct Checks<'a>(BTreeSet<&'a Check>);
 
 impl<'a> Checks<'a> {
@@ -165,8 +169,8 @@ impl<'a> Checks<'a> {
     }
 
     /// Returns the width that counts towards the limit, which encoding 3 does not have.
-    pub(crate) fn limited_width(&self) -> usize {
-        if self.need_encoding_4() { self.0.iter().map(|check| check.width()).sum() } else { 0 }
+    pub(crate) fn limited_width(&self, has_nested: bool) -> usize {
+        if has_nested || self.need_encoding_4() { self.0.iter().map(|check| check.width()).sum() } else { 0 }
     }
 
     pub(crate) fn need_encoding_4(&self) -> bool {
@@ -208,7 +212,7 @@ impl Formula {
                 Step::Index(_) | Step::Size(_) | Step::Quantifier(_) => {
                     required.extend(step.attribute().map(|array| (array, Requirement::Class(Class::String))));
                 }
-                Step::Attribute(_) | Step::Constant(_) | Step::Below(_) => {}
+                Step::Attribute(_) | Step::Constant(_) | Step::Below(_) | Step::Nested(_) => {}
             }
             results.truncate(first);
             results.push((step, start));

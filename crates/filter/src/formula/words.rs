@@ -108,11 +108,14 @@ pub(crate) fn normalise(text: &str, out: &mut Vec<u8>) {
     out.push(b' ');
     // The length of `out` after the last character that was a word of its own, and whether punctuation followed it.
     let (mut word_end, mut is_interrupted) = (0, false);
-    for character in text.chars() {
-        if character.is_ascii_alphanumeric() {
-            out.push(character.to_ascii_lowercase() as u8);
-            continue;
-        }
+    let mut rest = text;
+    loop {
+        let (ascii, others) = rest.split_at(ascii_prefix(rest.as_bytes()));
+        append_ascii(ascii.as_bytes(), out);
+        let Some(character) = others.chars().next() else { break };
+        rest = &others[character.len_utf8()..];
+        // If the run has a letter, the next word does not start at `word_end` anyway.
+        is_interrupted |= !ascii.chars().all(char::is_whitespace);
         match role(character) {
             Role::Ignored => {}
             Role::Letter => push_folded(character, out),
@@ -135,6 +138,28 @@ pub(crate) fn normalise(text: &str, out: &mut Vec<u8>) {
         }
     }
     end_word(out);
+}
+
+/// Returns the number of ASCII bytes at the start.
+fn ascii_prefix(bytes: &[u8]) -> usize {
+    let whole = 8 * bytes.as_chunks::<8>().0.iter().take_while(|it| it.is_ascii()).count();
+    whole + bytes[whole..].iter().take_while(|it| it.is_ascii()).count()
+}
+
+/// Appends letters in lowercase, and one space for each run of separators. A branch for the ends of words would be
+/// unpredictable.
+fn append_ascii(ascii: &[u8], out: &mut Vec<u8>) {
+    let (mut end, mut follows_space) = (out.len(), out.last() == Some(&b' '));
+    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'_');
+    out.extend(ascii.iter().map(|byte| if is_letter(*byte) { byte.to_ascii_lowercase() } else { b' ' }));
+    let bytes = &mut out[..];
+    for at in bytes.len() - ascii.len()..bytes.len() {
+        let byte = bytes[at];
+        bytes[end] = byte;
+        end += usize::from(!(follows_space & (byte == b' ')));
+        follows_space = byte == b' ';
+    }
+    out.truncate(end);
 }
 
 fn end_word(out: &mut Vec<u8>) {

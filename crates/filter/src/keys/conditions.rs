@@ -1,6 +1,6 @@
 //! The conditions of a conjunction that can serve as its key.
 
-use super::{cells, literals, searches};
+use super::{cells, entries, literals, searches};
 use crate::formula::{number_or_time, points};
 use crate::{Class, Conjunction, Constraint, FormulaTest, Test};
 use std::fmt::Display;
@@ -8,17 +8,24 @@ use std::fmt::Display;
 /// Returns the conditions by which an index can find a conjunction. The choice among them depends on the events.
 pub fn describe_keys(conjunction: &Conjunction) -> Vec<String> {
     let mut all = Vec::new();
-    any_key(conjunction, &mut |key| {
-        all.extend(Some(key.to_string()).filter(|key| !all.contains(key)));
-        false
-    });
+    for entry in &*entries(std::slice::from_ref(conjunction)) {
+        any_key(entry, &mut |key| {
+            all.extend(Some(key.to_string()).filter(|key| !all.contains(key)));
+            false
+        });
+    }
     all
 }
 
 /// Returns whether a conjunction has an expression or a pattern but no key, so that it is evaluated for nearly every
 /// event with its attributes.
 pub fn is_scanned(conjunction: &Conjunction) -> bool {
-    (!conjunction.formulas().is_empty() || conjunction.has_patterns()) && !any_key(conjunction, &mut |_| true)
+    let lacks_key = |it: &Conjunction| (!it.formulas().is_empty() || it.has_patterns()) && !has_key(it);
+    entries(std::slice::from_ref(conjunction)).iter().any(lacks_key)
+}
+
+pub(super) fn has_key(conjunction: &Conjunction) -> bool {
+    any_key(conjunction, &mut |_| true)
 }
 
 /// Offers the keys to `accept` until it returns true.
@@ -26,20 +33,25 @@ fn any_key(conjunction: &Conjunction, accept: &mut dyn FnMut(&dyn Display) -> bo
     let is_key = |constraint: &&Constraint| is_selective(constraint.test());
     conjunction.constraints().iter().filter(is_key).any(|key| accept(key))
         || conjunction.formulas().iter().any(|test| {
-            if test.membership().is_some() || is_on_shared_value(test) || !searches([test]).0.is_empty() {
+            if test.membership().is_some() || is_computed_key(test) || !searches([test]).0.is_empty() {
                 return accept(test);
             }
             test.bounds().iter().filter(is_key).any(|key| accept(key))
-                || test.derived_bounds().iter().filter(|it| is_on_shared_value(it)).any(|key| accept(key))
+                || test.derived_bounds().iter().filter(|it| is_computed_key(it)).any(|key| accept(key))
         })
 }
 
-/// Returns whether a test selects by a value that other filters can share, such as `LOWER(name)` or `price * quantity`.
-fn is_on_shared_value(test: &FormulaTest) -> bool {
+/// Returns whether a test selects by a value that other filters can share, such as `UPPER(name)` or `price * quantity`.
+pub fn is_computed_key(test: &FormulaTest) -> bool {
     let formula = test.formula();
-    formula.is_without_constants()
+    (formula.is_without_constants() || is_computed_equality(test))
         && formula.class() != Some(Class::Bool)
         && is_selective(&Test::In(test.values().clone()))
+}
+
+/// Returns whether a test lists the values of an expression, as `COALESCE(a, b) = 1` does, and has no bounds.
+pub fn is_computed_equality(test: &FormulaTest) -> bool {
+    test.formula().class() != Some(Class::Bool) && points(test.values()).is_some() && test.bounds().is_empty()
 }
 
 /// Returns whether a test asks for more than a type or the exclusion of some values.
@@ -59,7 +71,7 @@ mod tests {
 
     #[test]
     fn keys_are_the_selective_constraints_and_bounds() {
-        let cases: [(&str, &[&str], bool); 11] = [
+        let cases: [(&str, &[&str], bool); 14] = [
             ("a = 1 AND b > 2 AND c <> 3 AND d", &["a = 1", "b > 2", "d = TRUE"], false),
             ("a <> 1", &[], false),
             ("a NOT CONTAINS 'x'", &[], true),
@@ -69,6 +81,9 @@ mod tests {
             ("a ILIKE '%Word%'", &["CASEFOLD(a) CONTAINS 'word'"], false),
             ("a NOT ILIKE '%Word%'", &[], true),
             (r"a MATCHES '.*\bword\b.*'", &[r"a MATCHES '.*\bword\b.*'"], false),
+            ("COALESCE(a, '') = 'x'", &["a = 'x'"], false),
+            ("ANY(s IN a WHERE s ILIKE 'X')", &["ANY(x IN a WHERE CASEFOLD(x) = 'x')"], false),
+            ("ANY(s IN a WHERE s > 5)", &[], true),
             ("a MATCHES '[0-9]+'", &[], true),
             (
                 "IN_POLYGON(y, p[0], 'POLYGON((1 0, 9 0, 9 4, 1 0))')",

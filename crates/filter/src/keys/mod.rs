@@ -4,24 +4,29 @@
 //!
 //! - `cells` serve single values, lists, narrow ranges and prefixes.
 //! - `literals` serve patterns in the covering forest.
-//! - `searches` serve patterns, regular expressions and words in the matcher.
+//! - `searches` serve patterns, regular expressions, words, folded strings and `ANY` in the matcher.
+//! - `entries` give the alternatives of a nested filter their own keys.
 //!
 //! Any other test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
 
+mod arrays;
 mod cells;
 mod conditions;
+mod entries;
 mod literals;
 mod search;
 mod tree;
 
+pub use arrays::Scope;
 pub use cells::{Cell, Grid, Grids, cells};
-pub use conditions::{describe_keys, is_scanned};
+pub use conditions::{describe_keys, is_computed_equality, is_computed_key, is_scanned};
+pub use entries::entries;
 pub(crate) use literals::string_literals;
 pub use literals::{literals, pattern_literals};
 pub(crate) use search::Needed;
 pub use search::{Form, Search, Searched, searches};
 pub(crate) use tree::{END, START};
-pub use tree::{Literal, Tree};
+pub use tree::{Literal, Tree, frames};
 
 /// Returns the length of a prefix that all strings from `first` up to the exclusive `end` share. It may end inside a
 /// character.

@@ -1,5 +1,6 @@
 //! Searches: what the patterns, regular expressions and words of a conjunction require of one text.
 
+use super::arrays::{Scope, of_quantifier};
 use super::literals::prefix;
 use super::tree::{END, START, Tree};
 use crate::formula::{Operation, Step, casefold, words};
@@ -23,9 +24,15 @@ pub enum Form {
 }
 
 impl Form {
+    pub(super) const ALL: [Form; 5] = [Form::Plain, Form::AsciiLower, Form::Casefold, Form::Lower, Form::Words];
+
     /// Replaces `out` with this form of a string, between one byte that marks its start and one that marks its end.
     pub fn frame(self, string: &str, out: &mut Vec<u8>) {
         out.clear();
+        self.append(string, out);
+    }
+
+    pub(super) fn append(self, string: &str, out: &mut Vec<u8>) {
         out.reserve(string.len() + 2);
         out.push(START);
         match self {
@@ -54,6 +61,8 @@ impl Form {
 pub struct Search {
     /// The attribute.
     pub attribute: Arc<str>,
+    /// The values that are read.
+    pub scope: Scope,
     /// The form to which the other fields apply.
     pub form: Form,
     /// The condition on literals. It fails if none of them occurs.
@@ -78,15 +87,19 @@ pub enum Searched {
 pub fn searches<'a>(tests: impl IntoIterator<Item = &'a FormulaTest>) -> (Vec<Search>, Vec<Searched>) {
     let (mut all, mut places) = (Vec::<Search>::new(), Vec::new());
     for test in tests {
-        places.push(Search::of_test(test).map(|(new, searched)| {
-            let Some(place) = all.iter().position(|it| it.form == new.form && it.attribute == new.attribute) else {
+        let ((own, searched), mut last) = (Search::of_test(test), None);
+        for new in own {
+            let is_alike = |it: &Search| (it.scope, it.form, &it.attribute) == (new.scope, new.form, &new.attribute);
+            let place = all.iter().position(is_alike).unwrap_or(all.len());
+            if let Some(known) = all.get_mut(place) {
+                known.tree = Tree::all([std::mem::replace(&mut known.tree, Tree::TRUE), new.tree]);
+                known.sets.extend(new.sets);
+            } else {
                 all.push(new);
-                return (all.len() - 1, searched);
-            };
-            all[place].tree = Tree::all([std::mem::replace(&mut all[place].tree, Tree::TRUE), new.tree]);
-            all[place].sets.extend(new.sets);
-            (place, searched)
-        }));
+            }
+            last = Some((place, searched));
+        }
+        places.push(last);
     }
     let searched = places.into_iter().map(|it| match it {
         Some((place, searched)) if all[place].tree.has_key() => searched,
@@ -98,23 +111,31 @@ pub fn searches<'a>(tests: impl IntoIterator<Item = &'a FormulaTest>) -> (Vec<Se
 }
 
 impl Search {
+    pub(super) fn new(attribute: &Arc<str>, form: Form, tree: Tree) -> Search {
+        Search { attribute: Arc::clone(attribute), scope: Scope::Whole, form, tree, sets: Vec::new() }
+    }
+
     /// Returns the search that decides a constraint with patterns, or `None` if a string can pass without any literal.
     pub fn of_constraint(attribute: &Arc<str>, set: &ValueSet) -> Option<Search> {
         Search::of_set(attribute, Form::Plain, set).filter(|search| search.tree.has_key())
     }
 
     fn of_set(attribute: &Arc<str>, form: Form, set: &ValueSet) -> Option<Search> {
-        if !set.has_patterns() || !set.classes().eq([Class::String]) {
-            return None;
-        }
-        let (strings, mut reader) = (set.strings(), SetReader { is_exact: true });
-        let mut alternatives: Vec<Tree> = strings.intervals.iter().map(|it| reader.interval(it)).collect();
-        alternatives.extend(strings.terms().iter().map(|term| reader.term(term)));
-        let sets = if reader.is_exact { Vec::new() } else { vec![strings.clone()] };
-        Some(Search { attribute: Arc::clone(attribute), form, tree: Tree::any(alternatives), sets })
+        // Ranges are better found by their order.
+        let (tree, is_exact) = set_tree(set).filter(|(_, is_exact)| *is_exact || set.has_patterns())?;
+        let sets = if is_exact { Vec::new() } else { vec![set.strings().clone()] };
+        Some(Search { sets, ..Search::new(attribute, form, tree) })
     }
 
-    fn of_test(test: &FormulaTest) -> Option<(Search, Searched)> {
+    pub(super) fn of_test(test: &FormulaTest) -> (Vec<Search>, Searched) {
+        match test.formula().as_quantifier() {
+            // A single element is found like an equality.
+            Some(quantifier) if quantifier.member().is_none() => of_quantifier(quantifier),
+            _ => Search::of_string(test).map_or((Vec::new(), Searched::No), |(it, searched)| (vec![it], searched)),
+        }
+    }
+
+    fn of_string(test: &FormulaTest) -> Option<(Search, Searched)> {
         let [Step::Attribute(attribute), steps @ ..] = test.formula().steps() else { return None };
         let (form, steps) = match steps {
             [Step::Apply(Operation::Casefold), rest @ ..] => (Form::Casefold, rest),
@@ -136,7 +157,7 @@ impl Search {
             _ => return None,
         };
         let searched = if literals.is_exact { Searched::Fully } else { Searched::Partly };
-        Some((Search { attribute: Arc::clone(attribute), form, tree, sets: Vec::new() }, searched))
+        Some((Search::new(attribute, form, tree), searched))
     }
 }
 
@@ -147,6 +168,15 @@ pub(crate) struct Needed {
     pub(crate) tree: Tree,
     /// Whether they are also sufficient.
     pub(crate) is_exact: bool,
+}
+
+/// Returns the literals that the strings of a set have, and whether they decide it. Returns `None` for other types.
+pub(super) fn set_tree(set: &ValueSet) -> Option<(Tree, bool)> {
+    let strings = set.classes().eq([Class::String]).then(|| set.strings())?;
+    let mut reader = SetReader { is_exact: true };
+    let mut alternatives: Vec<Tree> = strings.intervals.iter().map(|it| reader.interval(it)).collect();
+    alternatives.extend(strings.terms().iter().map(|term| reader.term(term)));
+    Some((Tree::any(alternatives), reader.is_exact))
 }
 
 /// Translates the parts of a set of strings, and notes whether anything is lost.

@@ -7,6 +7,13 @@ use memchr::memmem::Finder;
 pub(crate) const START: u8 = 0xFE;
 pub(crate) const END: u8 = 0xFF;
 
+/// Returns each framed value of a text.
+#[inline]
+pub fn frames(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    memchr::memchr_iter(END, text).map(move |end| &text[std::mem::replace(&mut start, end + 1)..=end])
+}
+
 /// Bytes to look for in a framed text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Literal {
@@ -20,6 +27,11 @@ impl Literal {
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Returns whether the literal occurs exactly if it is one of the [`frames`].
+    pub fn is_whole(&self) -> bool {
+        matches!(*self.bytes, [START, .., END]) && self.boundaries == [false; 2]
     }
 
     /// Returns whether the literal starts at this position of a framed text.
@@ -95,6 +107,16 @@ impl Tree {
             Tree::Not(_) => false,
             Tree::All(parts) => parts.iter().any(Tree::has_key),
             Tree::Any(parts) => !parts.is_empty() && parts.iter().all(Tree::has_key),
+        }
+    }
+
+    /// Returns a wider condition, which no further text can make false.
+    pub(crate) fn without_negations(self) -> Tree {
+        match self {
+            Tree::Literal(_) => self,
+            Tree::Not(_) => Tree::TRUE,
+            Tree::All(parts) => Tree::all(parts.into_iter().map(Tree::without_negations)),
+            Tree::Any(parts) => Tree::any(parts.into_iter().map(Tree::without_negations)),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) fn unless_readable(filter: &Filter, written: String) -> String {
 
 fn is_readable(filter: &Filter, written: &str) -> bool {
     let limits = Limits::default();
-    if written.len() <= 2 * limits.maximum(Limit::Nesting) {
+    if !filter.has_nested() && written.len() <= 2 * limits.maximum(Limit::Nesting) {
         return true;
     }
     // Requests carry the text in JSON, where it must not take more room than the longest encoded form.
@@ -39,6 +39,8 @@ fn is_readable(filter: &Filter, written: &str) -> bool {
         match lexer.next_token().map(|token| token.kind) {
             Ok(TokenKind::Open) => depth += 1,
             Ok(TokenKind::Close) => depth -= 1,
+            // Whether an OR is nested depends on the rest of the text.
+            Ok(TokenKind::End) if filter.has_nested() => return Filter::parse(written).is_ok_and(|it| it == *filter),
             // While it is parsed, a part of a filter can be somewhat larger than the whole.
             Ok(TokenKind::End) => {
                 return filter.to_bytes().len() <= max_bytes / 4 * 3 || Filter::parse(written).is_ok();

@@ -8,7 +8,7 @@
 use super::condition::Condition;
 use super::expression::Operator;
 use super::rewrite;
-use crate::formula::{Constant, Folded, Formula, Operation, Quantifier, Step};
+use crate::formula::{Constant, Folded, Formula, MAX_NESTED_DEPTH, Nested, Operation, Quantifier, Step};
 use crate::{Comparison, Conjunction, Constraint, Filter, FormulaTest, LimitExceeded, Limits, Test, Value};
 use crate::{Limit, ValueRef, ValueSet};
 
@@ -22,12 +22,20 @@ struct Work<'a> {
     limits: &'a Limits,
     multiplied: usize,
     maximum: usize,
+    alternatives: Alternatives,
+}
+
+/// What an AND does with the alternatives in its operands.
+#[derive(Clone, Copy)]
+enum Alternatives {
+    Multiply,
+    Nest,
 }
 
 impl<'a> Work<'a> {
     fn new(condition: &Condition, limits: &'a Limits) -> Work<'a> {
         let maximum = if condition.leaf_count() <= MAX_UNCOUNTED_LEAVES { usize::MAX } else { MAX_MULTIPLIED };
-        Work { limits, multiplied: 0, maximum }
+        Work { limits, multiplied: 0, maximum, alternatives: Alternatives::Multiply }
     }
 
     fn count_product(&mut self, left: &Filter, right: &Filter) -> Result<(), LimitExceeded> {
@@ -43,6 +51,12 @@ impl<'a> Work<'a> {
 /// Returns the filter that matches exactly when the condition, or its negation if `negated`, is TRUE.
 pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Result<Filter, LimitExceeded> {
     lower_part(condition, negated, &mut Work::new(condition, limits))
+}
+
+/// Like [`lower`], but each OR under an AND becomes a [`Nested`] filter. Returns `None` if a limit is still exceeded.
+pub(super) fn lower_nested(condition: &Condition, limits: &Limits) -> Option<Filter> {
+    let mut work = Work { alternatives: Alternatives::Nest, ..Work::new(condition, limits) };
+    lower_part(condition, false, &mut work).ok().filter(|filter| filter.nested_depth() <= MAX_NESTED_DEPTH)
 }
 
 fn lower_part(condition: &Condition, negated: bool, work: &mut Work<'_>) -> Result<Filter, LimitExceeded> {
@@ -189,6 +203,10 @@ fn lower_all(operands: &[Condition], negated: bool, work: &mut Work<'_>) -> Resu
         _ => {
             let (left, right) = operands.split_at(operands.len() / 2);
             let (left, right) = (lower_all(left, negated, work)?, lower_all(right, negated, work)?);
+            let [left, right] = [left, right].map(|part| match work.alternatives {
+                Alternatives::Nest if part.alternative_count() > 1 => Nested::new(part).into_conjunction().into(),
+                Alternatives::Nest | Alternatives::Multiply => part,
+            });
             work.count_product(&left, &right)?;
             left.and(&right, work.limits)
         }

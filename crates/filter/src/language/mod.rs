@@ -109,19 +109,48 @@ fn parse_condition(text: &str, parameters: &Bindings, limits: &Limits) -> Result
     parser::parse(text, parameters, limits).map_err(|error| suggest::add(error, text, parameters, limits))
 }
 
-/// Lowers the syntax tree of `text` to the canonical form.
+/// Lowers the syntax tree of `text` to the canonical form. Each later form applies only to a filter that the earlier
+/// ones would refuse, so all others keep theirs.
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
-    let lowered = lower::lower(condition, false, limits).or_else(|excess| {
-        // Only a filter that would be refused is rewritten, so all others keep their canonical form.
-        let lower_joined = |target| {
-            let mut joined = condition.clone();
-            join::alternatives(&mut joined, target).then(|| lower::lower(&joined, false, limits).ok())?
-        };
-        let is_lowered = limits.maximum(excess.limit) < excess.limit.default_maximum();
-        let targets = [join::Target::Encoding3, join::Target::Encoding4];
-        targets.into_iter().filter(|_| !is_lowered).find_map(lower_joined).ok_or(excess)
+    let lowered = multiplied(condition, limits).or_else(|excess| {
+        if is_lowered(excess.limit, limits) {
+            return Err(excess);
+        }
+        let nest = |condition: &Condition| lower::lower_nested(condition, limits);
+        nest(condition).or_else(|| nest(&joined(condition, join::Target::Encoding4)?)).ok_or(excess)
     });
     lowered.map_err(|excess| too_large(excess, text, limits))
+}
+
+/// Returns the canonical form if it needs no nested filters.
+fn multiplied(condition: &Condition, limits: &Limits) -> Result<Filter, LimitExceeded> {
+    lower::lower(condition, false, limits).or_else(|excess| {
+        let lower_joined = |target| lower::lower(&joined(condition, target)?, false, limits).ok();
+        let targets = [join::Target::Encoding3, join::Target::Encoding4];
+        targets.into_iter().filter(|_| !is_lowered(excess.limit, limits)).find_map(lower_joined).ok_or(excess)
+    })
+}
+
+fn joined(condition: &Condition, target: join::Target) -> Option<Condition> {
+    let mut joined = condition.clone();
+    join::alternatives(&mut joined, target).then_some(joined)
+}
+
+/// A limit that an operator has set is not evaded by rewriting.
+fn is_lowered(limit: Limit, limits: &Limits) -> bool {
+    limits.maximum(limit) < limit.default_maximum()
+}
+
+impl Bindings {
+    /// Like [`Bindings::parse`], but refuses a filter that needs [nested filters](Filter::has_nested). This method is
+    /// internal to Enroute.
+    #[doc(hidden)]
+    pub fn parse_multiplied(&self, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
+        match encoded::parse(text, limits).transpose()? {
+            Some(filter) if !filter.has_nested() => Ok(filter),
+            _ => multiplied(&parse_condition(text, self, limits)?, limits).map_err(|it| too_large(it, text, limits)),
+        }
+    }
 }
 
 /// Returns the error for a canonical form that exceeds a limit.

@@ -25,8 +25,8 @@ pub(super) fn evaluate(formula: &Formula, event: &Event) -> Option<Value> {
             Step::Below(name) => {
                 Some(Value::Bool(event.attributes().any(|(other, _)| other.starts_with(&format!("{name}.")))))
             }
-            // The syntax tree has quantifiers as conditions.
-            Step::Quantifier(_) => None,
+            // The syntax tree has these as conditions.
+            Step::Quantifier(_) | Step::Nested(_) => None,
         });
     }
     stack.pop().flatten()

@@ -357,8 +357,8 @@ fn formulas_have_limits() {
     assert!(Filter::parse(&nested(15)).is_ok());
     assert_eq!(Filter::parse(&nested(16)).unwrap_err().kind.name(), "limit_nesting");
     assert_eq!(Filter::parse(&"abs(".repeat(100)).unwrap_err().kind.name(), "limit_nesting");
-    // A short text whose formulas are repeated many times in disjunctive normal form.
-    let factors: Vec<String> = (0..7).map(|n| format!("(x{n} OR y{n} + {} > {n})", sum(10))).collect();
+    // The formulas of all factors count together, even if they are not multiplied out.
+    let factors: Vec<String> = (0..7).map(|n| format!("(x{n} OR y{n} + {} > {n})", sum(80))).collect();
     let error = Filter::parse(&factors.join(" AND ")).unwrap_err();
     assert_eq!(error.kind.name(), "limit_tokens");
     assert!(error.message().contains("fewer expressions"), "{}", error.message());

@@ -127,13 +127,14 @@ fn every_limit_has_an_error_of_its_own() {
 }
 
 #[test]
-fn a_product_of_disjunctions_is_refused_before_it_is_built() {
+fn a_product_of_disjunctions_is_not_built() {
     // 2^40 conjunctions.
     let text = (0..40).map(|n| format!("(a{n} or b{n})")).collect::<Vec<_>>().join(" and ");
-    let error = Filter::parse(&text).unwrap_err();
-    assert_eq!(error.kind.name(), "limit_conjunctions");
-    let error = Filter::parse(&format!("not ({})", text.replace("or", "AND").replace(" and ", " or "))).unwrap_err();
-    assert_eq!(error.kind.name(), "limit_conjunctions");
+    for text in [format!("not ({})", text.replace("or", "AND").replace(" and ", " or ")), text] {
+        assert_eq!(Filter::parse(&text).unwrap().conjunctions().len(), 1);
+        let error = Filter::parse_with(&text, &Limits::default().lowered(Limit::Conjunctions, 255)).unwrap_err();
+        assert_eq!(error.kind.name(), "limit_conjunctions");
+    }
 }
 
 #[test]

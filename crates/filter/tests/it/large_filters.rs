@@ -124,6 +124,8 @@ fn filters_that_encoding_3_could_hold_keep_their_form() {
 #[test]
 fn a_long_text_cannot_repeat_an_expensive_product() {
     let product = joined(6, " AND ", |it| format!("(a{it} OR b{it})"));
-    let error = Filter::parse(&joined(200, " AND ", |_| product.clone())).unwrap_err();
+    let text = joined(200, " AND ", |_| product.clone());
+    assert_eq!(Filter::parse(&text).unwrap().conjunctions()[0].formulas().len(), 6);
+    let error = Bindings::new().parse_multiplied(&text, &Limits::default()).unwrap_err();
     assert_eq!(error.kind.name(), "limit_conjunctions");
 }

@@ -7,5 +7,6 @@ mod json;
 mod language;
 mod large_documents;
 mod large_filters;
+mod nested;
 mod payloads;
 mod properties;

@@ -1,7 +1,7 @@
 //! The settings of a user.
 
 use crate::token::TokenHash;
-use enroute_filter::{Bindings, Filter, ParseError};
+use enroute_filter::{Bindings, Filter, Limits, ParseError};
 use enroute_protocol::attribute::ROWS;
 use serde::{Deserialize, Deserializer, de::Error};
 
@@ -40,10 +40,15 @@ impl User {
 struct Entry {
     name: String,
     token: TokenHash,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "publish_right")]
     publish: Option<Filter>,
     #[serde(default)]
     subscribe: Option<ReadRight>,
+}
+
+/// The guards of a right cannot narrow a nested filter, so both rights are parsed alike.
+fn publish_right<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Filter>, D::Error> {
+    Ok(Option::<ReadRight>::deserialize(from)?.map(|right| right.events))
 }
 
 impl From<Entry> for User {
@@ -62,7 +67,10 @@ pub(crate) struct ReadRight {
 
 impl ReadRight {
     pub(crate) fn parse(bindings: &Bindings, text: &str) -> Result<ReadRight, ParseError> {
-        Ok(ReadRight { events: bindings.parse(text)?, rows: bindings.alternatives_with(ROWS, text) })
+        Ok(ReadRight {
+            events: bindings.parse_multiplied(text, &Limits::default())?,
+            rows: bindings.alternatives_with(ROWS, text),
+        })
     }
 }
 

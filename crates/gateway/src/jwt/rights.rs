@@ -2,7 +2,7 @@
 
 use super::token::Token;
 use crate::config::{Issuer, ReadRight};
-use enroute_filter::{Bindings, Filter, ParseError, Value};
+use enroute_filter::{Bindings, Filter, Limits, ParseError, Value};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ impl Right {
     }
 
     pub(super) fn bind(&self, arguments: &Arguments) -> Result<Filter, String> {
-        self.bindings(arguments)?.parse(&self.text).map_err(|error| error.message())
+        self.bindings(arguments)?.parse_multiplied(&self.text, &Limits::default()).map_err(|error| error.message())
     }
 
     pub(super) fn bind_to_read(&self, arguments: &Arguments) -> Result<ReadRight, String> {
@@ -58,7 +58,9 @@ impl Right {
 
 /// The types of the claims are unknown, so this tries each unbound parameter with a value of each type.
 fn examples(text: &str, unbound: &[String], bindings: &Bindings) -> Result<BTreeMap<String, Value>, ParseError> {
-    let Some((name, others)) = unbound.split_first() else { return bindings.parse(text).map(|_| BTreeMap::new()) };
+    let Some((name, others)) = unbound.split_first() else {
+        return bindings.parse_multiplied(text, &Limits::default()).map(|_| BTreeMap::new());
+    };
     let with = |value: Value| -> Result<_, ParseError> {
         let mut found = examples(text, others, bindings.clone().bind(name, value.clone()))?;
         found.insert(name.clone(), value);

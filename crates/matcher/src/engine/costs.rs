@@ -1,8 +1,10 @@
-//! Finds the entry whose tests have cost the most, so that an operator can see what slows a broker down.
+//! Finds the entry whose tests have cost the most, so that an operator can see what slows a broker down. Also
+//! counts the work of one event, for benchmarks and tests that must not depend on time.
 
 use super::Enindex;
+use super::postings::CERTAIN;
 use super::rows::{self, SHARED};
-use crate::SubscriptionId;
+use crate::{Scratch, SubscriptionId};
 use std::sync::PoisonError;
 
 /// An entry that causes more than one in this many steps is certain to be tracked.
@@ -38,6 +40,24 @@ impl Costs {
 }
 
 impl Enindex {
+    /// Estimates the work for the event that this index has just matched with `scratch`. The unit is the time for
+    /// testing one row. The weights are rough, and the lengths of strings and arrays do not count.
+    ///
+    /// This method is internal to Enroute.
+    #[doc(hidden)]
+    pub fn work(&self, Scratch { state, evaluator, .. }: &Scratch) -> usize {
+        let variants = state.candidates.iter().filter_map(|row| self.variants(row & !CERTAIN));
+        let in_vectors = self.lists.scanned(state)
+            + variants.map(|it| it.constants().count).sum::<usize>()
+            + self.dense.iter().map(|it| it.len() / 4).sum::<usize>();
+        state.present.len()
+            + state.pending_keys.len()
+            + state.candidates.len()
+            + in_vectors / 32
+            + 4 * (state.computed_values.len() + evaluator.evaluated.len())
+            + self.sets.searches.work(&evaluator.text)
+    }
+
     /// Adds the steps of one event to their rows.
     #[cold]
     pub(super) fn charge(&self, charges: &[(u32, u64)]) {
@@ -71,7 +91,7 @@ impl Enindex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Owner, Scratch};
+    use crate::Owner;
     use enroute_filter::{Event, Filter};
 
     #[test]

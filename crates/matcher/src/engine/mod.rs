@@ -19,7 +19,7 @@
 //!   selective predicate: under the code if it allows only one, and otherwise under a range of buckets ([`keys`]). An
 //!   event looks up the lists for its own codes and buckets, and skips those whose *gate*, a summary of the list, it
 //!   fails. If a list grows crowded with long numbers, prefixes, narrow ranges or `IN` lists, further entries are keyed
-//!   by hashes of whole values ([`postings::cells`]).
+//!   by hashes of whole values ([`postings::cells`]). A search becomes the key only if no cheaper one will do.
 //! - **Posting lists.** A list ([`postings`]) stores each entry's predicates as *bucket words*, which are ranges of
 //!   buckets. Entries with a frequent *shape* (the same slots) are stored in columns and compared 32 at a time
 //!   ([`simd`]). An event strictly inside all ranges certainly matches, and an [`OwnerTag`] identifies the subscriber
@@ -59,7 +59,7 @@ mod text;
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
-use enroute_filter::keys::Search;
+use enroute_filter::keys::{Search, entries};
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::{Directory, Order, hash_number, prefetch};
 pub(crate) use event::EventState;
@@ -186,7 +186,7 @@ impl Enindex {
         }
         self.adapt();
         let (number, owner) = self.subscribers.insert(id, owner);
-        match filter.conjunctions() {
+        match &*entries(filter.conjunctions()) {
             [conjunction] => {
                 let row = self.insert_entry(number, owner, conjunction, searches, ALONE);
                 let is_exclusive = self.rows.row(row)[0] & SHARED == 0;
@@ -213,7 +213,7 @@ impl Enindex {
         flags: u32,
     ) -> u32 {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
-        let (predicates, constants) = translator.acquire_all(conjunction, searches);
+        let (predicates, constants) = translator.acquire_all(conjunction, searches, self.row_count >= MAX_SCANNED_ROWS);
         let hash = self.hash_predicates(predicates.iter().copied());
         // Usually no equal entry exists, so the predicates are rated while the prefetch completes.
         self.by_predicates.prefetch(hash);
@@ -503,7 +503,7 @@ impl Enindex {
                 state.candidates.order();
             }
             None if self.find_by_guards(state) => {}
-            None => self.look_up(event, state),
+            None => self.look_up(event, &evaluator.text.passed, state),
         }
         counts.add_event(state.candidates.len(), state.tags.len());
         if Observations::wants(counts.events) {
@@ -521,11 +521,14 @@ impl Enindex {
         self.guards.find_few(MAX_SCANNED_ROWS, state)
     }
 
-    /// Collects candidates by looking up the event's keys.
+    /// Collects candidates by looking up the event's keys, which include the posted searches that it has passed.
     #[inline(always)]
-    fn look_up(&self, event: &Event, state: &mut EventState) {
+    fn look_up(&self, event: &Event, searches: &[u32], state: &mut EventState) {
         if self.unkeyed > 0 {
             self.lists.queue_key(keys::UNKEYED, true, state);
+        }
+        for &search in searches {
+            self.lists.queue_key(keys::search(search), true, state);
         }
         // Dictionary lookups were only prefetched so far. The other slots are processed while those loads complete.
         let words = state.present.len();

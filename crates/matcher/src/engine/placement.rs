@@ -8,11 +8,12 @@
 
 use super::event::EventState;
 use super::postings::cells::{CellKey, is_coarse};
-use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, equality_slot, view};
+use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, as_search, equality_slot, view};
 use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::statistics::{Histogram, MIN_SAMPLE};
+use super::text::NODES_PER_ROW;
 use super::{Enindex, PerPredicate};
 use enroute_tables::hash_number;
 use std::sync::PoisonError;
@@ -42,6 +43,11 @@ const RANGE_KEY_PENALTY: f32 = 8.0;
 const CROWDED_LIST_ROWS: usize = 4;
 /// Under another predicate's key, the buckets of a predicate that is this rare rule out enough entries without cells.
 const SELECTIVE_PROBABILITY: f32 = 0.02;
+/// An event has one value for an attribute, but many literals in a text. So a search replaces a selective key only if
+/// that key has this many times more entries.
+const SEARCH_KEY_PENALTY: usize = 4;
+/// The entries under one search are compared in columns, so this many cost as much as a further search.
+const SHARERS_PER_SEARCH: usize = 8;
 /// A smaller index uses no bitmaps.
 const MIN_DENSE_ROWS: usize = 4096;
 /// A shape counts as frequent if this many entries have it under one key.
@@ -72,23 +78,26 @@ impl Choice {
     fn cost(&self) -> f32 {
         match self.placement {
             Placement::Range(..) => RANGE_KEY_PENALTY * self.probability,
-            Placement::Equality(..) | Placement::Cells(_) | Placement::Unkeyed | Placement::Dense(_) => {
-                self.probability
-            }
+            Placement::Equality(..)
+            | Placement::Search(_)
+            | Placement::Cells(_)
+            | Placement::Unkeyed
+            | Placement::Dense(_) => self.probability,
         }
     }
 }
 
 impl Enindex {
-    /// Rates the predicates of a new entry, except an outline. They are sorted least likely first, with formulas last.
+    /// Rates the predicates of a new entry, except an outline. They are sorted least likely first, with searches and
+    /// then formulas last.
     pub(super) fn rate_new(&mut self, predicates: &[Predicate]) -> PerPredicate<RatedPredicate> {
         let has_outline = predicates.last().is_some_and(|predicate| predicate.kind == Kind::Outline);
         let predicates = &predicates[..predicates.len() - usize::from(has_outline)];
         let mut rated = self.rate(predicates);
-        let is_formula = |rated: &RatedPredicate| rated.predicate.kind == Kind::Formula;
-        rated.sort_by(|a, b| {
-            is_formula(a).cmp(&is_formula(b)).then_with(|| a.probability().total_cmp(&b.probability()))
-        });
+        let rank = |it: &RatedPredicate| {
+            2 * u8::from(it.predicate.kind == Kind::Formula) + u8::from(it.predicate.kind == Kind::Search)
+        };
+        rated.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.probability().total_cmp(&b.probability())));
         rated
     }
 
@@ -169,7 +178,13 @@ impl Enindex {
                     slot.histograms[parity as usize] = Histogram::new(current, present, codes);
                 }
                 let histogram = &slot.histograms[parity as usize];
-                RatedPredicate::new(predicate, slot.aspect, view(predicate.slot, parity), histogram, present)
+                let mut rated =
+                    RatedPredicate::new(predicate, slot.aspect, view(predicate.slot, parity), histogram, present);
+                // The slot may have gained many operands since its histogram was built.
+                if histogram.is_early && rated.is_equality() {
+                    rated.truth = slot.operands.share_of(predicate.first());
+                }
+                rated
             })
             .collect()
     }
@@ -202,18 +217,48 @@ impl Enindex {
         coarse.peek()?;
         // Frequent keys count as crowded because their entries may be in bitmaps instead.
         let is_frequent = usual.probability > DENSE_PROBABILITY && self.row_count >= MIN_DENSE_ROWS;
-        if !is_frequent && self.lists.len_of(usual.placement.key()) < CROWDED_LIST_ROWS {
+        // Entries that go under their searches would never make the list crowded.
+        let has_search = rated.iter().any(|it| it.predicate.kind == Kind::Search);
+        if !is_frequent && !has_search && self.lists.len_of(usual.placement.key()) < CROWDED_LIST_ROWS {
             return None;
         }
         let choices = coarse.filter_map(|(index, rated)| {
             let slot = &self.slots[rated.predicate.slot];
             let key = CellKey::of(&rated.predicate, slot.aspect, &self.sets)?;
-            let share = (self.cells.load(&key, &self.lists) + 1) as f32 / slot.users as f32;
+            let load = self.cells.load(&key, &self.lists);
+            let share = (load + 1) as f32 / slot.users as f32;
             let probability = rated.present * share.min(1.0);
-            let is_better = index == usual.index || probability < usual.cost();
+            // A sample overrates each of very many values, which the length of its list reveals.
+            let is_shorter = is_frequent
+                || !matches!(usual.placement, Placement::Equality(..))
+                || load <= self.lists.len_of(usual.placement.key());
+            let is_better = index == usual.index || probability < usual.cost() && is_shorter;
             is_better.then_some((Choice { index, placement: Placement::Cells(key.key), probability }, key))
         });
         choices.min_by(|(a, _), (b, _)| a.cost().total_cmp(&b.cost()))
+    }
+
+    /// Returns the best search of an entry, if it is a better key than the `other`.
+    fn choose_search(&self, rated: &[RatedPredicate], other: Choice, cells: Option<&CellKey>) -> Option<Choice> {
+        let searches = rated.iter().enumerate().filter(|(_, it)| it.predicate.kind == Kind::Search);
+        let ratings = searches.map(|(index, it)| (index, self.sets.searches.rate(it.predicate.words[2])));
+        let (index, rating) = ratings.min_by_key(|(_, rating)| rating.cost)?;
+        let met = rating.popularity + rating.sharers / SHARERS_PER_SEARCH;
+        let probability = (met as f32 / self.row_count as f32).min(1.0);
+        let is_better = rated.get(other.index).is_none_or(|key| {
+            // That few filters name an attribute does not show that few events have it, so shares are per attribute.
+            let share =
+                (rating.popularity + rating.sharers) as f32 / self.slots[rated[index].predicate.slot].users as f32;
+            let is_frequent = cells.is_none() && other.cost() / key.present >= share.clamp(DENSE_PROBABILITY, 1.0);
+            let load =
+                cells.map_or_else(|| self.lists.len_of(other.placement.key()), |it| self.cells.load(it, &self.lists));
+            is_frequent || load * rating.nodes.div_ceil(NODES_PER_ROW) > SEARCH_KEY_PENALTY * met
+        });
+        is_better.then_some(Choice {
+            index,
+            placement: Placement::Search(rated[index].predicate.words[2]),
+            probability,
+        })
     }
 
     /// Chooses the key of a stored entry, and posts the entry there.
@@ -221,11 +266,13 @@ impl Enindex {
         let parity = self.generations.parity();
         let (usual, least_probability) = self.choose_key(rated);
         let (finer, cell_key) = self.choose_cells(rated, usual).unzip();
-        let Choice { index: key_index, placement, probability: key_probability } = finer.unwrap_or(usual);
+        let choice = finer.unwrap_or(usual);
+        let Choice { index: key_index, placement, probability: key_probability } =
+            self.choose_search(rated, choice, cell_key.as_ref()).unwrap_or(choice);
         let least_probability = least_probability.min(key_probability);
         // These predicates remain to be tested, each with its probability given the key.
         let rest = rated.iter().enumerate().filter_map(|(index, rated)| match placement {
-            Placement::Equality(..) if index == key_index => None,
+            Placement::Equality(..) | Placement::Search(_) if index == key_index => None,
             _ if index == key_index => Some((*rated, rated.probability() / key_probability)),
             _ => Some((*rated, rated.probability())),
         });
@@ -246,6 +293,7 @@ impl Enindex {
         set_key(header, key);
         header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
         match placement {
+            Placement::Search(search) => self.sets.searches.post(search),
             Placement::Unkeyed => self.unkeyed += 1,
             Placement::Equality(slot, _) => self.slots[slot].equalities += 1,
             Placement::Range(_, bucket_range) => {
@@ -278,6 +326,7 @@ impl Enindex {
             && self.row_count >= MIN_DENSE_ROWS
             && share * (self.row_count as f32) < FREQUENT_SHAPE_ROWS
             && rated.iter().all(|rated| rated.present > DENSE_PROBABILITY)
+            && rated.iter().all(|rated| rated.predicate.kind != Kind::Search)
             && rated.len() >= MIN_DENSE_PREDICATES
     }
 
@@ -291,6 +340,10 @@ impl Enindex {
         }
         if key == UNKEYED {
             self.unkeyed -= 1;
+        } else if let Some(search) = as_search(key) {
+            if self.lists.len_of(key) == 1 {
+                self.sets.searches.unpost(search);
+            }
         } else if let Some(slot) = equality_slot(key) {
             self.slots[slot].equalities -= 1;
         }

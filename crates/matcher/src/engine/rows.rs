@@ -8,7 +8,7 @@
 //! | 4 | the entry's index in the list or bitmaps |
 //! | 5 | the row's length in words (24 bits), [`PARITY`], [`ALONE`], [`LISTED`], [`VARIANTS`] |
 //! | 6, 7 | the subscription's id, unless the row is shared |
-//! | 8... | the predicates, least likely first; formulas and their constants come last |
+//! | 8... | the predicates, least likely first; searches, formulas and their constants come last |
 //!
 //! A predicate is `slot << 4 | kind`, a first and a last code, and any extra words of its [`Kind`].
 
@@ -68,6 +68,8 @@ pub(super) enum Kind {
     Outline = 11,
     /// An element of the array has this code, which is both the first and the last.
     Element = 12,
+    /// The attribute is present, and a [search](super::text) must pass. An extra word has its number.
+    Search = 13,
 }
 
 impl Kind {
@@ -85,8 +87,8 @@ impl Kind {
         Kind::Formula,
         Kind::Outline,
         Kind::Element,
+        Kind::Search,
         // These are never written. They pad the table, so that indexing by four bits needs no bounds check.
-        Kind::Absent,
         Kind::Absent,
         Kind::Absent,
     ];
@@ -96,7 +98,7 @@ impl Kind {
         match self {
             Kind::Codes | Kind::Keys | Kind::NotCodes | Kind::Mask | Kind::Absent | Kind::Element => 3,
             Kind::KeysWithLows | Kind::Outside | Kind::WideMask => 5,
-            Kind::Edges | Kind::Test | Kind::Formula | Kind::Outline => 4,
+            Kind::Edges | Kind::Test | Kind::Formula | Kind::Outline | Kind::Search => 4,
         }
     }
 }
@@ -146,6 +148,7 @@ impl Predicate {
             | Kind::Absent
             | Kind::Formula
             | Kind::Outline
+            | Kind::Search
             | Kind::Element => (implied_key(first), implied_key(last)),
         }
     }

@@ -3,6 +3,7 @@
 mod boundaries;
 mod cases;
 mod checked;
+mod cliffs;
 mod clustered;
 mod documents;
 mod formulas;

@@ -214,3 +214,9 @@ fn a_body_cannot_make_its_message_a_cloud_event() {
         assert!(may_publish(&guard_publish(&filter("type = 'com.order'")), &message(&envelope, body)), "{body}");
     }
 }
+
+#[test]
+fn a_permission_that_no_guard_can_narrow_permits_nothing() {
+    let nested = filter(&Vec::from_iter((0..9).map(|it| format!("(a{it} <> 1 OR a{it} IS NULL)"))).join(" AND "));
+    assert_eq!([guard_read(&nested), guard_publish(&nested)], [Filter::never(), Filter::never()]);
+}

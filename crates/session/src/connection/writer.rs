@@ -146,7 +146,8 @@ impl<S: AsyncWrite> Writer<S> {
                 Request::Extension { command, .. } | Request::Reattach { command }
                     if wire::supports_extensions(self.version) =>
                 {
-                    wire::encode_command_ext(number, command, &mut self.buffer)
+                    wire::check_command_ext(self.version, command)
+                        .and_then(|()| wire::encode_command_ext(number, command, &mut self.buffer))
                 }
                 Request::Extension { .. } | Request::Reattach { .. } => {
                     Err(WireError::Older { what: "this operation" })

@@ -2,7 +2,7 @@
 
 use crate::WireError;
 use enroute_filter::{Conjunction, Filter};
-use enroute_protocol::{Command, Refusal};
+use enroute_protocol::{Command, CommandExt, DurableCommand, Refusal, SetCommand};
 
 /// The most attributes that an event may have in version 1 of both protocols.
 pub const MAX_V1_ATTRIBUTES: u16 = 256;
@@ -57,10 +57,45 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     Err(WireError::Older { what })
 }
 
-/// Describes the tests of encoding 3 or 4, if a filter has some that this version of the client protocol lacks.
+/// Like [`check_command`], for the nested filters of an extension command. An older broker would refuse them without
+/// naming the cause.
+///
+/// # Errors
+/// The broker is too old for one of the filters.
+#[doc(hidden)]
+pub fn check_command_ext(version: u16, command: &CommandExt) -> Result<(), WireError> {
+    let is_nested = |filter: &Option<Filter>| filter.as_ref().is_some_and(Filter::has_nested);
+    let is_unreadable = match command {
+        _ if version >= 6 => false,
+        CommandExt::Durable { command, .. } => match command {
+            DurableCommand::Create { filter, .. } => filter.has_nested(),
+            DurableCommand::Attach(attachment) => is_nested(&attachment.filter),
+            DurableCommand::Update { filter, .. } => is_nested(filter),
+            _ => false,
+        },
+        CommandExt::FilterSet { command, .. } => match &**command {
+            SetCommand::Create { within, .. } => is_nested(within),
+            SetCommand::Put(batch) => batch.filters.iter().any(|it| it.filter.has_nested()),
+            _ => false,
+        },
+        CommandExt::FindRetained(query) => query.filter.has_nested(),
+        CommandExt::Session { command, .. } => {
+            command.clone().change_mut().is_some_and(|change| change.put.iter().any(|(_, it)| is_nested(&it.filter)))
+        }
+        _ => false,
+    };
+    if is_unreadable { Err(WireError::Older { what: NESTED_FILTERS }) } else { Ok(()) }
+}
+
+const NESTED_FILTERS: &str = "filters with this many exceptions or alternatives under AND";
+
+/// Describes the tests of encoding 3 or later, if a filter has some that this version of the client protocol lacks.
 fn unreadable_tests(version: u16, filter: &Filter) -> Option<&'static str> {
-    match (version < 5).then(|| filter.encoding())? {
-        4.. => Some("CONTAINS WORD, large regular expressions, more than 16 of them, or long lists of patterns"),
+    match (version < 6).then(|| filter.encoding())? {
+        5.. => Some(NESTED_FILTERS),
+        4 if version < 5 => {
+            Some("CONTAINS WORD, large regular expressions, more than 16 of them, or long lists of patterns")
+        }
         3 if version < 3 => {
             Some("array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT FROM, COALESCE or EXISTS with `.*`")
         }
@@ -69,7 +104,7 @@ fn unreadable_tests(version: u16, filter: &Filter) -> Option<&'static str> {
 }
 
 /// Converts a filter that a broker reports to a client of version 2 or later. A client that cannot decode it receives
-/// the wider filter without the tests of encodings 3 and 4.
+/// the wider filter without the tests of encoding 3 or later.
 pub fn filter_for(version: u16, filter: Filter) -> Filter {
     if unreadable_tests(version, &filter).is_none() { filter } else { filter.without_new_tests() }
 }

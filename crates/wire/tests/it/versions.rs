@@ -212,3 +212,14 @@ fn words_need_version_5() {
     assert_eq!(check_command(5, &command), Ok(()));
     assert_eq!([4, 5].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 4]);
 }
+
+#[test]
+fn nested_filters_need_version_6() {
+    let filter = Filter::parse(&Vec::from_iter((0..12).map(|it| format!("(a{it} OR b{it})"))).join(" AND ")).unwrap();
+    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
+    let query = enroute_protocol::CommandExt::FindRetained(enroute_protocol::RetainedQuery::new(filter.clone(), None));
+    assert!(check_command(5, &command).unwrap_err().to_string().contains("exceptions"));
+    assert_eq!(enroute_wire::check_command_ext(5, &query), check_command(5, &command));
+    assert_eq!(check_command(6, &command).and(enroute_wire::check_command_ext(6, &query)), Ok(()));
+    assert_eq!([5, 6].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 5]);
+}

@@ -105,7 +105,7 @@ fn memberships_are_exact_without_being_held() {
 #[test]
 fn simple_values_are_limited_and_the_rest_stays_exact() {
     let mut index = index_of((0..40).map(|number| with_marks(&conjunction(&format!("a[{}] = 1", number / 2)))));
-    let values = |index: &PeerIndex| index.contents.as_ref().map(|contents| contents.values.0.len());
+    let values = |index: &PeerIndex| index.contents.as_ref().map(|contents| contents.values.uses.len());
     assert_eq!(values(&index), Some(MAX_SIMPLE_VALUES));
     let event = Event::builder().attribute("a[]", format!("[1,{}1]", "0,".repeat(18))).build().expect("an event");
     assert_eq!(owners(&mut index, &event), [0, 1, 38, 39].map(Owner));
@@ -133,4 +133,30 @@ fn a_request_is_widened_only_in_tests_that_its_sender_matches_again() {
     assert!(!new.may_match(&text_event(10)) && new.may_match(&text_event(60_000)));
     let old = request(&format!("LENGTH(text){} = 1", " + LENGTH(LOWER(text))".repeat(20)));
     assert!(!old.may_match(&text_event(60_000)));
+}
+
+#[test]
+fn lists_for_arrays_and_values_of_many_attributes_are_exact_without_being_held() {
+    let list = Vec::from_iter((0..17).map(|it| format!("'v#.{it}'"))).join(", ");
+    let any = format!("ANY(s IN tags WHERE s IN ({list}))");
+    let event = Event::from_document(r#"{"tags":["v37.16",37],"a37":"x"}"#).expect("an event");
+    for shape in [&any, "a# ILIKE 'X'", "UPPER(a#) = 'X'", "COALESCE(a#, b) = 'x'", "# IN tags AND 'v#.16' IN tags"] {
+        let mut index = index_of((0..40).map(|it| with_marks(&conjunction(&shape.replace('#', &it.to_string())))));
+        assert_eq!(owners(&mut index, &event), [Owner(37)], "{shape}");
+        assert_eq!(index.contents.map(|contents| contents.held_weight), Some(0), "{shape}");
+    }
+}
+
+#[test]
+fn nested_filters_travel_as_marks_and_are_found_by_their_alternatives() {
+    let exceptions = Vec::from_iter((0..9).map(|it| format!("(b{it} <> 1 OR b{it} IS NULL)"))).join(" AND ");
+    let marked = [0, 1].map(|it| with_marks(&conjunction(&format!("(a = {it} OR t ILIKE '%w{it}') AND {exceptions}"))));
+    assert_eq!(marked[0].encoding(), 1);
+    let mut index = index_of(marked);
+    for (json, expected) in
+        [(r#"{"a":1}"#, &[Owner(1)][..]), (r#"{"t":"W0"}"#, &[Owner(0)]), (r#"{"a":1,"b8":1}"#, &[])]
+    {
+        assert_eq!(owners(&mut index, &Event::from_document(json).expect("an event")), expected);
+        assert_eq!(index.contents.as_ref().map(|contents| contents.candidates.len()), Some(1));
+    }
 }

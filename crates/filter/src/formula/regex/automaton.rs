@@ -1,25 +1,74 @@
-//! Lazy DFAs, and the cache that limits their memory in the whole process.
+//! Lazy DFAs.
 //!
-//! A thread takes an automaton out of the cache while it reads a text, so no thread waits for another's search. The
-//! cache affects only speed, and never a result.
+//! A counted gap such as `.{0,100}` needs a state for each combination of distances, so a DFA would build states all
+//! the time. The expression therefore runs without its large counts first, which decides most texts.
 
-use super::syntax::{Gap, bytes, sequence};
+use super::syntax::{self, Gap, bytes, sequence};
 use regex_automata::hybrid::dfa::{self, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::{Anchored, Input, MatchKind};
-use regex_syntax::hir::{Hir, Look};
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use regex_syntax::hir::{Hir, HirKind, Look, Repetition};
 
 /// An automaton discards its states when they take this much memory.
 const MAX_STATE_BYTES: usize = 1 << 20;
-const MAX_CACHE_BYTES: usize = 64 << 20;
+/// A count that allows fewer lengths than this causes few states.
+const MIN_RELAXED_LENGTHS: u32 = 12;
 
-pub(super) struct Automaton(Box<(DFA, dfa::Cache)>);
+pub(super) struct Automaton {
+    relaxed: Dfa,
+    /// The smallest count that `relaxed` lacks. A text of at most this length cannot exceed any.
+    least_count: usize,
+    /// Built when a longer text first passes `relaxed`.
+    exact: Option<Dfa>,
+}
 
 impl Automaton {
-    pub(super) fn new(hir: Hir) -> Option<Automaton> {
+    pub(super) fn new(pattern: &str) -> Option<Automaton> {
+        let mut least_count = usize::MAX;
+        let relaxed = Dfa::new(relax(&syntax::parse(pattern)?.hir, &mut least_count))?;
+        Some(Automaton { relaxed, least_count, exact: None })
+    }
+
+    /// Returns the result, unless it depends on the large counts.
+    pub(super) fn without_counts(&mut self, text: &str) -> Option<bool> {
+        self.relaxed.is_match(text).filter(|is_match| !is_match || text.len() <= self.least_count)
+    }
+
+    /// `pattern` must be the text from which the automaton was built.
+    pub(super) fn with_counts(&mut self, pattern: &str, text: &str) -> Option<bool> {
+        if self.exact.is_none() {
+            self.exact = Dfa::new(syntax::parse(pattern)?.hir);
+        }
+        self.exact.as_mut()?.is_match(text)
+    }
+
+    pub(super) fn memory_usage(&self) -> usize {
+        self.relaxed.memory_usage() + self.exact.as_ref().map_or(0, Dfa::memory_usage)
+    }
+}
+
+/// Removes the large upper counts, and lowers `least` to the smallest of them.
+fn relax(hir: &Hir, least: &mut usize) -> Hir {
+    let mut all = |parts: &[Hir]| parts.iter().map(|part| relax(part, least)).collect();
+    match hir.kind() {
+        HirKind::Concat(parts) => Hir::concat(all(parts)),
+        HirKind::Alternation(parts) => Hir::alternation(all(parts)),
+        HirKind::Repetition(Repetition { min, max, greedy, sub }) => {
+            let large = max.filter(|max| max - min >= MIN_RELAXED_LENGTHS);
+            *least = large.map_or(*least, |max| (max as usize).min(*least));
+            let sub = Box::new(relax(sub, least));
+            Hir::repetition(Repetition { min: *min, max: max.xor(large), greedy: *greedy, sub })
+        }
+        HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) | HirKind::Look(_) | HirKind::Capture(_) => {
+            hir.clone()
+        }
+    }
+}
+
+struct Dfa(Box<(DFA, dfa::Cache)>);
+
+impl Dfa {
+    fn new(hir: Hir) -> Option<Dfa> {
         let whole = match sequence(&hir) {
             // The rest of the text need not be read, but a character must start there.
             [parts @ .., last] if Gap::of(last) == Some(Gap::AnyText) => {
@@ -34,10 +83,10 @@ impl Automaton {
             DFA::config().match_kind(MatchKind::All).cache_capacity(MAX_STATE_BYTES).skip_cache_capacity_check(true);
         let dfa = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
         let states = dfa.create_cache();
-        Some(Automaton(Box::new((dfa, states))))
+        Some(Dfa(Box::new((dfa, states))))
     }
 
-    pub(super) fn is_match(&mut self, text: &str) -> Option<bool> {
+    fn is_match(&mut self, text: &str) -> Option<bool> {
         let (dfa, states) = &mut *self.0;
         let input = Input::new(text).anchored(Anchored::Yes).earliest(true);
         dfa.try_search_fwd(states, &input).ok().map(|end| end.is_some())
@@ -46,94 +95,5 @@ impl Automaton {
     fn memory_usage(&self) -> usize {
         let (dfa, states) = &*self.0;
         size_of_val(&*self.0) + dfa.get_nfa().memory_usage() + states.memory_usage()
-    }
-}
-
-/// The idle automata of each expression. It has several if several threads have needed one together.
-struct Cache {
-    automata: BTreeMap<u64, Vec<Automaton>>,
-    bytes: usize,
-}
-
-impl Cache {
-    const fn new() -> Cache {
-        Cache { automata: BTreeMap::new(), bytes: 0 }
-    }
-
-    fn lock() -> MutexGuard<'static, Cache> {
-        static CACHE: Mutex<Cache> = Mutex::new(Cache::new());
-        CACHE.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn take(&mut self, key: u64) -> Option<Automaton> {
-        self.automata.get_mut(&key)?.pop().inspect(|automaton| self.bytes -= automaton.memory_usage())
-    }
-
-    /// Evicts arbitrary automata to stay within `limit`. Evicting the oldest would keep none that is needed if the
-    /// expressions take turns.
-    fn put(&mut self, key: u64, automaton: Automaton, limit: usize) {
-        self.bytes += automaton.memory_usage();
-        self.automata.entry(key).or_default().push(automaton);
-        while self.bytes > limit
-            && let from = enroute_tables::hash_number(self.bytes as u64, key)
-            && let Some((&evicted, _)) = self.automata.range(from..).chain(&self.automata).next()
-        {
-            self.remove(evicted);
-        }
-    }
-
-    fn remove(&mut self, key: u64) {
-        self.bytes -= self.automata.remove(&key).iter().flatten().map(Automaton::memory_usage).sum::<usize>();
-    }
-}
-
-/// One expression's key in the cache, which it gets with its first automaton.
-pub(super) struct CacheSlot(OnceLock<u64>);
-
-impl CacheSlot {
-    pub(super) fn new() -> CacheSlot {
-        CacheSlot(OnceLock::new())
-    }
-
-    pub(super) fn take(&self) -> Option<Automaton> {
-        self.0.get().and_then(|key| Cache::lock().take(*key))
-    }
-
-    pub(super) fn put(&self, automaton: Automaton) {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        // Reversed numbers are distinct and evenly spread, as eviction needs them.
-        let key = *self.0.get_or_init(|| NEXT.fetch_add(1, Relaxed).reverse_bits());
-        Cache::lock().put(key, automaton, MAX_CACHE_BYTES);
-    }
-}
-
-impl Drop for CacheSlot {
-    fn drop(&mut self) {
-        if let Some(key) = self.0.get().filter(|_| !cfg!(enroute_small)) {
-            Cache::lock().remove(*key);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_cache_stays_within_its_limit_as_automata_grow() {
-        const LIMIT: usize = 100_000;
-        let (mut cache, mut built) = (Cache::new(), 0);
-        for step in 0..400_u64 {
-            let key = (step % 20).reverse_bits();
-            let mut automaton = cache.take(key).unwrap_or_else(|| {
-                built += 1;
-                Automaton::new(super::super::syntax::parse("[01]*1[01]{8}").unwrap().hir).unwrap()
-            });
-            assert_eq!(automaton.is_match(&format!("{:b}", step * 77)), Some((step * 77) & 256 != 0));
-            cache.put(key, automaton, LIMIT);
-            assert_eq!(cache.bytes, cache.automata.values().flatten().map(Automaton::memory_usage).sum::<usize>());
-            assert!(cache.bytes <= LIMIT);
-        }
-        assert!((21..300).contains(&built), "{built}");
     }
 }

@@ -1,13 +1,16 @@
 //! Regular expressions. `regex-lite` defines which are valid and what they mean.
 //!
-//! That library takes tens of nanoseconds for each byte, so it reads as little as possible:
+//! That library takes tens of nanoseconds for each byte, so other engines do the matching:
 //!
 //! 1. An index finds the expression by its [`literals`], which decide simple ones.
-//! 2. An expression that has read enough text to repay it gets an [`automaton`].
+//! 2. A [`backtracker`] runs it while that takes few steps for each byte.
+//! 3. An expression that has taken many further steps gets an [`automaton`].
 //!
-//! Both start from the expression's [`syntax`] tree. Small nodes have neither, and index its [`patterns`].
+//! All start from the expression's [`syntax`] tree. Small nodes have none of them, and index its [`patterns`].
 
 mod automaton;
+mod backtracker;
+mod cache;
 mod literals;
 mod patterns;
 mod syntax;
@@ -16,7 +19,8 @@ mod tests;
 mod width;
 
 use crate::keys::Needed;
-use automaton::{Automaton, CacheSlot};
+use backtracker::Backtracker;
+use cache::{CACHE, CacheSlot};
 pub(super) use patterns::{Widened, widen};
 use regex_lite::RegexBuilder;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -43,10 +47,15 @@ pub(crate) const MAX_SMALL_REGEXES: usize = 16;
 const MAX_SMALL_REGEX_BYTES: usize = 256;
 const MAX_SMALL_COMPILED_BYTES: usize = 16 << 10;
 
-/// The library reads this much text in about the time that it takes to build an automaton.
-const BYTES_BEFORE_AUTOMATON: usize = 1 << 10;
-/// With more capturing groups, the library's scratch space is too large to allocate for each text.
-const MAX_CLONED_GROUPS: usize = 8;
+/// The backtracker takes this many steps for a text, and this many for each byte, in the time of an automaton.
+const FREE_STEPS: usize = 256;
+const FREE_STEPS_PER_BYTE: usize = 3;
+/// An expression that needs this many further steps will go on needing them.
+const STEPS_BEFORE_AUTOMATON: usize = 1 << 13;
+/// It takes this many for each byte in the time of an automaton that keeps building states for counts.
+const COUNTING_STEPS_PER_BYTE: usize = 32;
+/// It reads a shorter text in the time that it takes to prepare a search for literals.
+const MIN_SEARCHED_BYTES: usize = 512;
 /// Searching for more literals one by one is slower than an automaton.
 const MAX_SEARCHED_LITERALS: usize = 8;
 
@@ -75,10 +84,18 @@ impl Regex {
         let (lite, bytes) = compile(pattern)?;
         let syntax = if cfg!(enroute_small) { None } else { syntax::parse(pattern) };
         let is_small = pattern.len() <= MAX_SMALL_REGEX_BYTES && bytes <= MAX_SMALL_COMPILED_BYTES;
-        let lite = (bytes <= MAX_SMALL_COMPILED_BYTES || syntax.is_none()).then_some(lite);
-        let engines = Engines { lite, read_bytes: AtomicUsize::new(0), slot: CacheSlot::new() };
+        let run: Run = match &syntax {
+            Some(syntax) if !cfg!(enroute_small) => {
+                let engines = Engines::new(&syntax.hir);
+                Box::new(move |pattern, literals, text| {
+                    let by_library = || compile(pattern).is_ok_and(|(lite, _)| lite.is_match(text));
+                    engines.is_match(pattern, literals, text).unwrap_or_else(by_library)
+                })
+            }
+            Some(_) | None => Box::new(move |_, _, text| lite.is_match(text)),
+        };
         Ok(Regex {
-            run: Box::new(move |pattern, literals, text| engines.is_match(pattern, literals, text)),
+            run,
             bytes,
             width: syntax.as_ref().map_or(bytes / STATE_BYTES, |syntax| width::of(&syntax.hir)),
             is_small,
@@ -99,42 +116,49 @@ pub(crate) fn is_small_regex(pattern: &str) -> bool {
 }
 
 struct Engines {
-    /// A large expression does not keep this form, unless it has no other.
-    lite: Option<regex_lite::Regex>,
-    /// The text that `lite` has read since the last automaton was built.
-    read_bytes: AtomicUsize,
+    backtracker: Option<Backtracker>,
+    /// The steps beyond the free ones that it has taken since the last automaton was built.
+    spent: AtomicUsize,
     slot: CacheSlot,
 }
 
 impl Engines {
-    fn is_match(&self, pattern: &str, literals: Option<&Needed>, text: &str) -> bool {
-        let quickly = literals.filter(|_| !cfg!(enroute_small)).and_then(|it| self.without_lite(pattern, it, text));
-        quickly.unwrap_or_else(|| match &self.lite {
-            // A clone shares the program, and frees its scratch space. The original would keep that space for ever,
-            // although an automaton takes over if the expression runs often.
-            Some(lite) if literals.is_some() && lite.captures_len() <= MAX_CLONED_GROUPS => lite.clone().is_match(text),
-            Some(lite) => lite.is_match(text),
-            None => compile(pattern).is_ok_and(|(lite, _)| lite.is_match(text)),
-        })
+    fn new(hir: &regex_syntax::hir::Hir) -> Engines {
+        Engines { backtracker: Backtracker::new(hir), spent: AtomicUsize::new(0), slot: CacheSlot::new(&CACHE) }
     }
 
-    /// Returns the result if the literals or an automaton give it.
-    fn without_lite(&self, pattern: &str, literals: &Needed, text: &str) -> Option<bool> {
-        let mut automaton = match self.slot.take() {
-            Some(automaton) => automaton,
-            None if let Some(result) = by_literals(literals, text) => return Some(result),
+    /// Returns `None` if the expression needs an automaton and none can be built.
+    fn is_match(&self, pattern: &str, literals: Option<&Needed>, text: &str) -> Option<bool> {
+        let mut cached = match self.slot.take() {
+            Some(cached) => cached,
+            None if let Some(result) = self.without_automaton(literals, text) => return Some(result),
             None => {
-                let read_bytes = self.read_bytes.fetch_add(text.len(), Relaxed) + text.len();
-                if read_bytes < BYTES_BEFORE_AUTOMATON && self.lite.is_some() {
-                    return None;
-                }
-                self.read_bytes.store(0, Relaxed);
-                Automaton::new(syntax::parse(pattern)?.hir)?
+                self.spent.store(0, Relaxed);
+                self.slot.build(pattern)?
             }
         };
-        let result = automaton.is_match(text);
-        self.slot.put(automaton);
+        let result = cached
+            .automaton
+            .without_counts(text)
+            .or_else(|| self.backtracker.as_ref()?.is_match(text, &mut (COUNTING_STEPS_PER_BYTE * text.len())))
+            .or_else(|| cached.automaton.with_counts(pattern, text));
+        self.slot.put(cached);
         result
+    }
+
+    fn without_automaton(&self, literals: Option<&Needed>, text: &str) -> Option<bool> {
+        if (self.backtracker.is_none() || text.len() >= MIN_SEARCHED_BYTES)
+            && let Some(result) = literals.and_then(|literals| by_literals(literals, text))
+        {
+            return Some(result);
+        }
+        let reserve = STEPS_BEFORE_AUTOMATON.saturating_sub(self.spent.load(Relaxed));
+        let mut steps = reserve + FREE_STEPS + FREE_STEPS_PER_BYTE * text.len();
+        let result = self.backtracker.as_ref()?.is_match(text, &mut steps)?;
+        if steps < reserve {
+            self.spent.fetch_add(reserve - steps, Relaxed);
+        }
+        Some(result)
     }
 }
 

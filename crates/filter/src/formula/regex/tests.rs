@@ -1,5 +1,6 @@
-//! Compares the literals and the automaton with `regex-lite`, which defines the meaning of an expression.
+//! Compares the literals and the engines with `regex-lite`, which defines the meaning of an expression.
 
+use super::automaton::Automaton;
 use super::*;
 use crate::keys::Tree;
 use enroute_tables::hash_number;
@@ -37,13 +38,20 @@ fn compare(pattern: &str, texts: impl Iterator<Item = String>) -> (usize, bool) 
     let regex = Regex::new(pattern);
     assert_eq!(regex.is_ok(), regex_lite::Regex::new(pattern).is_ok(), "{pattern}");
     let (Ok(regex), Ok((lite, _))) = (regex, compile(pattern)) else { return (0, false) };
-    let mut automaton = syntax::parse(pattern).map(|syntax| Automaton::new(syntax.hir).unwrap());
+    let mut automaton = syntax::parse(pattern).map(|_| Automaton::new(pattern).unwrap());
+    let backtracker = syntax::parse(pattern).map(|syntax| Backtracker::new(&syntax.hir).unwrap());
     let (mut matches, mut framed) = (0, Vec::new());
     for text in texts {
         let expected = lite.is_match(&text);
         assert_eq!(regex.is_match(pattern, &text), expected, "{pattern} on {text:?}");
         if let (Some(automaton), Some(literals)) = (&mut automaton, &regex.literals) {
-            assert_eq!(automaton.is_match(&text), Some(expected), "{pattern} on {text:?}");
+            let result = automaton.without_counts(&text).or_else(|| automaton.with_counts(pattern, &text));
+            assert_eq!(result, Some(expected), "{pattern} on {text:?}");
+            assert_ne!(
+                backtracker.as_ref().unwrap().is_match(&text, &mut 10_000),
+                Some(!expected),
+                "{pattern} on {text:?}"
+            );
             literals.form.frame(&text, &mut framed);
             let holds = literals.tree.holds(&framed);
             assert!(holds == expected || holds && !literals.is_exact, "{pattern} on {text:?}: {literals:?}");
@@ -100,4 +108,37 @@ fn a_list_of_words_is_narrow_and_a_counted_gap_is_wide() {
     let width = |pattern: &str| Regex::new(pattern).unwrap().width;
     assert!(width(r"(?is).*\b(precipitation|thunderstorm|hurricane|waterlogging)\b.*") < 32);
     assert!(width(".*a.{200}") > 200 && width(&format!("(?i).*{}", "aA".repeat(100))) > 200);
+}
+
+#[test]
+fn counts_are_exact_at_their_ends() {
+    for pattern in
+        ["a.{0,14}b", ".*a.{2,15}b.*", "a(é|x|){1,13}b", "a([^b]{0,12}x){1,2}b", "a[éx]{3,16}.{0,20}", "a.+.+b"]
+    {
+        let texts = (0..40).flat_map(|count| ["x", "é", "ax"].map(|it| format!("a{}b", it.repeat(count))));
+        assert!((1..120).contains(&compare(pattern, texts).0), "{pattern}");
+    }
+}
+
+#[test]
+fn counted_gaps_build_few_states() {
+    let pattern = ".*a.{0,100}b.{0,100}c";
+    let engines = Engines::new(&syntax::parse(pattern).unwrap().hir);
+    for number in 0..200 {
+        let text: String = (0..300).map(|at| ['a', 'b', ' '][hash_number(at, number) as usize % 3]).collect();
+        assert_eq!(
+            [&text, &format!("{text}abc")].map(|it| engines.is_match(pattern, None, it)),
+            [false, true].map(Some)
+        );
+    }
+    assert!(engines.slot.take().unwrap().automaton.memory_usage() < 20_000);
+}
+
+#[test]
+fn only_an_expression_that_backtracks_much_gets_an_automaton() {
+    for (pattern, needs_automaton) in [(r"\w+ [0-9]+!", false), ("(a|aa)+", true), ("(a*)*", true)] {
+        let engines = Engines::new(&syntax::parse(pattern).unwrap().hir);
+        assert!((0..100).all(|it| engines.is_match(pattern, None, &format!("{} {it}", "a".repeat(80))) == Some(false)));
+        assert_eq!(engines.slot.take().is_some(), needs_automaton, "{pattern}");
+    }
 }

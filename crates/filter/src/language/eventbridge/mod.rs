@@ -15,7 +15,7 @@ mod pattern;
 mod tests;
 mod writer;
 
-use crate::{Filter, Limit, Limits};
+use crate::{Bindings, Filter, Limit, Limits};
 use pattern::Part;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -122,8 +122,9 @@ impl EventBridgeFilter {
         let text = Writer::new(paths, max_bytes)
             .filter(parts, max_arrays)
             .ok_or_else(|| EventBridgeError::too_large(&format!("its filter is longer than {max_bytes} bytes")))?;
-        let filter =
-            Filter::parse_with(&text, &limits).map_err(|error| EventBridgeError::too_large(&error.kind.to_string()))?;
+        let filter = Bindings::new()
+            .parse_multiplied(&text, &limits)
+            .map_err(|error| EventBridgeError::too_large(&error.kind.to_string()))?;
         Ok(EventBridgeFilter { text, filter, warnings: Vec::new() })
     }
 }

@@ -62,6 +62,7 @@ fn condition(step: &Step, operands: &[(String, Precedence)], value: bool) -> Str
         (Step::Apply(Operation::Missing), [(operand, _)]) => format!("{operand} {is} DISTINCT FROM NULL"),
         (Step::Check(check), _) => self::check(check, operands, not),
         (Step::Quantifier(quantifier), _) => format!("{not}{}", self::quantifier(quantifier)),
+        (Step::Nested(nested), _) => format!("{not}({:#})", nested.body),
         (Step::Below(name), _) => format!("{not}EXISTS {}.*", attribute(name)),
         _ => String::new(),
     }
@@ -123,6 +124,7 @@ fn parts(steps: &[Step]) -> Parts {
             Step::Apply(Operation::Same | Operation::Missing)
             | Step::Check(_)
             | Step::Quantifier(_)
+            | Step::Nested(_)
             | Step::Below(_) => (condition(step, &operands, true), Precedence::Comparison),
             Step::Apply(operation) => applied(*operation, operands),
         };

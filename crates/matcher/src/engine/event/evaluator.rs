@@ -1,6 +1,7 @@
-//! Evaluates tests on formulas for the candidates that need them.
+//! Evaluates searches and tests on formulas for the candidates that need them.
 
 use crate::engine::predicates::formulas::StoredTest;
+use crate::engine::text::TextScratch;
 use enroute_filter::{ArrayCache, Event, Formula, Value};
 
 /// The most values of formulas that are kept for one event. Each may be as long as an attribute.
@@ -11,10 +12,12 @@ const MAX_VALUES: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evaluator {
     arrays: ArrayCache,
+    /// Changes must go through [`Evaluator::text`].
+    pub(crate) text: TextScratch,
     /// The result of each test, by its number.
     results: Vec<Option<bool>>,
     /// The numbers of the tests that have a result.
-    evaluated: Vec<u32>,
+    pub(crate) evaluated: Vec<u32>,
     /// The values of the first formulas that are not conditions, each with its number. Many tests may share one.
     values: Vec<(u32, Option<Value>)>,
     /// The row that is being tested.
@@ -37,6 +40,7 @@ impl Evaluator {
     #[inline(never)]
     fn clear(&mut self) {
         self.arrays.clear();
+        self.text.clear();
         self.values.clear();
         self.charges.clear();
         for number in self.evaluated.drain(..) {
@@ -51,8 +55,14 @@ impl Evaluator {
         &mut self.arrays
     }
 
+    /// Returns what is known about the strings of the current event.
+    pub(super) fn text(&mut self) -> &mut TextScratch {
+        self.is_used = true;
+        &mut self.text
+    }
+
     /// Calls `read` with the value of the formula that has this number.
-    pub(super) fn with_value<T>(
+    fn with_value<T>(
         &mut self,
         number: u32,
         formula: &Formula,

@@ -15,10 +15,9 @@ use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::rows::{HEADER, Kind, SHARED};
 use super::simd::{set_bits, take_ids};
 use super::subscribers::owner_tag::OwnerTag;
-use super::text::TextScratch;
 use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
-use enroute_tables::{prefetch, prefetch_all};
+use enroute_tables::{Order, prefetch, prefetch_all};
 use evaluator::Evaluator;
 use name_cache::NameCache;
 use name_filter::NameHit;
@@ -67,12 +66,13 @@ pub(crate) struct EventState {
     pub(super) names: NameCache,
     /// Pending dictionary lookups, each as slot, text and hash.
     words: Vec<(u32, u64, u64)>,
-    pub(super) text: TextScratch,
+    /// The attributes whose computed attributes have yet to be evaluated.
+    sources: Vec<u32>,
     /// The slots of the arrays whose elements have yet to be looked up.
     arrays: Vec<u32>,
     pub(super) elements: Elements,
-    /// The values of computed attributes, with their attribute numbers.
-    computed_values: Vec<(u32, Value)>,
+    /// The values of computed attributes, sorted by their attribute numbers.
+    pub(super) computed_values: Vec<(u32, Value)>,
     pub(super) inputs: InputValues,
 }
 
@@ -123,9 +123,9 @@ impl EventState {
         }
         self.names.begin(slots);
         if slots.has_name_filter() && !self.names.resembles_previous(event) {
-            self.read_filtered(event, slots, sets);
+            self.read_filtered(event, slots, sets, evaluator);
         } else {
-            self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
+            self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets, evaluator);
         }
         if !self.arrays.is_empty() {
             self.read_elements(event, slots, evaluator);
@@ -137,7 +137,7 @@ impl EventState {
 
     /// Reads the attributes cyclically from `start`, and stops early once all indexed attributes are found.
     #[inline(always)]
-    fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets) {
+    fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attributes = event.raw_attributes();
         let (count, mut missing) = (attributes.len(), slots.attribute_count);
         let start = start.min(count);
@@ -148,7 +148,7 @@ impl EventState {
                 && slots.may_know(attribute.name())
                 && let Some(number) = self.names.attribute_number(index, attribute.name(), slots)
             {
-                self.read_value(number, attribute.value(), slots, sets);
+                self.read_value(number, attribute.value(), slots, sets, evaluator);
                 self.names.first = self.names.first.min(index);
                 missing -= 1;
                 if missing == 0 {
@@ -160,7 +160,7 @@ impl EventState {
 
     /// Reads an event with unpredictable names. The name filter rejects most unknown ones without a branch.
     #[inline(never)]
-    fn read_filtered(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+    fn read_filtered(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attributes = event.raw_attributes();
         for first in (0..attributes.len()).step_by(64) {
             let (mut hit, mut known) = ([NameHit::NONE; 64], 0_u64);
@@ -172,7 +172,7 @@ impl EventState {
                 if let Some(attribute) = attributes.get(first + at)
                     && let Some(number) = slots.resolve_hit(attribute.name(), hit[at])
                 {
-                    self.read_value(number, attribute.value(), slots, sets);
+                    self.read_value(number, attribute.value(), slots, sets, evaluator);
                 }
             }
         }
@@ -208,20 +208,25 @@ impl EventState {
     #[inline(never)]
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         self.set(sets.formulas.universal_slot(), 1 << 32);
-        for computed in sets.formulas.attributes() {
-            let value = evaluator.with_value(computed.number, &computed.formula, event, |value| value.cloned());
-            let Some(value) = value else { continue };
-            self.read_value(computed.attribute, raw(&value), slots, sets);
-            self.computed_values.push((computed.attribute, value));
+        for index in 0..=self.sources.len() {
+            for (formula, attribute) in sets.formulas.computed_from(self.sources.get(index).copied()) {
+                let Some(value) = formula.evaluate_with(event, evaluator.arrays()) else { continue };
+                self.read_value(*attribute, raw(&value), slots, sets, evaluator);
+                self.computed_values.push((*attribute, value));
+            }
         }
+        self.computed_values.order_by_key(|(attribute, _)| *attribute);
     }
 
     /// Fills in the slots of one attribute.
     #[inline(always)]
-    fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets) {
+    fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attribute = slots.attribute_at(number);
         if attribute.is_formula_input {
             self.inputs.set(number, value);
+        }
+        if attribute.is_source {
+            self.sources.push(number);
         }
         self.set(attribute.slot(Aspect::Present), 1 << 32);
         match value {
@@ -244,7 +249,7 @@ impl EventState {
                     self.arrays.push(attribute.slot(Aspect::Element));
                 }
                 if attribute.has_searches {
-                    self.read_text(number, string, sets);
+                    sets.searches.read(number, string.to_str(), evaluator.text());
                 }
             }
         }
@@ -252,8 +257,10 @@ impl EventState {
 
     /// Returns the value of an attribute, which may be computed.
     pub(super) fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
-        let computed_values = self.computed_values.iter().find(|(number, _)| *number == attribute);
-        computed_values.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
+        match self.computed_values.binary_search_by_key(&attribute, |(number, _)| *number) {
+            Ok(index) => Some(self.computed_values[index].1.as_ref()),
+            Err(_) => event.get(name),
+        }
     }
 
     /// Completes the pending dictionary lookups.
@@ -326,14 +333,6 @@ impl EventState {
         }
     }
 
-    #[inline(never)]
-    fn read_text(&mut self, attribute: u32, string: RawText<'_>, sets: &Sets) {
-        sets.searches.read(attribute, string.to_str(), &mut self.text, |slot| {
-            self.keys[slot as usize] = 1 << 32;
-            self.present.push(slot);
-        });
-    }
-
     /// Records an entry that certainly matches.
     #[inline(always)]
     pub(super) fn add_match(&mut self, row: u32, tag: OwnerTag) {
@@ -373,6 +372,7 @@ impl EventState {
         self.ungrouped.clear();
         self.elements.clear();
         self.computed_values.clear();
+        self.sources.clear();
         self.inputs.clear();
         self.has_inexact = false;
     }
@@ -382,13 +382,7 @@ impl EventState {
     pub(super) fn is_short(&self, aspect: Aspect, key: u64) -> bool {
         match aspect {
             Aspect::Number | Aspect::Time => !self.has_inexact && key as u32 == implied_low(code_of(key)),
-            Aspect::Present
-            | Aspect::Bool
-            | Aspect::Order
-            | Aspect::Word
-            | Aspect::Numeral
-            | Aspect::Element
-            | Aspect::Search(_) => true,
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Element => true,
         }
     }
 
@@ -438,6 +432,10 @@ impl EventState {
                 Kind::Test => is_within && self.passes_test(rest[3], event, sets),
                 Kind::Formula => is_within && evaluator.passes(rest[3], sets.formulas.test(rest[3]), event),
                 Kind::Element => self.elements.contains(slot, first),
+                Kind::Search => {
+                    let string = || self.value(slots[slot].attribute, &slots.attribute_of(slot).name, event)?.as_str();
+                    is_within && sets.searches.passes(rest[3], string, evaluator.text())
+                }
                 // An outline is always last. In a shared row, the variants evaluate it.
                 Kind::Outline => {
                     return is_within

@@ -40,6 +40,7 @@ pub(crate) fn is_coarse(rated: &RatedPredicate, histogram: &Histogram) -> bool {
         | Kind::Absent
         | Kind::Formula
         | Kind::Outline
+        | Kind::Search
         | Kind::Element => false,
     }
 }
@@ -85,9 +86,9 @@ pub(crate) struct Cells {
 }
 
 impl Cells {
-    /// Counts the entries that have this key, and the sets that share a cell with it.
+    /// Counts the entries that have this key, and the sets that have its most popular cell.
     pub(crate) fn load(&self, key: &CellKey, lists: &Lists) -> usize {
-        lists.len_of(key.key) + key.keys_of_cells().map(|cell| self.sets.get(cell).len()).sum::<usize>()
+        lists.len_of(key.key) + key.keys_of_cells().map(|cell| self.sets.get(cell).len()).max().unwrap_or(0)
     }
 
     /// Lets events find a key. Call this before an entry is posted under it.

@@ -34,6 +34,17 @@ pub(crate) fn equality_slot(key: u64) -> Option<u32> {
     (tag & 3 == 0).then_some(tag >> 2)
 }
 
+/// Returns the key for a search. Slot 0 has no equalities, so searches use its codes.
+#[inline]
+pub(crate) fn search(number: u32) -> u64 {
+    equality(0, number)
+}
+
+/// Returns the search of a key, or `None` for other keys.
+pub(crate) fn as_search(key: u64) -> Option<u32> {
+    u32::try_from(key).ok()
+}
+
 /// Returns the key for one cell of a slot. Slot 0 has no cells, so this is never [`UNKEYED`].
 #[inline]
 pub(crate) fn cell(slot: u32, cell: Cell) -> u64 {
@@ -178,7 +189,7 @@ impl RatedPredicate {
                 // A range that wraps around includes absence, so it pays off only if it excludes many values.
                 if inside > 0.5 { (above, span, 1.0 - inside) } else { (1, 254, 1.0 - inside) }
             }
-            Kind::NotCodes => (1, 254, 1.0),
+            Kind::NotCodes | Kind::Search => (1, 254, 1.0),
             // The slot holds only one of the elements, so its bucket says nothing about the others.
             Kind::Element => (1, 254, histogram.probability_in(predicate.first(), start)),
             Kind::Absent => (0, 0, 1.0 - present),
@@ -196,7 +207,7 @@ impl RatedPredicate {
     }
 
     /// Returns whether the predicate allows a single code.
-    fn is_equality(&self) -> bool {
+    pub(crate) fn is_equality(&self) -> bool {
         let first_and_last = (self.predicate.first(), self.predicate.last());
         match self.predicate.kind {
             Kind::Codes
@@ -207,7 +218,7 @@ impl RatedPredicate {
             | Kind::Formula
             | Kind::Outline
             | Kind::Element => first_and_last.0 == first_and_last.1,
-            Kind::Outside | Kind::NotCodes | Kind::Mask | Kind::WideMask | Kind::Absent => false,
+            Kind::Outside | Kind::NotCodes | Kind::Mask | Kind::WideMask | Kind::Absent | Kind::Search => false,
         }
     }
 
@@ -219,7 +230,7 @@ impl RatedPredicate {
 
     /// Returns the key that this predicate offers, if any, and the probability that an event has that key.
     pub(crate) fn key(&self, histogram: &Histogram) -> Option<(Placement, f32)> {
-        if self.is_absence() {
+        if self.is_absence() || self.predicate.kind == Kind::Search {
             return None;
         }
         if self.is_equality() {
@@ -257,6 +268,7 @@ impl RatedPredicate {
             | Kind::Test
             | Kind::Formula
             | Kind::Outline
+            | Kind::Search
             | Kind::Element => false,
         }
     }
@@ -286,7 +298,7 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
             }
         }
         Kind::NotCodes => (sharpen(from, from + 1), from - 1),
-        Kind::Mask | Kind::WideMask | Kind::Element => (BEFORE_ALL, AFTER_ALL),
+        Kind::Mask | Kind::WideMask | Kind::Element | Kind::Search => (BEFORE_ALL, AFTER_ALL),
         Kind::Absent => (AFTER_ALL, 1),
     };
     [from, to.wrapping_sub(from)]
@@ -321,6 +333,7 @@ pub(crate) enum Placement {
     Range(u32, BucketRange),
     /// Under this key of a [`cell`] or a [`set`].
     Cells(u64),
+    Search(u32),
 }
 
 impl Placement {
@@ -331,6 +344,7 @@ impl Placement {
             Placement::Equality(slot, code) => equality(slot, code),
             Placement::Range(view, bucket_range) => bucket_range.key(view),
             Placement::Cells(key) => key,
+            Placement::Search(number) => search(number),
         }
     }
 }

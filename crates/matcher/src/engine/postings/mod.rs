@@ -183,6 +183,11 @@ impl Lists {
         posting.map_or(0, |posting| if posting.list & INLINE == 0 { self.lists[posting.list].len() } else { 1 })
     }
 
+    /// Returns the number of entries in the lists that an event has scanned.
+    pub(super) fn scanned(&self, state: &EventState) -> usize {
+        state.lists.iter().map(|(number, _)| self.lists[*number].len()).sum()
+    }
+
     /// Returns the key under which the row with this header is posted.
     pub(super) fn key(&self, header: &[u32; HEADER]) -> u64 {
         if header[5] & LISTED != 0 { self.lists[header[2]].key } else { rows::key(header) }

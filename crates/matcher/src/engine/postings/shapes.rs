@@ -112,6 +112,7 @@ impl EncodedPredicate {
             | Kind::Test
             | Kind::Formula
             | Kind::Outline
+            | Kind::Search
             | Kind::Element => {
                 if first + span == u16::MAX {
                     ColumnLayout::AtLeast
@@ -146,8 +147,10 @@ impl Shape {
     pub(crate) fn new(rated: impl Iterator<Item = (RatedPredicate, f32)>) -> Shape {
         let mut shape = Shape { encoded: PerPredicate::new(), is_complete: true };
         for (rated, probability) in rated {
-            shape.is_complete &=
-                !matches!(rated.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline | Kind::Element);
+            shape.is_complete &= !matches!(
+                rated.predicate.kind,
+                Kind::Test | Kind::Formula | Kind::Outline | Kind::Search | Kind::Element
+            );
             // A formula shares the slot of its first attribute, but a group can hold only one predicate per view.
             if shape.encoded.iter().any(|other| other.view == rated.view) {
                 shape.is_complete = false;

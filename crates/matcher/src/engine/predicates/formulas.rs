@@ -3,13 +3,16 @@
 //! | test | evaluation |
 //! | --- | --- |
 //! | on numbers | together with all entries that differ only in their constants: see [`Variants`] |
-//! | on a formula that many entries share, such as `LOWER(kind)` | once per event, as a computed attribute |
+//! | on a formula that many entries share, such as `UPPER(kind)` | once per event, as a computed attribute |
 //! | any other | at most once per event, when the other predicates of an entry have matched |
 //!
 //! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
 //! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
 //! entry has nothing else to be found by. The same goes for a condition such as `ANY` or `MATCHES`, so that it is
 //! evaluated only if a candidate needs it.
+//!
+//! A computed attribute costs only the events that have its *source*, the attribute that its formula requires. Their
+//! number has no limit, but the more an attribute has, the more entries must share a further one.
 //!
 //! The [derived bounds](FormulaTest::derived_bounds) of a test count as further tests. That is how array elements,
 //! longitudes and addresses become computed attributes. Tests on text are [searches](crate::engine::text) instead, and
@@ -23,13 +26,15 @@ use crate::engine::simd::vectorised;
 use crate::engine::subscribers::variants::Variants;
 use enroute_filter::{Constants, Formula, FormulaTest, Outline, OutlineScratch};
 use enroute_tables::Pages;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// A formula with this many uses becomes a computed attribute.
-const PROMOTION_THRESHOLD: u32 = 32;
-/// The limit on computed attributes, because each is evaluated for every event.
-const MAX_COMPUTED: usize = 16;
+const PROMOTION_THRESHOLD: usize = 32;
+/// An attribute's first keys become computed attributes at their first use, as many more at their second, and so on.
+const EARLY_SIMPLE_VALUES: usize = 16;
+const EARLY_FORMULAS: usize = 4;
 /// Up to this many variants are all tested, even if they are sorted.
 const MAX_LINEAR_TESTS: usize = 64;
 /// The length of a computed attribute's name.
@@ -45,7 +50,12 @@ pub(crate) struct Formulas {
     outline_inputs: Pages<Box<[Input]>>,
     /// The subscribers of the shared rows that have an outline.
     pub(crate) variants: Pages<Variants>,
-    attributes: Vec<ComputedAttribute>,
+    /// The computed attributes, by the numbers of their formulas.
+    attributes: BTreeMap<u32, ComputedAttribute>,
+    /// The formula and the number of each, listed by [`source_index`].
+    by_source: Vec<Vec<(Formula, u32)>>,
+    /// Their count for each attribute that comes first in a formula.
+    counts: BTreeMap<Option<Arc<str>>, usize>,
     /// The slot of the tests that need no attribute, such as `COALESCE(a, 0) = 0`. Every event has it.
     universal_slot: Option<u32>,
 }
@@ -61,13 +71,15 @@ pub(crate) struct StoredTest {
 }
 
 /// A formula that is evaluated once per event and indexed like an attribute.
-#[derive(Clone, Debug)]
-pub(crate) struct ComputedAttribute {
-    pub(crate) formula: Formula,
-    /// The formula's number. `attribute` is its number in [`Slots`].
-    pub(crate) number: u32,
-    pub(crate) attribute: u32,
-    name: Arc<str>,
+#[derive(Clone, Copy, Debug)]
+struct ComputedAttribute {
+    /// Its number in [`Slots`], and that of its source.
+    attribute: u32,
+    source: Option<u32>,
+}
+
+fn source_index(source: Option<u32>) -> usize {
+    source.map_or(0, |source| source as usize + 1)
 }
 
 /// The indexes of some variants that an event passes.
@@ -90,32 +102,51 @@ pub(crate) enum Evaluation {
 pub(crate) enum Promotion {
     Never,
     WhenShared,
-    /// At its first use, while most places are free. Otherwise its first entries would stay without a key.
+    /// At one of its first uses, because the earlier entries would stay without a key.
     Early,
 }
 
 impl Formulas {
+    /// Returns whether [`Formulas::acquire`] would give a computed attribute.
+    pub(crate) fn is_promoted(&self, test: &FormulaTest, promotion: Promotion) -> bool {
+        let number = self.formulas.find(test.formula());
+        let uses = 1 + number.map_or(0, |number| self.formulas.references(number) as usize);
+        let others = || self.counts.get(&test.formula().attributes().next().cloned()).copied().unwrap_or(0);
+        match promotion {
+            _ if number.is_some_and(|number| self.attributes.contains_key(&number)) => true,
+            Promotion::Never => false,
+            Promotion::WhenShared => uses >= PROMOTION_THRESHOLD * (1 + others() / EARLY_FORMULAS),
+            Promotion::Early if test.is_on_simple_value() => uses > others() / EARLY_SIMPLE_VALUES,
+            Promotion::Early => uses > others() / EARLY_FORMULAS,
+        }
+    }
+
     /// Adds a reference to a test's formula, and decides how the test is evaluated.
     pub(crate) fn acquire(&mut self, test: &FormulaTest, promotion: Promotion, slots: &mut Slots) -> Evaluation {
-        let number = self.formulas.acquire(test.formula());
-        if let Some(computed) = self.attributes.iter().find(|computed| computed.number == number) {
-            return Evaluation::Attribute(Arc::clone(&computed.name));
-        }
-        let is_promoted = match promotion {
-            Promotion::Never => false,
-            Promotion::Early if self.attributes.len() < MAX_COMPUTED / 4 => true,
-            Promotion::Early | Promotion::WhenShared => self.formulas.references(number) >= PROMOTION_THRESHOLD,
-        };
-        if !is_promoted || self.attributes.len() == MAX_COMPUTED {
+        let (is_promoted, number) = (self.is_promoted(test, promotion), self.formulas.acquire(test.formula()));
+        if !is_promoted {
             let stored =
                 StoredTest { test: test.clone(), formula: number, steps_per_kib: test.cost(1 << 10) - test.cost(0) };
             return Evaluation::Test(self.tests.acquire(&stored));
         }
-        let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();
-        let attribute = slots.acquire_attribute(&name);
-        let formula = test.formula().clone();
-        self.attributes.push(ComputedAttribute { formula, number, attribute, name: Arc::clone(&name) });
-        Evaluation::Attribute(name)
+        let known = self.attributes.get(&number).map(|computed| computed.attribute);
+        let attribute = known.unwrap_or_else(|| self.promote(test.formula(), number, slots));
+        Evaluation::Attribute(Arc::clone(&slots.attribute_at(attribute).name))
+    }
+
+    /// Adds a computed attribute, and returns its number.
+    fn promote(&mut self, formula: &Formula, number: u32, slots: &mut Slots) -> u32 {
+        let attribute = slots.acquire_attribute(&format!("{number:0>NAME_BYTES$}").into());
+        slots.attribute_mut(attribute).formula = Some(number);
+        let source = formula.required_attribute().map(|name| slots.acquire_attribute(name));
+        if let Some(source) = source {
+            slots.attribute_mut(source).is_source = true;
+        }
+        self.by_source.resize_with(self.by_source.len().max(source_index(source) + 1), Vec::new);
+        self.by_source[source_index(source)].push((formula.clone(), attribute));
+        *self.counts.entry(formula.attributes().next().cloned()).or_default() += 1;
+        self.attributes.insert(number, ComputedAttribute { attribute, source });
+        attribute
     }
 
     /// Adds a reference to a slot that every event has if it passes a test on the formula, and returns that slot.
@@ -172,26 +203,25 @@ impl Formulas {
         self.release(number, slots);
     }
 
-    /// Drops a reference to the formula of `attribute`, if it is computed. Call this after releasing the slot.
-    #[inline]
-    pub(crate) fn release_attribute(&mut self, attribute: u32, slots: &mut Slots) {
-        if let Some(computed) = self.attributes.iter().find(|computed| computed.attribute == attribute) {
-            self.release(computed.number, slots);
-        }
-    }
-
-    fn release(&mut self, number: u32, slots: &mut Slots) {
+    /// Drops a reference to a formula. Call this after releasing the slot of its computed attribute.
+    pub(crate) fn release(&mut self, number: u32, slots: &mut Slots) {
+        let first = self.formulas[number].attributes().next().cloned();
         if self.formulas.release(number)
-            && let Some(index) = self.attributes.iter().position(|computed| computed.number == number)
+            && let Some(ComputedAttribute { attribute, source }) = self.attributes.remove(&number)
         {
-            slots.release_attribute(self.attributes.swap_remove(index).attribute);
+            self.by_source[source_index(source)].retain(|(_, other)| *other != attribute);
+            source.into_iter().chain([attribute]).for_each(|it| slots.release_attribute(it));
+            match self.counts.get_mut(&first) {
+                Some(count @ 2..) => *count -= 1,
+                Some(_) | None => _ = self.counts.remove(&first),
+            }
         }
     }
 
-    /// Returns the computed attributes.
+    /// Returns the formulas and numbers of the attributes that are computed from a source, or that need none.
     #[inline]
-    pub(crate) fn attributes(&self) -> &[ComputedAttribute] {
-        &self.attributes
+    pub(crate) fn computed_from(&self, source: Option<u32>) -> &[(Formula, u32)] {
+        self.by_source.get(source_index(source)).map_or(&[], |all| all)
     }
 
     #[inline]
@@ -249,6 +279,7 @@ impl Formulas {
             + self.outline_inputs.memory_usage()
             + self.variants.memory_usage()
             + self.variants.iter().map(Variants::memory_usage).sum::<usize>()
-            + self.attributes.capacity() * (size_of::<ComputedAttribute>() + NAME_BYTES)
+            + size_of_val(&*self.by_source)
+            + self.attributes.len() * (size_of::<ComputedAttribute>() + NAME_BYTES)
     }
 }

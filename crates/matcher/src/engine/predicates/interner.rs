@@ -24,7 +24,7 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: Clone + Hash + PartialEq> Interner<T> {
-    fn find(&self, value: &T) -> Option<u32> {
+    pub(crate) fn find(&self, value: &T) -> Option<u32> {
         self.numbers.find(self.numbers.hash(value), |number| self[number] == *value)
     }
 

@@ -1,8 +1,8 @@
 //! Attributes, and the slots into which their values are read.
 //!
 //! A slot is one aspect of an attribute that predicates test: its presence, its value as a bool, number or time, the
-//! sort order or dictionary code of its string, the elements of its array, or whether it passes a search. A slot
-//! exists while a predicate uses it. Slot 0 belongs to no attribute, and always has the code 1.
+//! sort order or dictionary code of its string, or the elements of its array. A slot exists while a predicate uses it.
+//! Slot 0 belongs to no attribute, and always has the code 1.
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
@@ -37,11 +37,8 @@ pub(crate) enum Aspect {
     Numeral,
     /// The dictionary code of one element of an array. See [`super::elements`].
     Element,
-    /// 1 if the value is a string that passes the search with this number.
-    Search(u32),
 }
 
-/// The number of aspects with at most one slot per attribute. Each search has a slot of its own.
 const ASPECTS: usize = 8;
 
 impl Aspect {
@@ -50,13 +47,9 @@ impl Aspect {
         match self {
             Aspect::Number => (Key::of_number(Number::MIN).bits, Key::of_number(Number::MAX).bits),
             Aspect::Time => (1 << 32, u64::MAX),
-            Aspect::Present
-            | Aspect::Bool
-            | Aspect::Order
-            | Aspect::Word
-            | Aspect::Numeral
-            | Aspect::Element
-            | Aspect::Search(_) => (implied_key(1), implied_key(u32::MAX)),
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Element => {
+                (implied_key(1), implied_key(u32::MAX))
+            }
         }
     }
 
@@ -65,27 +58,9 @@ impl Aspect {
     pub(crate) fn full_key(self, key: u64) -> u64 {
         match self {
             Aspect::Number | Aspect::Time => key,
-            Aspect::Present
-            | Aspect::Bool
-            | Aspect::Order
-            | Aspect::Word
-            | Aspect::Numeral
-            | Aspect::Element
-            | Aspect::Search(_) => implied_key(code_of(key)),
-        }
-    }
-
-    fn index(self) -> Option<usize> {
-        match self {
-            Aspect::Present => Some(0),
-            Aspect::Bool => Some(1),
-            Aspect::Number => Some(2),
-            Aspect::Time => Some(3),
-            Aspect::Order => Some(4),
-            Aspect::Word => Some(5),
-            Aspect::Numeral => Some(6),
-            Aspect::Element => Some(7),
-            Aspect::Search(_) => None,
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Element => {
+                implied_key(code_of(key))
+            }
         }
     }
 }
@@ -102,6 +77,10 @@ pub(crate) struct Attribute {
     slots: [u32; ASPECTS],
     /// Whether the attribute has had searches. See [`crate::engine::text`].
     pub(crate) has_searches: bool,
+    /// Whether it has had [computed attributes](super::formulas) that need its value.
+    pub(crate) is_source: bool,
+    /// The number of its formula, if it is itself computed.
+    pub(crate) formula: Option<u32>,
     /// Whether outlines need the attribute's number or time.
     pub(crate) is_formula_input: bool,
 }
@@ -289,6 +268,8 @@ impl Slots {
             users: 1,
             slots: [NO_SLOT; ASPECTS],
             has_searches: false,
+            is_source: false,
+            formula: None,
             is_formula_input: false,
         };
         let number = self.attributes.insert(attribute);
@@ -329,9 +310,7 @@ impl Slots {
 
     /// Adds a reference to an aspect of an attribute, and returns its slot.
     pub(crate) fn acquire(&mut self, name: &Arc<str>, aspect: Aspect) -> u32 {
-        let known = aspect.index().and_then(|index| {
-            self.attribute_number(RawText::from(&**name)).map(|number| self.attributes[number].slots[index])
-        });
+        let known = self.attribute_number(RawText::from(&**name)).map(|number| self.attributes[number].slot(aspect));
         if let Some(slot) = known.filter(|&slot| slot != NO_SLOT) {
             self.slots[slot as usize].users += 1;
             return slot;
@@ -351,15 +330,8 @@ impl Slots {
                 self.slots.len() as u32 - 1
             }
         };
-        if let Some(index) = aspect.index() {
-            self.attributes[attribute].slots[index] = slot;
-        }
+        self.attributes[attribute].slots[aspect as usize] = slot;
         slot
-    }
-
-    /// Adds a reference to a slot that is already in use.
-    pub(crate) fn use_again(&mut self, slot: u32) {
-        self.slots[slot as usize].users += 1;
     }
 
     /// Drops a reference to a slot, and returns whether it was the last.
@@ -372,9 +344,7 @@ impl Slots {
         let Slot { attribute, aspect, .. } = *place;
         *place = Slot::new(attribute, aspect);
         place.users = 0;
-        if let Some(index) = aspect.index() {
-            self.attributes[attribute].slots[index] = NO_SLOT;
-        }
+        self.attributes[attribute].slots[aspect as usize] = NO_SLOT;
         self.vacant.push(slot);
         self.release_attribute(attribute);
         true
@@ -441,7 +411,7 @@ impl Attribute {
 
     #[inline]
     pub(crate) fn slot(&self, aspect: Aspect) -> u32 {
-        aspect.index().map_or(NO_SLOT, |index| self.slots[index])
+        self.slots[aspect as usize]
     }
 }
 

@@ -10,7 +10,7 @@
 //! | several strings or numbers with dictionary codes up to 128 | a mask of those codes |
 //! | all strings except one | `NotCodes` with its dictionary code |
 //! | one interval of strings | a range of order codes, with a test at the edges if four bytes do not decide |
-//! | patterns with literals | the code 1 in the slot of their [search](crate::engine::text) |
+//! | patterns with literals | `Search` with the number of their [search](crate::engine::text) |
 //! | arrays with one given element | `Element` with its dictionary code |
 //! | anything else | the range of codes that may pass, and a test |
 //!
@@ -23,7 +23,7 @@ use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use crate::engine::PerPredicate;
 use crate::engine::rows::{Kind, Predicate};
-use enroute_filter::keys::{Search, Searched, searches};
+use enroute_filter::keys::{Search, Searched, is_computed_equality, is_computed_key, searches};
 use enroute_filter::{Class, Conjunction, Constraint, FormulaTest, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -69,11 +69,13 @@ impl Translator<'_> {
     }
 
     /// Returns the predicates of a conjunction, and the constants of its outline. The types that its formulas
-    /// imply are omitted, unless the entry would have nothing else to be found by.
+    /// imply are omitted, unless the entry would have nothing else to be found by. `needs_keys` says that the index
+    /// is too large to test all its rows.
     pub(crate) fn acquire_all(
         &mut self,
         conjunction: &Conjunction,
         further: &[Search],
+        needs_keys: bool,
     ) -> (PerPredicate<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() && further.is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
@@ -82,18 +84,27 @@ impl Translator<'_> {
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
         for test in &formulas {
-            if !(is_alone && test.formula().is_without_constants())
-                && let Some((part, more)) = test.outline()
-            {
+            let promotion = match is_condition(test) {
+                true if !predicates.is_empty() => Promotion::Never,
+                true => Promotion::WhenShared,
+                false if (needs_keys || is_alone && test.is_on_simple_value()) && is_computed_key(test) => {
+                    Promotion::Early
+                }
+                // A test that only excludes some strings would cost every event, and rule out few entries.
+                false if !is_alone && test.values().classes().eq([Class::String]) && test.is_on_simple_value() => {
+                    Promotion::Never
+                }
+                // The bound is the key, and costs only the events that have its attribute.
+                false if test.formula().required_attribute().is_none() && !test.bounds().is_empty() => Promotion::Never,
+                false => Promotion::WhenShared,
+            };
+            let is_key = is_alone && test.formula().is_without_constants()
+                || is_computed_equality(test) && self.sets.formulas.is_promoted(test, promotion);
+            if !is_key && let Some((part, more)) = test.outline() {
                 outline.and(part);
                 constants.extend(more);
                 continue;
             }
-            let promotion = match is_condition(test) {
-                true if !predicates.is_empty() => Promotion::Never,
-                false if is_alone && test.is_on_simple_value() => Promotion::Early,
-                true | false => Promotion::WhenShared,
-            };
             match self.sets.formulas.acquire(test, promotion, self.slots) {
                 Evaluation::Attribute(name) => {
                     predicates.push(self.acquire(&Constraint::new(name, Test::In(test.values().clone()))));
@@ -155,7 +166,9 @@ impl Translator<'_> {
     }
 
     fn search(&mut self, search: Search) -> Predicate {
-        Predicate { slot: self.sets.searches.acquire(search, self.slots), kind: Kind::Codes, words: [1, 1, 0, 0] }
+        let slot = self.slots.acquire(&search.attribute, Aspect::Present);
+        let number = self.sets.searches.acquire(search, self.slots[slot].attribute, self.slots);
+        Predicate { slot, kind: Kind::Search, words: [1, 1, number, 0] }
     }
 
     /// Returns the array and the predicate of a membership test. Returns `None` and changes nothing for other tests.
@@ -319,20 +332,22 @@ impl Translator<'_> {
                 | Kind::Test
                 | Kind::Absent
                 | Kind::Formula
+                | Kind::Search
                 | Kind::Outline => {}
             }
         }
+        if predicate.kind == Kind::Search {
+            self.sets.searches.release(predicate.words[2]);
+        }
+        let formula = self.slots.attribute_at(attribute).formula;
         let is_last = self.slots.release(slot);
         if is_last {
             self.sets.formulas.forget_slot(slot);
-            if let Aspect::Search(search) = aspect {
-                self.sets.searches.remove(search);
-            }
         }
         if predicate.kind == Kind::Formula {
             self.sets.formulas.release_test(predicate.words[2], self.slots);
-        } else {
-            self.sets.formulas.release_attribute(attribute, self.slots);
+        } else if let Some(formula) = formula {
+            self.sets.formulas.release(formula, self.slots);
         }
         if let Some(test) = predicate.test() {
             self.sets.release(test, self.slots);
@@ -344,7 +359,7 @@ impl Translator<'_> {
 /// Returns whether a bound that a formula implies can serve as a key. The intervals of a longitude cannot, because
 /// together they span all numbers.
 fn is_key(bound: &Constraint) -> bool {
-    !matches!(bound.test(), Test::In(set) if set.numbers().intervals().len() > 1)
+    !is_whole_line(bound)
 }
 
 /// Returns the bounds that tests imply for computed values. An entry has at most one predicate for each formula, so

@@ -1,5 +1,6 @@
 //! Hand-written loops for AVX2.
 
+use super::grams::{self, BIT_SELECTORS, GramHasher};
 use super::{Entries, LANES, Probe, RecheckMask, passes};
 use crate::SubscriptionId;
 use std::arch::x86_64::*;
@@ -143,4 +144,31 @@ pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     }
     // SAFETY: the first `count` elements of the spare capacity were written.
     unsafe { into.set_len(into.len() + count) };
+}
+
+/// See [`grams::hits`].
+#[inline]
+#[target_feature(enable = "avx2")]
+pub(super) fn gram_hits(words: &[u32], hasher: GramHasher, text: &[u8]) -> u64 {
+    let all = |word: u32| _mm256_set1_epi32(word as i32);
+    // The indexes of the first four bytes of each position, and of the next four.
+    let low = _mm256_mullo_epi32(_mm256_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7), all(0x0101_0101));
+    // An index with its highest bit set yields zero, which masks the gram.
+    let shuffle = |first: u32, mask: u32| _mm256_or_si256(_mm256_add_epi32(low, all(first)), all(!mask));
+    let shuffles = [shuffle(0x0302_0100, hasher.masks[0]), shuffle(0x0706_0504, hasher.masks[1])];
+    let (shift, mut hits) = (all(u32::BITS - words.len().ilog2().min(31)), 0);
+    for (start, group) in grams::groups(text) {
+        // SAFETY: a group has the 16 bytes that are loaded, and the load needs no alignment.
+        let bytes = _mm256_broadcastsi128_si256(unsafe { _mm_loadu_si128(group.as_ptr().cast()) });
+        let product =
+            |half: usize| _mm256_mullo_epi32(_mm256_shuffle_epi8(bytes, shuffles[half]), all(hasher.multipliers[half]));
+        let hashes = _mm256_add_epi32(product(0), product(1));
+        // SAFETY: the shift leaves indexes below the greatest power of two that is at most the length, and below 2^31.
+        let found = unsafe { _mm256_i32gather_epi32::<4>(words.as_ptr().cast(), _mm256_srlv_epi32(hashes, shift)) };
+        let to_sign = |selector| _mm256_sllv_epi32(found, _mm256_and_si256(selector, all(31)));
+        let one = to_sign(_mm256_srli_epi32::<{ BIT_SELECTORS[0] }>(hashes));
+        let both = _mm256_and_si256(one, to_sign(_mm256_srli_epi32::<{ BIT_SELECTORS[1] }>(hashes)));
+        hits |= (_mm256_movemask_ps(_mm256_castsi256_ps(both)) as u64) << start;
+    }
+    hits
 }

@@ -18,6 +18,8 @@ macro_rules! has {
     };
 }
 
+pub(super) mod grams;
+
 /// Passes the probes as an array, so that the function is compiled for each count and keeps them in registers.
 #[cfg(target_arch = "x86_64")]
 macro_rules! with_array {

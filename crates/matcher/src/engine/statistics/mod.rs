@@ -37,6 +37,12 @@ impl Sample {
         }
     }
 
+    /// Returns the share that a code would have in the sample if it were added.
+    pub(super) fn share_of(&self, code: u32) -> f32 {
+        (1 + self.codes.iter().map(|other| u32::from(*other == code)).sum::<u32>()) as f32
+            / (1 + self.codes.len()) as f32
+    }
+
     pub(super) fn codes(&self) -> &[u32] {
         &self.codes
     }
@@ -58,7 +64,7 @@ pub(super) struct Histogram {
     /// The probability that an event had a value in the slot, at the time of building.
     pub(super) present: f32,
     /// Whether it was built from too few values.
-    is_early: bool,
+    pub(super) is_early: bool,
     /// The least and the greatest code of the sample.
     least: u32,
     greatest: u32,

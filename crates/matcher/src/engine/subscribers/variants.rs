@@ -178,7 +178,7 @@ impl Variants {
         self.ids.first().copied()
     }
 
-    fn constants(&self) -> Constants<'_> {
+    pub(crate) fn constants(&self) -> Constants<'_> {
         let (room, count) = (self.room as usize, self.members.len());
         Constants { columns: &self.constants, room, count, largest: self.largest, alike: self.alike }
     }

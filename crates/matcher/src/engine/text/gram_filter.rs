@@ -1,9 +1,11 @@
 //! A Bloom filter that rejects most positions of a text with one load.
 //!
-//! Bits cannot be removed, so a filter is replaced when it has one hash per word, and 1.6 % of other hashes pass.
+//! Bits cannot be removed, so a filter is replaced when it has one hash for two words, and 0.4 % of other hashes pass.
 //! Each insertion copies a few grams into the successor.
 
-const MIN_WORDS: usize = 64;
+use crate::engine::simd::grams::{self, GramHasher};
+
+const MIN_WORDS: usize = 128;
 const COPIES_PER_INSERT: u32 = 8;
 
 #[derive(Clone, Debug, Default)]
@@ -13,46 +15,40 @@ pub(super) struct GramFilter {
     next: Option<(Bits, u32)>,
 }
 
-/// Each hash sets one bit. Only its upper half is used, because it is a plain product.
+/// Each hash sets two bits of one word.
 #[derive(Clone, Debug, Default)]
 struct Bits {
     /// Their number is a power of two.
-    words: Box<[u64]>,
+    words: Box<[u32]>,
     hashes: usize,
 }
 
 impl Bits {
     fn for_grams(count: usize) -> Bits {
-        Bits { words: vec![0; 1 << (3 * count).max(MIN_WORDS).ilog2()].into(), hashes: 0 }
+        Bits { words: vec![0; 1 << (6 * count).max(MIN_WORDS).ilog2()].into(), hashes: 0 }
     }
 
-    #[inline(always)]
-    fn place(&self, hash: u64) -> (usize, u64) {
-        ((hash >> (u64::BITS - self.words.len().trailing_zeros())) as usize, 1 << (hash >> 32 & 63))
-    }
-
-    fn insert(&mut self, hash: u64) {
-        let (word, bit) = self.place(hash);
-        self.words[word] |= bit;
+    fn insert(&mut self, hash: u32) {
+        let (word, bits) = grams::place(&self.words, hash);
+        self.words[word] |= bits;
         self.hashes += 1;
     }
 }
 
 impl GramFilter {
-    /// The filter must have had an insertion.
+    /// See [`grams::hits`]. The filter must have had an insertion.
     #[inline(always)]
-    pub(super) fn may_contain(&self, hash: u64) -> bool {
-        let (word, bit) = self.current.place(hash);
-        self.current.words[word] & bit != 0
+    pub(super) fn hits(&self, hasher: GramHasher, text: &[u8]) -> u64 {
+        grams::hits(&self.current.words, hasher, text)
     }
 
     /// Adds a gram. `hash_of` returns the hash for each number below `bound` that belongs to a gram.
-    pub(super) fn insert(&mut self, hash: u64, bound: usize, hash_of: impl Fn(u32) -> Option<u64>) {
+    pub(super) fn insert(&mut self, hash: u32, bound: usize, hash_of: impl Fn(u32) -> Option<u32>) {
         if self.current.words.is_empty() {
             self.current = Bits::for_grams(bound);
         }
         self.current.insert(hash);
-        if self.current.hashes < self.current.words.len() {
+        if 2 * self.current.hashes < self.current.words.len() {
             return;
         }
         let (mut next, first) = self.next.take().unwrap_or_else(|| (Bits::for_grams(bound), 0));

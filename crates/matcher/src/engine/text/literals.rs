@@ -3,12 +3,15 @@
 //! A literal is listed under one *gram*: a run of up to eight of its bytes, which few other literals are listed under.
 //! Where a text has the gram, the literal is compared in place. Unlike with an automaton, literals are added and
 //! removed one by one. Hashes are secret, but the order of the results does not depend on them.
+//!
+//! A literal that spans a whole value needs no gram, because the value itself is looked up.
 
 use super::Counters;
 use super::gram_filter::GramFilter;
 use crate::engine::random_secrets;
+use crate::engine::simd::grams::{GROUP_BYTES, GramHasher};
 use crate::engine::simd::{set_bits, vectorised};
-use enroute_filter::keys::{Form, Literal};
+use enroute_filter::keys::{Form, Literal, Scope, frames};
 use enroute_tables::{Directory, Pages};
 use smallvec::SmallVec;
 
@@ -16,9 +19,8 @@ use smallvec::SmallVec;
 const GRAM_BYTES: [usize; 6] = [1, 2, 3, 4, 6, 8];
 /// The positions that are probed before any hit is followed, so that the probes need no branches.
 const BLOCK: usize = 64;
-const GROUP: usize = 8;
-/// The bytes that the probes of one group read.
-const PADDING: usize = GROUP + size_of::<u64>() - 1;
+/// The probes of the last position may read this much further.
+const PADDING: usize = GROUP_BYTES - 1;
 /// A vectorised search for each literal is faster than the probes for this many literals, if the text has this many
 /// bytes for each.
 const MAX_FEW: usize = 16;
@@ -31,11 +33,16 @@ pub(super) struct Posting {
     pub(super) start: u32,
 }
 
+impl Posting {
+    /// The `start` of a search that passes whenever the literal occurs.
+    pub(super) const DECIDED: u32 = u32::MAX;
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Literals {
     /// The texts of each attribute.
-    by_attribute: Vec<SmallVec<[(Form, u32); 1]>>,
-    texts: Pages<Text>,
+    by_attribute: Vec<SmallVec<[u32; 2]>>,
+    pub(super) texts: Pages<Text>,
     literals: Pages<Stored>,
     by_bytes: Directory,
     grams: Pages<Gram>,
@@ -45,13 +52,19 @@ pub(super) struct Literals {
 
 /// One form of one attribute. It exists while it has literals.
 #[derive(Clone, Debug)]
-struct Text {
+pub(super) struct Text {
     attribute: u32,
-    /// The number of literals for each of [`GRAM_BYTES`].
+    scope: Scope,
+    form: Form,
+    /// The number of posted searches.
+    pub(super) posted: u32,
+    /// The number of literals that span a whole value.
+    whole: u32,
+    /// The number of other literals for each of [`GRAM_BYTES`].
     counts: [u32; GRAM_BYTES.len()],
-    /// The odd number by which its grams are hashed.
-    multiplier: u64,
-    /// All its literals, unless there have been more than [`MAX_FEW`].
+    /// The number by which its grams are hashed.
+    secret: u64,
+    /// All of those, unless there have been more than [`MAX_FEW`].
     few: Option<Vec<u32>>,
 }
 
@@ -60,7 +73,8 @@ struct Stored {
     literal: Literal,
     postings: SmallVec<[Posting; 2]>,
     users: u32,
-    gram: u32,
+    text: u32,
+    gram: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -89,7 +103,7 @@ struct Listed {
     ends: [u8; 2],
 }
 
-/// The literals that occur in the current text.
+/// The literals that occur in the texts of the current event.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found {
     literals: Counters,
@@ -103,42 +117,61 @@ impl Found {
         self.literals.has(literal)
     }
 
-    pub(super) fn literals(&self) -> impl Iterator<Item = u32> {
-        self.literals.used.iter().copied()
+    pub(super) fn literals(&self) -> &[u32] {
+        &self.literals.used
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.literals.clear();
+        self.grams.clear();
     }
 }
 
 impl Literals {
-    pub(super) fn texts_of(&self, attribute: u32) -> &[(Form, u32)] {
+    pub(super) fn texts_of(&self, attribute: u32) -> &[u32] {
         self.by_attribute.get(attribute as usize).map_or(&[], |texts| texts)
     }
 
     /// Returns the number of a text. A new one must then get a literal.
-    pub(super) fn text_of(&mut self, attribute: u32, form: Form) -> u32 {
-        if let Some((_, text)) = self.texts_of(attribute).iter().find(|(other, _)| *other == form) {
+    pub(super) fn text_of(&mut self, attribute: u32, scope: Scope, form: Form) -> u32 {
+        let is_same = |text: &&u32| self.texts[**text].scope == scope && self.texts[**text].form == form;
+        if let Some(text) = self.texts_of(attribute).iter().find(is_same) {
             return *text;
         }
-        let multiplier = random_secrets()[0] | 1;
-        let text = self.texts.insert(Text { attribute, counts: Default::default(), multiplier, few: Some(Vec::new()) });
+        let (secret, counts, few) = (random_secrets()[0], Default::default(), Some(Vec::new()));
+        let text = self.texts.insert(Text { attribute, scope, form, posted: 0, whole: 0, counts, secret, few });
         self.by_attribute.resize(self.by_attribute.len().max(attribute as usize + 1), SmallVec::new());
-        self.by_attribute[attribute as usize].push((form, text));
+        self.by_attribute[attribute as usize].push(text);
         text
     }
 
     /// Adds a reference to a literal, and returns its number.
     pub(super) fn acquire(&mut self, text: u32, literal: Literal) -> u32 {
-        let hash = self.by_bytes.hash((text, &literal));
-        let is_same = |it: &Stored| it.literal == literal && self.grams[it.gram].key.text == text;
+        let hash = self.by_bytes.hash((text, literal.bytes()));
+        let is_same = |it: &Stored| it.literal == literal && it.text == text;
         if let Some(number) = self.by_bytes.find(hash, |number| is_same(&self.literals[number])) {
             self.literals[number].users += 1;
             return number;
         }
+        let is_whole = literal.is_whole();
+        let number = self.literals.insert(Stored { literal, postings: SmallVec::new(), users: 1, text, gram: None });
+        self.by_bytes.insert(hash, number);
+        if is_whole {
+            self.texts[text].whole += 1
+        } else {
+            self.list(text, number)
+        }
+        number
+    }
+
+    /// Lists a new literal under a gram.
+    fn list(&mut self, text: u32, number: u32) {
+        let literal = &self.literals[number].literal;
         let (key, offset) = self.rarest_gram(text, literal.bytes());
-        let gram = self.gram(key).unwrap_or_else(|| self.add_gram(key));
         let last = literal.bytes().len() - 1;
         let ends = [literal.bytes()[0], literal.bytes()[last]];
-        let number = self.literals.insert(Stored { literal, postings: SmallVec::new(), users: 1, gram });
-        self.by_bytes.insert(hash, number);
+        let gram = self.gram(key).unwrap_or_else(|| self.add_gram(key));
+        self.literals[number].gram = Some(gram);
         self.grams[gram].literals.push(Listed { number, offset: offset as u32, last: last as u32, ends });
         let Text { counts, few, .. } = &mut self.texts[text];
         counts[usize::from(key.class)] += 1;
@@ -146,7 +179,6 @@ impl Literals {
             Some(all) if all.len() < MAX_FEW => all.push(number),
             Some(_) | None => *few = None,
         }
-        number
     }
 
     /// Returns the longest gram of a literal that has the fewest literals, and its offset.
@@ -174,7 +206,7 @@ impl Literals {
     fn add_gram(&mut self, key: GramKey) -> u32 {
         let number = self.grams.insert(Gram { key, literals: SmallVec::new() });
         self.by_key.insert(self.by_key.hash(key), number);
-        let hash = |key: GramKey| key.bytes.wrapping_mul(self.texts[key.text].multiplier);
+        let hash = |key: GramKey| GramHasher::new(u64::MAX, self.texts[key.text].secret).hash(key.bytes);
         let hash_of = |number| Some(&self.grams[number]).filter(|it| !it.literals.is_empty()).map(|it| hash(it.key));
         self.filter.insert(hash(key), self.grams.bound(), hash_of);
         number
@@ -186,31 +218,43 @@ impl Literals {
         if self.literals[number].users > 0 {
             return;
         }
-        let Stored { literal, gram, .. } = std::mem::take(&mut self.literals[number]);
-        let key = self.grams[gram].key;
-        self.by_bytes.remove(self.by_bytes.hash((key.text, &literal)), number);
+        let Stored { literal, text, gram, .. } = std::mem::take(&mut self.literals[number]);
+        self.by_bytes.remove(self.by_bytes.hash((text, literal.bytes())), number);
         self.literals.vacate(number);
+        match gram {
+            Some(gram) => self.unlist(gram, number),
+            None => self.texts[text].whole -= 1,
+        }
+        let Text { attribute, whole, counts, .. } = self.texts[text];
+        if whole == 0 && counts.iter().all(|count| *count == 0) {
+            self.by_attribute[attribute as usize].retain(|other| *other != text);
+            self.texts.vacate(text);
+        }
+    }
+
+    fn unlist(&mut self, gram: u32, number: u32) {
+        let key = self.grams[gram].key;
         self.grams[gram].literals.retain(|other| other.number != number);
         if self.grams[gram].literals.is_empty() {
             self.by_key.remove(self.by_key.hash(key), gram);
             self.grams.vacate(gram);
         }
-        let Text { attribute, counts, few, .. } = &mut self.texts[key.text];
+        let Text { counts, few, .. } = &mut self.texts[key.text];
         counts[usize::from(key.class)] -= 1;
         if let Some(all) = few {
             all.retain(|other| *other != number);
         }
-        if counts.iter().all(|count| *count == 0) {
-            self.by_attribute[*attribute as usize].retain(|(_, text)| *text != key.text);
-            self.texts.vacate(key.text);
-        }
+    }
+
+    pub(super) fn users(&self, number: u32) -> u32 {
+        self.literals[number].users
     }
 
     /// Estimates the work that a further search under this literal would cause. Short literals occur more often, and
-    /// counting the searches keeps a long but common one from collecting many.
+    /// so do those that many searches use.
     pub(super) fn cost_as_key(&self, number: u32) -> u64 {
-        let Stored { literal, postings, .. } = &self.literals[number];
-        (postings.len() as u64 + 1) << 10_usize.saturating_sub(literal.bytes().len())
+        let Stored { literal, users, gram, .. } = &self.literals[number];
+        u64::from(*users) << gram.map_or(0, |_| 10_usize.saturating_sub(literal.bytes().len()))
     }
 
     pub(super) fn post(&mut self, number: u32, posting: Posting) {
@@ -226,22 +270,37 @@ impl Literals {
         &self.literals[number].postings
     }
 
-    /// Replaces `found` with the literals of `text` that occur in a framed string, which ends up unchanged.
-    pub(super) fn find(&self, text: u32, framed: &mut Vec<u8>, found: &mut Found) {
-        found.literals.reset(self.literals.bound());
-        let length = framed.len();
-        if let Some(few) = self.texts[text].few.as_ref().filter(|few| few.len() * BYTES_PER_SEARCH <= length) {
-            return self.search_each(few.iter().copied(), framed, found);
+    /// Appends the framed form of a string to `out`, and adds the literals of `text` that occur in it to `found`.
+    pub(super) fn find(&self, text: u32, string: &str, out: &mut Vec<u8>, found: &mut Found) {
+        let (Text { scope, form, whole, counts, few, .. }, start) = (&self.texts[text], out.len());
+        scope.frame(*form, string, out);
+        let length = out.len() - start;
+        found.literals.reserve(self.literals.bound());
+        match scope {
+            _ if *whole == 0 => {}
+            Scope::Whole => self.look_up(text, &out[start..], found),
+            Scope::Elements | Scope::Leaves => frames(&out[start..]).for_each(|it| self.look_up(text, it, found)),
         }
-        found.grams.reset(self.grams.bound());
-        framed.resize(length + PADDING, 0);
-        for class in (0..GRAM_BYTES.len()).filter(|class| self.texts[text].counts[*class] > 0) {
+        if let Some(few) = few.as_ref().filter(|few| few.len() * BYTES_PER_SEARCH <= length) {
+            return self.search_each(few.iter().copied(), &out[start..], found);
+        }
+        found.grams.reserve(self.grams.bound());
+        out.extend_from_slice(&[0; PADDING]);
+        for class in (0..GRAM_BYTES.len()).filter(|class| counts[*class] > 0) {
             vectorised(
                 #[inline(always)]
-                || self.probe(text, class, framed, length, found),
+                || self.probe(text, class, &out[start..], length, found),
             );
         }
-        framed.truncate(length);
+        out.truncate(start + length);
+    }
+
+    /// Finds the literal that spans a framed value.
+    fn look_up(&self, text: u32, value: &[u8], found: &mut Found) {
+        let is_same = |it: &Stored| it.text == text && it.gram.is_none() && it.literal.bytes() == value;
+        if let Some(number) = self.by_bytes.find(self.by_bytes.hash((text, value)), |it| is_same(&self.literals[it])) {
+            found.literals.add(number);
+        }
     }
 
     fn search_each(&self, literals: impl Iterator<Item = u32>, framed: &[u8], found: &mut Found) {
@@ -255,20 +314,10 @@ impl Literals {
     /// Looks up the grams of one length at each of the first `length` positions.
     #[inline(always)]
     fn probe(&self, text: u32, class: usize, padded: &[u8], length: usize, found: &mut Found) {
-        let (mask, multiplier) = (u64::MAX >> (64 - 8 * GRAM_BYTES[class]), self.texts[text].multiplier);
+        let (mask, secret) = (u64::MAX >> (64 - 8 * GRAM_BYTES[class]), self.texts[text].secret);
         let gram_of = |bytes: &[u8]| bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes)) & mask;
         for first in (0..length).step_by(BLOCK) {
-            let mut hits = 0_u64;
-            // Groups of a fixed size are unrolled. The compiler would not inline a `fold` in place of the inner loop.
-            for start in (first..length.min(first + BLOCK)).step_by(GROUP) {
-                let group: &[u8; PADDING] = padded[start..].first_chunk().expect("the text is padded");
-                let mut bits = 0;
-                for at in (0..GROUP).rev() {
-                    let hash = gram_of(&group[at..]).wrapping_mul(multiplier);
-                    bits = 2 * bits + u64::from(self.filter.may_contain(hash));
-                }
-                hits |= bits << (start - first);
-            }
+            let hits = self.filter.hits(GramHasher::new(mask, secret), &padded[first..]);
             for at in set_bits(hits).map(|bit| first + bit) {
                 if let Some(gram) = self.gram(GramKey { bytes: gram_of(&padded[at..]), text, class: class as u8 }) {
                     self.compare(gram, &padded[..length], at, found);
@@ -312,8 +361,7 @@ impl Literals {
             + self.filter.memory_usage()
     }
 
-    /// The number of literals that were compared in place with the last text.
-    #[cfg(test)]
+    /// The number of literals that were compared in place with the last event.
     pub(super) fn compared(&self, found: &Found) -> usize {
         found.grams.used.iter().map(|gram| self.grams[*gram].literals.len()).sum()
     }

@@ -15,8 +15,8 @@ fn assert_selective(filter: impl Fn(u64) -> String, text: &str) {
     }
     index.matches(&event(text), &mut scratch, &mut ids);
     assert_eq!((ids, scratch.counts.tested <= 1), (vec![SubscriptionId(42)], true), "{text}");
-    let (literals, found) = (&index.sets.searches.literals, &scratch.state.text.found);
-    let trees: usize = found.literals().map(|literal| literals.postings(literal).len()).sum();
+    let (literals, found) = (&index.sets.searches.literals, &scratch.evaluator.text.found);
+    let trees: usize = found.literals().iter().map(|literal| literals.postings(*literal).len()).sum();
     assert!(literals.compared(found) < 40 && trees < 40, "{text}: {} and {trees}", literals.compared(found));
 }
 

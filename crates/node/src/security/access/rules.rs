@@ -262,6 +262,9 @@ fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
         if rule.who.is_empty() {
             return Err(format!("the access rule '{name}' lists no clients: write who = [\"*\"] for all clients"));
         }
+        if rule.publish.has_nested() || rule.subscribe.has_nested() {
+            return Err(format!("the access rule '{name}' has too many exceptions or alternatives under AND"));
+        }
         if rule.limits.events_per_second == Some(0) {
             return Err(format!("the access rule '{name}' has events_per_second = 0: leave out `publish` instead"));
         }

@@ -1,0 +1,135 @@
+//! Shapes whose work must not grow with the number of filters, and the exactness of the keys that serve them.
+
+use crate::checked::CheckedIndex;
+use enroute_filter::{Event, Filter};
+use enroute_testkit::{Random, seed};
+
+fn joined(count: usize, separator: &str, part: impl FnMut(usize) -> String) -> String {
+    Vec::from_iter((0..count).map(part)).join(separator)
+}
+
+/// Checks that an event matches some of `count` filters, with little work.
+fn assert_cheap(count: usize, filter: impl Fn(usize) -> String, json: &str) {
+    let mut checked = CheckedIndex::default();
+    for number in 0..count {
+        checked.insert(number as u64, number as u64, &Filter::parse(&filter(number)).unwrap());
+    }
+    let event = Event::from_document(json).unwrap();
+    assert!(!checked.matches(&event).is_empty(), "{}", filter(0));
+    checked.observe(&event);
+    let work = checked.index.work(&checked.scratch);
+    assert!(work < 60, "{work} for {}", filter(0));
+}
+
+#[test]
+fn the_words_of_other_tenants_cost_nothing() {
+    let alert = |it| format!("kind = 'offer' AND tenant = 't{}' AND text CONTAINS WORD ('sale', 'w{it}')", it / 10);
+    assert_cheap(2_000, alert, r#"{"kind":"offer","tenant":"t77","text":"For sale"}"#);
+}
+
+#[test]
+fn long_lists_for_arrays_have_keys() {
+    for (test, item, between) in [
+        ("s IN (…)", "'v#'", ", "),
+        ("s IN (…)", "#", ", "),
+        ("LOWER(s) IN (…)", "'v#'", ", "),
+        ("s.kind = 'electronics' AND s.id IN (…)", "#", ", "),
+        ("…", "s.name PREFIX 'v#/'", " OR "),
+    ] {
+        let list = |number: usize| joined(17, between, |it| item.replace('#', &(17 * number + it).to_string()));
+        let filter = |number| format!("ANY(s IN a WHERE {})", test.replace('…', &list(number)));
+        assert_cheap(200, filter, r#"{"a":["v777",777,{"kind":"electronics","id":777,"name":"v777/a"}]}"#);
+    }
+}
+
+#[test]
+fn computed_values_have_keys_on_any_number_of_attributes() {
+    for test in ["@ ILIKE 'v#'", "LOWER(@) IN ('v#', 'w#')", "UPPER(@) = 'V#'", "b AND UPPER(@) PREFIX 'V#'"] {
+        let filter = |it: usize| test.replace('@', &format!("a{}", it % 24)).replace('#', &it.to_string());
+        assert_cheap(1_000, filter, r#"{"a22":"V22","a23":"other","b":true}"#);
+    }
+}
+
+#[test]
+fn a_rule_with_many_exceptions_has_the_keys_of_its_alternatives() {
+    let exceptions = joined(16, " AND ", |it| format!("a NOT CONTAINS 'x{it};' AND (b{it} <> 1 OR b{it} IS NULL)"));
+    let rule =
+        |number| format!("({}) AND {exceptions}", joined(40, " OR ", |it| format!("a CONTAINS '-{number}.{it};'")));
+    assert_cheap(18, rule, r#"{"a":"-7.7;","b0":2}"#);
+}
+
+fn element_test(random: &mut Random) -> String {
+    let tests = r#"@ IN ('a', 'é"', '');@ IN (0, 12, 1.5);@ IN (TRUE, 'B');@ = 12;@ PREFIX 'a';@ SUFFIX 'b';@ ILIKE 'AB';@ <> 'a'
+        ;@ NOT CONTAINS 'b';@ CONTAINS '12';@ CONTAINS WORD 'b';@ MATCHES '.*ab.*';12 IN @;ANY(t IN @ WHERE t.k IN (0, 'a'))
+        ;IN_CIDR(@, '10.0.0.0/8');@[] CONTAINS '[12'"#;
+    random.pick(&Vec::from_iter(tests.split(';'))).replace('@', random.pick::<&str>(&["s", "s", "s.k", "s.j.k"]))
+}
+
+fn element(random: &mut Random, depth: u64) -> String {
+    let scalars = r#""a";"ab";"B";"a b";"é\"";"";"\u0061";"a\n";"10.0.0.1";0;-0.0;12;12.0;120e-1;1.2e1;1.5;true;null"#;
+    match random.below(2 + depth) {
+        0 | 1 => random.pick(&Vec::from_iter(scalars.split(';'))).to_string(),
+        3 => format!("[{}]", joined(2, ",", |_| element(random, depth - 1))),
+        _ => {
+            let key = *random.pick(&[r#""k":"#, r#""k" : "#, r#""j":"#, r#""j.k":"#, r#""\u006b":"#]);
+            format!("{{{key}{}}}", element(random, depth - 1))
+        }
+    }
+}
+
+fn quantifier(random: &mut Random) -> String {
+    let (count, word) = (1 + random.below(2) as usize, *random.pick(&[" AND ", " OR "]));
+    format!("ANY(s IN a WHERE {})", joined(count, word, |_| element_test(random)))
+}
+
+fn array_event(random: &mut Random) -> Event {
+    let text = format!("[{}]", joined(random.below(7) as usize, ",", |_| element(random, 3)));
+    let end = if random.below(10) == 0 { text.floor_char_boundary(text.len() / 2) } else { text.len() };
+    Event::builder().attribute("a[]", &text[..end]).attribute("n", random.below(30) as i64).build().unwrap()
+}
+
+#[test]
+fn searches_in_arrays_agree_with_a_scan() {
+    let (random, mut checked, mut matches) = (&mut Random(seed(1)), CheckedIndex::default(), 0);
+    for id in 0..1_000 {
+        let other = match random.below(4) {
+            0 => format!("AND n = {}", random.below(30)),
+            1 => format!("{} {}", random.pick(&["AND", "OR"]), quantifier(random)),
+            _ => String::new(),
+        };
+        checked.insert(id, id % 7, &Filter::parse(&format!("{} {other}", quantifier(random))).unwrap());
+        checked.remove(id.wrapping_sub(150));
+        matches += checked.matches(&array_event(random)).len();
+    }
+    assert!(matches > 3_000, "{matches}");
+}
+
+#[test]
+fn nested_filters_agree_with_their_parts() {
+    let (random, mut checked, mut rules) = (&mut Random(seed(1)), CheckedIndex::default(), Vec::new());
+    for id in 0..12 {
+        let part = |at| match at {
+            0..3 => {
+                format!("({} OR n > {} AND (n < 28 OR {}))", quantifier(random), random.below(20), quantifier(random))
+            }
+            _ => format!("(b{at} <> 1 OR b{at} IS NULL)"),
+        };
+        let parts = Vec::from_iter((0..12).map(part));
+        checked.insert(id, id, &Filter::parse(&parts.join(" AND ")).unwrap());
+        rules.push(Vec::from_iter(parts.iter().map(|part| Filter::parse(part).unwrap())));
+    }
+    for event in (0..200).map(|_| array_event(random)) {
+        let expected = (0..12).filter(|id| rules[*id as usize].iter().all(|part| part.matches(&event)));
+        assert_eq!(checked.matches(&event), Vec::from_iter(expected));
+    }
+    assert!((0..12).all(|id| checked.remove(id)));
+}
+
+#[test]
+fn two_alternatives_may_become_the_same_entry() {
+    let (mut checked, filter) =
+        (CheckedIndex::default(), Filter::parse("a ILIKE 'ab' OR CASEFOLD(a) MATCHES 'ab'").unwrap());
+    let event = Event::from_document(r#"{"a":"AB"}"#).unwrap();
+    assert!((0..100).all(|id| checked.insert(id, id, &filter)));
+    assert!((0..100).all(|id| checked.remove(id * 7 % 100) && checked.matches(&event).len() as u64 == 99 - id));
+}
