@@ -16,6 +16,7 @@ RULE_SETS = {
     "two-fields": "searches with `ILIKE` in two attributes",
     "urls": "rules for URLs",
     "places": "rules for names on a map",
+    "detection": "detection rules on 270 attributes",
 }
 
 
@@ -42,6 +43,11 @@ def matching(run: Runner) -> list[str]:
 @table()
 def shapes(run: Runner) -> list[str]:
     return run.printed_table("match --shapes --subscriptions " + run.size("100000", "200"))
+
+
+@table()
+def cliffs(run: Runner) -> list[str]:
+    return run.printed_table("cliffs --seed 20270102 --worst 3 " + run.size("--events 100", "--shapes 1 --filters 100"))
 
 
 @table("enroute-bench-peers")

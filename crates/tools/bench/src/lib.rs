@@ -3,7 +3,7 @@
 //!
 //! - `matching/`: [`measure`] and [`report`] compare the engines of [`contender`] and [`atree`]. [`churn`],
 //!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments. [`shapes`]
-//!   measures filters on real kinds of values, and [`rules`] sets of rules for text.
+//!   measures filters on real kinds of values, and [`rules`] sets of rules for text. [`cliffs`] draws random filters.
 //! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
 //! - `broker/`: [`arrays`], [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
 //!   [`mqtt`] and [`filtering`] compare that process with MQTT brokers and with RabbitMQ, and [`replay`] measures

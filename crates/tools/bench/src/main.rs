@@ -12,7 +12,7 @@ use enroute_bench::{
     arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, rules, siege,
     steps, threads, uplink,
 };
-use enroute_bench::{catch_up, fan_out, filtering, mqtt, shapes};
+use enroute_bench::{catch_up, cliffs, fan_out, filtering, mqtt, shapes};
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -37,6 +37,8 @@ enum Command {
     Arrays(arrays::Options),
     /// Measure sets of regular expressions, keyword searches and URL rules
     Rules(rules::Options),
+    /// Search for shapes of filters whose cost grows with their number
+    Cliffs(cliffs::Options),
     /// Measure the covering forest on one workload
     Covering(Benchmark<covering::Plan>),
     /// Measure how far merging reduces the announced filters
@@ -172,6 +174,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Formulas(_)
             | Command::Arrays(_)
             | Command::Rules(_)
+            | Command::Cliffs(_)
             | Command::Restart(_)
             | Command::Place(_)
             | Command::Steps
@@ -223,6 +226,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),
         Command::Arrays(options) => arrays::run(&options),
+        Command::Cliffs(options) => cliffs::run(&options),
         Command::Rules(options) => rules::run(&options),
         Command::Restart(options) => restart::run(&options),
         Command::Replay(options) => replay::run(&options),

@@ -103,8 +103,8 @@ fn like(pattern: &str) -> Option<Constraint> {
 
 /// A broker core with a virtual clock.
 pub(crate) struct Core {
-    broker: Broker,
-    now: Time,
+    pub(crate) broker: Broker,
+    pub(crate) now: Time,
 }
 
 impl Core {
@@ -113,6 +113,13 @@ impl Core {
     }
 
     pub(crate) fn named(name: &str) -> Core {
+        let mut core = Core::starting(name);
+        core.handle(Input::PeersTried);
+        core
+    }
+
+    /// Returns a core that has had no input.
+    pub(crate) fn starting(name: &str) -> Core {
         let identity = Identity {
             id: BrokerId::of_peer(name),
             peer_id: name.into(),
@@ -122,9 +129,7 @@ impl Core {
             invitation: None,
             letter_key: None,
         };
-        let mut core = Core { broker: Broker::new(identity, Config::default(), Time(0)), now: Time(0) };
-        core.handle(Input::PeersTried);
-        core
+        Core { broker: Broker::new(identity, Config::default(), Time(0)), now: Time(0) }
     }
 
     pub(crate) fn handle(&mut self, input: Input) {
@@ -175,7 +180,7 @@ impl Core {
         }
     }
 
-    fn subscribe_as(&mut self, client: u64, number: usize, filter: Filter) {
+    pub(crate) fn subscribe_as(&mut self, client: u64, number: usize, filter: Filter) {
         let command = Command::Subscribe { name: number.to_string().into(), filter };
         self.handle(Input::Command { client: ClientId(client), request: RequestId(number as u64), command });
     }

@@ -3,6 +3,7 @@
 #[cfg(feature = "a-tree")]
 pub mod atree;
 pub mod churn;
+pub mod cliffs;
 pub mod contender;
 pub mod formulas;
 pub mod measure;

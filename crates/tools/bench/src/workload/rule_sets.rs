@@ -1,10 +1,12 @@
-//! Synthetic rule sets, modelled on published ones for user agents, log lines, URLs, literature and map objects.
+//! Synthetic rule sets, modelled on published ones for user agents, log lines, URLs, literature, map objects and
+//! the detection of attacks.
 //!
 //! Each test is generated both as a filter and as a regular expression, so that other engines can run the same rules.
 
 use crate::random::{Random, Zipf};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 /// A kind of rule set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -17,6 +19,7 @@ pub(crate) enum Kind {
     Substrings,
     TwoFields,
     Places,
+    Detection,
 }
 
 /// The strings of an event, by attribute.
@@ -28,6 +31,14 @@ pub(crate) struct Group {
     pub(crate) filter: String,
     /// Attributes and unanchored regular expressions, of which one must match.
     any_of: Vec<(&'static str, String)>,
+    /// For an exception, `any_of` is empty, and not all of these may match.
+    not_all_of: Vec<(&'static str, String)>,
+}
+
+impl Group {
+    fn new(filter: String, any_of: Vec<(&'static str, String)>) -> Group {
+        Group { not_all_of: Vec::new(), filter, any_of }
+    }
 }
 
 /// Rules, each of which is the AND of its groups, and events for them.
@@ -44,6 +55,7 @@ pub(crate) fn generate(kind: Kind, events: usize, seed: u64) -> RuleSet {
         Kind::Logs => logs(events, random),
         Kind::Urls => urls(events, random),
         Kind::Words | Kind::WordLists | Kind::Substrings | Kind::TwoFields => searches(kind, events, random),
+        Kind::Detection => detection(events, random),
         Kind::Places => places(events, random),
     }
 }
@@ -68,11 +80,11 @@ fn search_for(attribute: &'static str, regex: String) -> Group {
         Some(anchored) => format!("{attribute} MATCHES '{anchored}'"),
         None => format!("{attribute} MATCHES '.*{regex}.*'"),
     };
-    Group { filter, any_of: vec![(attribute, regex)] }
+    Group::new(filter, vec![(attribute, regex)])
 }
 
 fn equality(attribute: &'static str, value: &str) -> Group {
-    Group { filter: format!("{attribute} = '{value}'"), any_of: vec![(attribute, format!("^{value}$"))] }
+    Group::new(format!("{attribute} = '{value}'"), vec![(attribute, format!("^{value}$"))])
 }
 
 fn agents(events: usize, random: &mut Random) -> RuleSet {
@@ -154,9 +166,9 @@ fn urls(events: usize, random: &mut Random) -> RuleSet {
         let (host, path) = (&hosts[number], &paths[number]);
         let escaped = host.replace('.', r"\.");
         let any_of = vec![("host", format!(r"(^|\.){escaped}$"))];
-        let under = Group { filter: format!("host = '{host}' OR host SUFFIX '.{host}'"), any_of };
+        let under = Group::new(format!("host = '{host}' OR host SUFFIX '.{host}'"), any_of);
         match number % 25 {
-            0 => vec![Group { filter: format!("url CONTAINS '{path}'"), any_of: vec![("url", path.clone())] }],
+            0 => vec![Group::new(format!("url CONTAINS '{path}'"), vec![("url", path.clone())])],
             1 | 2 => vec![under, search_for("url", format!(r"^[a-z]+://([^/?#]*\.)?{escaped}{path}.*"))],
             3 | 4 => vec![under, equality("kind", "script")],
             _ => vec![under],
@@ -185,14 +197,14 @@ fn any_term(kind: Kind, terms: &[String]) -> Group {
             _ => format!("text CONTAINS WORD ('{}')", terms.join("', '")),
         };
         let alone = |regex: &String| ("text", format!(r"(?i)\b{regex}\b").replace(r"\w*\b", ""));
-        return Group { filter, any_of: regexes.iter().map(alone).collect() };
+        return Group::new(filter, regexes.iter().map(alone).collect());
     }
     let attributes: &[&str] = if kind == Kind::TwoFields { &["title", "text"] } else { &["text"] };
     let pairs = || terms.iter().flat_map(|term| attributes.iter().map(|it| (*it, term.trim_end_matches('*'))));
-    Group {
-        filter: Vec::from_iter(pairs().map(|(attribute, term)| format!("{attribute} ILIKE '%{term}%'"))).join(" OR "),
-        any_of: pairs().map(|(attribute, term)| (attribute, format!("(?i){term}"))).collect(),
-    }
+    Group::new(
+        Vec::from_iter(pairs().map(|(attribute, term)| format!("{attribute} ILIKE '%{term}%'"))).join(" OR "),
+        pairs().map(|(attribute, term)| (attribute, format!("(?i){term}"))).collect(),
+    )
 }
 
 fn searches(kind: Kind, events: usize, random: &mut Random) -> RuleSet {
@@ -225,7 +237,7 @@ fn places(events: usize, random: &mut Random) -> RuleSet {
     let rule = |(category, names): &(&String, Vec<String>)| {
         let filter = TAGS.map(|tag| format!("LOWER({tag}) IN ('{}')", names.join("', '"))).join(" OR ");
         let any_of = TAGS.map(|tag| (tag, format!("(?i)^({})$", names.join("|")))).into();
-        vec![equality("category", category), Group { filter, any_of }]
+        vec![equality("category", category), Group::new(filter, any_of)]
     };
     let event = |_| {
         let (category, names) = random.pick(&brands);
@@ -238,5 +250,69 @@ fn places(events: usize, random: &mut Random) -> RuleSet {
         ])
     };
     let rules = categories.iter().map(|it| vec![equality("category", it)]).chain(brands.iter().map(rule)).collect();
+    RuleSet { rules, events: (0..events).map(event).collect() }
+}
+
+/// A test of a detection rule, with a value that passes it.
+struct Clause {
+    attribute: &'static str,
+    filter: String,
+    regex: String,
+    example: String,
+}
+
+/// The first attributes of a source hold command lines and paths, and the others names.
+fn clause(attributes: &'static [String], place: usize, term: &str) -> Clause {
+    let (pattern, regex, example) = match place {
+        0 | 3 => {
+            (format!("% -{term}%"), format!(" -{term}"), format!("Run.exe /Quiet -{term} C:/Users/Public/Report.txt"))
+        }
+        1 | 2 => (format!("%/{term}.exe"), format!(r"/{term}\.exe$"), format!("C:/Program Files/Tools/{term}.EXE")),
+        _ => (term.to_owned(), format!("^{term}$"), capitalised(term)),
+    };
+    let attribute = &*attributes[place];
+    Clause { attribute, filter: format!("{attribute} ILIKE '{pattern}'"), regex: format!("(?i){regex}"), example }
+}
+
+/// Each of 27 sources of events has ten attributes. A rule selects by up to three, and may have exceptions.
+fn detection(events: usize, random: &mut Random) -> RuleSet {
+    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..270).map(|it| format!("field{it}")).collect());
+    let (sources, terms) = (Vec::from_iter(NAMES.chunks(10)), vocabulary(12_000, [2, 4], random));
+    let (of_sources, of_places, of_common) = (Zipf::new(sources.len()), Zipf::new(10), Zipf::new(300));
+    let term = |common: f64, random: &mut Random| {
+        if random.chance(common) { &terms[of_common.draw(random)] } else { random.pick(&terms) }
+    };
+    let joined = |all: &[Clause], word: &str| Vec::from_iter(all.iter().map(|it| &*it.filter)).join(word);
+    let regexes = |all: &[Clause]| Vec::from_iter(all.iter().map(|it| (it.attribute, it.regex.clone())));
+    let (mut rules, mut examples) = (Vec::new(), Vec::new());
+    for _ in 0..3_600 {
+        let (source, selections) = (of_sources.draw(random), *random.pick(&[1, 1, 2, 2, 2, 3]));
+        let (mut rule, mut example) = (vec![equality("source", &format!("s{source}"))], Fields::new());
+        for (order, place) in random.distinct(selections, |it| of_places.draw(it)).into_iter().enumerate() {
+            let (count, common) = (*random.pick(&[1, 1, 1, 1, 2, 2, 3, 4, 8, 20]), if order == 0 { 0.0 } else { 0.5 });
+            let any = Vec::from_iter((0..count).map(|_| clause(sources[source], place, term(common, random))));
+            example.insert(any[0].attribute, any[0].example.clone());
+            rule.push(Group::new(joined(&any, " OR "), regexes(&any)));
+        }
+        for _ in 0..if random.chance(0.25) { *random.pick(&[1, 1, 1, 1, 2, 2, 2, 3, 4, 12]) } else { 0 } {
+            let count = random.between(1, 2);
+            let places = random.distinct(count, |it| it.below(10));
+            let all = Vec::from_iter(places.into_iter().map(|place| clause(sources[source], place, term(0.5, random))));
+            let filter = format!("NOT ({})", joined(&all, " AND "));
+            rule.push(Group { filter, any_of: Vec::new(), not_all_of: regexes(&all) });
+        }
+        rules.push(rule);
+        examples.push((source, example));
+    }
+    let event = |_| {
+        let (source, example) = random.pick(&examples);
+        let usual = (0..10).map(|place| clause(sources[*source], place, term(0.9, random)));
+        let mut fields: Fields = usual.map(|it| (it.attribute, it.example)).collect();
+        fields.insert("source", format!("s{source}"));
+        if random.chance(0.2) {
+            fields.extend(example.clone());
+        }
+        fields
+    };
     RuleSet { rules, events: (0..events).map(event).collect() }
 }

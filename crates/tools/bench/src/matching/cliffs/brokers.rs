@@ -1,0 +1,125 @@
+//! The core of a publisher's broker, with filters in one of the places where it can have them.
+
+use super::Measure;
+use crate::Failure;
+use crate::steps::{Core, link_brokers};
+use enroute_broker::output::Output;
+use enroute_broker::{
+    Attachment, ClientId, Command, CommandExt, DurableCommand, Input, InputExt, LOG_FORMAT, Mode, NamedFilter, Purpose,
+    Recovered, RequestId, SetCommand,
+};
+use enroute_filter::{Event, Filter};
+use std::time::Duration;
+
+const SET: &str = "all";
+const CONSUMER: ClientId = ClientId(1);
+const PUBLISHER: ClientId = ClientId(2);
+
+pub(super) struct Subject {
+    core: Core,
+    measure: Measure,
+}
+
+/// What a core has done with an event.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The numbers of the filters for which it was delivered.
+    matches: Vec<usize>,
+    is_forwarded: bool,
+}
+
+impl Subject {
+    pub(super) fn new(measure: Measure, filters: &[Filter]) -> Subject {
+        if measure == Measure::Set {
+            return Subject::with_set(filters);
+        }
+        let mut core = Core::new();
+        for (number, filter) in filters.iter().enumerate() {
+            // A client has a limit on the bytes of its filters.
+            core.subscribe_as(10 + number as u64 / 100, number, filter.clone());
+        }
+        if measure == Measure::Remote {
+            let mut subscribers = std::mem::replace(&mut core, Core::named("publisher"));
+            link_brokers(&mut subscribers, &mut core);
+        }
+        Subject { core, measure }
+    }
+
+    fn with_set(filters: &[Filter]) -> Subject {
+        let mut new = Subject { core: Core::starting("core"), measure: Measure::Set };
+        new.handle(Input::Recovered(Recovered::default()));
+        new.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+        new.handle(Input::PeersTried);
+        let named =
+            Vec::from_iter(filters.iter().enumerate().map(|(at, it)| NamedFilter::new(at.to_string(), it.clone())));
+        let puts = named.chunks(10).map(|some| SetCommand::Put(some.to_vec().into()));
+        let attach = CommandExt::Durable { name: SET.into(), command: DurableCommand::Attach(Attachment::default()) };
+        let commands = puts.map(|put| CommandExt::FilterSet { name: SET.into(), command: put.into() }).chain([attach]);
+        for (number, command) in (1..).zip(commands) {
+            new.handle_ext(InputExt::Command { client: CONSUMER, request: RequestId(number), command, readable: None });
+        }
+        let settled = new.core.now + Duration::from_secs(10);
+        while let Some(now) = new.core.broker.wake_at().filter(|now| *now < settled) {
+            new.core.now = now.max(new.core.now);
+            new.handle(Input::Timer);
+        }
+        new
+    }
+
+    fn handle_ext(&mut self, input: InputExt) {
+        let mut outputs = Vec::new();
+        self.core.broker.process_ext(input, self.core.now, &mut outputs);
+        self.answer(outputs);
+    }
+
+    fn handle(&mut self, input: Input) -> Outcome {
+        let mut outputs = Vec::new();
+        self.core.broker.process(input, self.core.now, &mut outputs);
+        self.answer(outputs)
+    }
+
+    /// Plays a disk that stores immediately, and a consumer that acknowledges immediately.
+    fn answer(&mut self, mut outputs: Vec<Output>) -> Outcome {
+        let mut outcome = Outcome::default();
+        while !outputs.is_empty() {
+            for output in std::mem::take(&mut outputs) {
+                if let Output::Deliver { delivery, .. } | Output::DeliverDurably { delivery, .. } = &output {
+                    outcome.matches.extend(delivery.subscriptions.iter().filter_map(|it| it.parse::<usize>().ok()));
+                }
+                outcome.is_forwarded |= matches!(output, Output::Forward { .. });
+                let input = match output {
+                    Output::Append { at, .. } => Input::Stored { upto: at, is_full: false },
+                    Output::DeliverDurably { at, .. } => {
+                        let command = Command::Acknowledge { name: SET.into(), upto: at };
+                        Input::Command { client: CONSUMER, request: RequestId(0), command }
+                    }
+                    _ => continue,
+                };
+                self.core.broker.process(input, self.core.now, &mut outputs);
+            }
+            if self.core.broker.wake_at().is_some_and(|due| due <= self.core.now) {
+                self.core.broker.process(Input::Timer, self.core.now, &mut outputs);
+            }
+        }
+        outcome
+    }
+
+    pub(super) fn publish(&mut self, event: &Event) -> Outcome {
+        let purpose = if self.measure == Measure::Set { Purpose::Event(Mode::Durable) } else { Purpose::default() };
+        self.handle(Input::PublishAs { client: PUBLISHER, request: RequestId(1), purpose, event: event.clone() })
+    }
+
+    /// Publishes the events, and returns how many were forwarded although they match nothing.
+    pub(super) fn check(&mut self, events: &[Event], expected: &[Vec<usize>]) -> Result<usize, Failure> {
+        let mut unwanted = 0;
+        for (event, expected) in events.iter().zip(expected) {
+            let Outcome { mut matches, is_forwarded } = self.publish(event);
+            matches.sort_unstable();
+            if matches != *expected && !is_forwarded {
+                return Err(format!("{:?}: {event:?} has matched {matches:?}, not {expected:?}", self.measure).into());
+            }
+            unwanted += usize::from(is_forwarded && expected.is_empty());
+        }
+        Ok(unwanted)
+    }
+}

@@ -1,0 +1,222 @@
+//! Searches for cliffs: shapes of filter with which an event costs far more if there are many filters than if there are
+//! few, although it matches the same ones.
+
+mod brokers;
+mod kinds;
+mod shape;
+
+use crate::Failure;
+use crate::clock::thread_time;
+use crate::driver::count;
+use enroute_filter::{Event, Filter};
+use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use kinds::Role;
+use shape::{FEW, Shape};
+
+/// A time is that of the fastest round.
+const ROUNDS: usize = 3;
+
+/// Parameters of the benchmark.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Seed of the shapes
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of shapes
+    #[arg(long, default_value_t = 200, value_parser = count(1..))]
+    shapes: usize,
+    /// Number of the first shape
+    #[arg(long, default_value_t = 0, value_parser = count(..1 << 30))]
+    first: usize,
+    /// Number of filters to compare with 100
+    #[arg(long, default_value_t = 10_000, value_parser = count(100..))]
+    filters: usize,
+    /// Number of events
+    #[arg(long, default_value_t = 200, value_parser = count(1..))]
+    events: usize,
+    /// What to measure, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "work,index,subscriptions,set,remote")]
+    measures: Vec<Measure>,
+    /// Draw shapes whose selective test has no equality, list or literal
+    #[arg(long)]
+    without_keys: bool,
+    /// Number of shapes to print
+    #[arg(long, default_value_t = 10)]
+    worst: usize,
+    /// Fail if a ratio exceeds this
+    #[arg(long, value_name = "RATIO")]
+    max: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Measure {
+    /// The counted work of the index, which is the same in every run
+    Work,
+    /// The time of the index
+    Index,
+    /// The time of a broker's core that has the filters as subscriptions
+    Subscriptions,
+    /// The time of a core that has them in a filter set
+    Set,
+    /// The time of the publisher's core if another has them
+    Remote,
+}
+
+/// The results for one shape.
+struct Row {
+    number: usize,
+    shape: Shape,
+    /// For each measure, the cost of an event with few filters and with many.
+    costs: Vec<[f64; 2]>,
+    /// The events that crossed the link and match nothing, with many filters.
+    unwanted: usize,
+}
+
+impl Row {
+    fn worst_ratio(&self) -> f64 {
+        self.costs.iter().map(|[few, many]| many / few).fold(0.0, f64::max)
+    }
+}
+
+/// Runs the search and prints the worst shapes.
+///
+/// # Errors
+/// If a filter is refused, a result is wrong, or a ratio exceeds the maximum.
+pub fn run(options: &Options) -> Result<(), String> {
+    let mut rows = Vec::new();
+    for number in (options.first..).take(options.shapes) {
+        let shape = Shape::draw(options.seed, number, if options.without_keys { Role::Range } else { Role::Key });
+        let mut row = Row { number, shape, costs: Vec::new(), unwanted: 0 };
+        measure(&mut row, options).map_err(|error| format!("shape {number} ({}): {error}", row.shape))?;
+        rows.push(row);
+    }
+    rows.sort_by(|a, b| b.worst_ratio().total_cmp(&a.worst_ratio()));
+    print(&rows, options);
+    match options.max.filter(|max| rows[0].worst_ratio() > f64::from(*max)) {
+        Some(max) => Err(format!("shape {} exceeds the ratio {max}: {:.300}", rows[0].number, rows[0].shape.text(0))),
+        None => Ok(()),
+    }
+}
+
+fn print(rows: &[Row], options: &Options) {
+    let has_link = options.measures.contains(&Measure::Remote);
+    let line = |first: &str, cells: Vec<String>, unwanted: &str| {
+        println!(
+            "| {first} | {} |{}",
+            cells.join(" | "),
+            if has_link { format!(" {unwanted} |") } else { String::new() }
+        );
+    };
+    line("shape", options.measures.iter().map(|it| format!("{it:?}").to_lowercase()).collect(), "unwanted");
+    line("---", vec!["---:".to_owned(); options.measures.len()], "---:");
+    for (_, row) in rows.iter().enumerate().filter(|(rank, row)| *rank < options.worst || row.unwanted > 0) {
+        let cells = row.costs.iter().map(|[few, many]| format!("{:.1} ({many:.1})", many / few));
+        line(&format!("{}: {}", row.number, row.shape), cells.collect(), &row.unwanted.to_string());
+    }
+    for (name, rank) in [("median", rows.len() / 2), ("worst", rows.len() - 1)] {
+        let ranked = |value: &dyn Fn(&Row) -> f64| {
+            let mut all: Vec<f64> = rows.iter().map(value).collect();
+            all.sort_by(f64::total_cmp);
+            all[rank]
+        };
+        let cell = |at: usize| format!("{:.1}", ranked(&|row| row.costs[at][1] / row.costs[at][0]));
+        line(name, (0..options.measures.len()).map(cell).collect(), &ranked(&|row| row.unwanted as f64).to_string());
+    }
+}
+
+fn measure(row: &mut Row, options: &Options) -> Result<(), Failure> {
+    let filters = row.shape.filters(options.filters)?;
+    let events = (0..options.events).map(|number| row.shape.event(number)).collect::<Result<Vec<_>, _>>()?;
+    let scan = |event: &Event| (0..FEW).filter(|id| filters[*id].matches(event)).collect();
+    let expected: Vec<Vec<usize>> = events.iter().map(scan).collect();
+    if expected[0].is_empty() {
+        return Err("the first event matches nothing".into());
+    }
+    let (sizes, mut indexes) = ([&filters[..FEW], &filters], None);
+    for measure in &options.measures {
+        let costs = if let Measure::Work | Measure::Index = measure {
+            let indexes = indexes.get_or_insert_with(|| sizes.map(Index::new));
+            let work = [indexes[0].work(&events, &expected)?, indexes[1].work(&events, &expected)?];
+            if *measure == Measure::Work { work } else { times(&events, |side, event| indexes[side].matches(event)) }
+        } else {
+            let mut brokers = sizes.map(|filters| brokers::Subject::new(*measure, filters));
+            brokers[0].check(&events, &expected)?;
+            row.unwanted += brokers[1].check(&events, &expected)?;
+            times(&events, |side, event| _ = brokers[side].publish(event))
+        };
+        row.costs.push(costs);
+    }
+    Ok(())
+}
+
+/// Returns the microseconds for an event on each side. The sides take turns.
+fn times(events: &[Event], mut handle: impl FnMut(usize, &Event)) -> [f64; 2] {
+    let mut least = [f64::INFINITY; 2];
+    for side in [0, 1].repeat(ROUNDS) {
+        let start = thread_time();
+        for event in events {
+            handle(side, event);
+        }
+        least[side] = least[side].min((thread_time() - start).as_secs_f64() * 1e6 / events.len() as f64);
+    }
+    least
+}
+
+#[derive(Default)]
+struct Index {
+    index: Enindex,
+    scratch: Scratch,
+    found: Vec<SubscriptionId>,
+}
+
+impl Index {
+    fn new(filters: &[Filter]) -> Index {
+        let mut new = Index::default();
+        for (id, filter) in (0..).zip(filters) {
+            new.index.insert(SubscriptionId(id), Owner(0), filter);
+        }
+        new
+    }
+
+    fn matches(&mut self, event: &Event) {
+        self.index.matches(event, &mut self.scratch, &mut self.found);
+    }
+
+    /// Checks the results, and returns the mean work for an event, including one unit for each of its attributes.
+    fn work(&mut self, events: &[Event], expected: &[Vec<usize>]) -> Result<f64, Failure> {
+        let mut work = 0;
+        for (event, expected) in events.iter().zip(expected) {
+            self.matches(event);
+            work += event.attribute_count() + self.index.work(&self.scratch);
+            self.found.sort_unstable();
+            if !self.found.iter().map(|id| id.0 as usize).eq(expected.iter().copied()) {
+                return Err(format!("the index disagrees with a scan of the first filters on {event:?}").into());
+            }
+        }
+        Ok(work as f64 / events.len() as f64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(shapes: usize, filters: usize, measures: Vec<Measure>) -> Options {
+        Options { seed: 1, shapes, first: 0, filters, events: 25, measures, without_keys: false, worst: 3, max: None }
+    }
+
+    #[test]
+    fn ten_times_the_filters_cause_little_more_work() {
+        assert_eq!(run(&Options { max: Some(3), ..options(16, 1_000, vec![Measure::Work]) }), Ok(()));
+    }
+
+    #[test]
+    fn brokers_agree_with_a_scan_and_send_nothing_unwanted() {
+        let options = options(1, FEW, vec![Measure::Subscriptions, Measure::Set, Measure::Remote]);
+        for (number, role) in [Role::Key, Role::Key, Role::Key, Role::Range].into_iter().enumerate() {
+            let mut row = Row { number, shape: Shape::draw(1, number, role), costs: Vec::new(), unwanted: 0 };
+            measure(&mut row, &options).unwrap();
+            assert_eq!(row.unwanted, 0, "{}", row.shape);
+        }
+    }
+}
