@@ -1,6 +1,6 @@
 //! The public API of the broker. Its methods delegate to the subsystems.
 
-use crate::common::{PREFETCH_BATCH, PublicationQueue};
+use crate::common::{MatchPool, PREFETCH_BATCH, PublicationQueue};
 use crate::compat::OutputAdapter;
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
@@ -13,10 +13,9 @@ use crate::retained::Retained;
 use crate::streams::{Namespace, Streams};
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
-    LogEntry, Members, Mode, Neighbour, Purpose, Recovered, Time,
+    LogEntry, Members, Neighbour, Recovered, Time,
 };
 use enroute_filter::{Event, Filter};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +36,7 @@ pub struct Broker {
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
     pub(crate) held_requests: PublicationQueue<Publisher>,
     pub(crate) adapter: OutputAdapter,
+    pub(crate) pool: MatchPool,
 }
 
 impl Broker {
@@ -57,6 +57,7 @@ impl Broker {
             overtaking: Overtaking::default(),
             held_requests: PublicationQueue::default(),
             adapter: OutputAdapter::default(),
+            pool: MatchPool::default(),
         }
     }
 
@@ -238,56 +239,15 @@ impl Broker {
         self.streams.is_behind_with_matches(&self.net)
     }
 
+    /// Whether durable consumers wait for a slice of their catch-up, which [`InputExt::Idle`] would begin. Only this
+    /// project's drivers use it, and it may change.
+    #[doc(hidden)]
+    pub fn has_idle_work(&self) -> bool {
+        self.streams.durables.awaits_slice()
+    }
+
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
-
-    /// Whether [`Broker::match_batch`] is worthwhile for this number of inputs.
-    pub fn should_match_batch(&self, inputs: usize) -> bool {
-        inputs > 1
-            && (self.local.clients.index.should_match_batch() || self.net.interest.remote.filters.looking_ahead_pays())
-    }
-
-    /// Matches the events of the next inputs on several threads. This does not change the outputs. It saves time if
-    /// events are compared with many filters and CPU cores are idle. The threads stay until the broker is dropped.
-    pub fn match_batch(&mut self, inputs: &[Input], threads: usize) {
-        let published: Vec<Event> = inputs.iter().filter_map(published_event).cloned().collect();
-        self.net.interest.remote.filters.look_ahead(&published, threads);
-        let event = |input| published_event(input).cloned().or_else(|| self.arriving_event(input));
-        let events: Vec<Event> = inputs.iter().filter_map(event).collect();
-        self.local.clients.index.match_batch(&events, threads);
-    }
-
-    /// Whether [`Broker::prefetch_events`] is worthwhile.
-    pub fn should_prefetch_events(&self) -> bool {
-        // A driver cannot hold back the rest of a prefetched group when the matches of a set fill the disk queue.
-        !self.streams.has_sets()
-            && (self.local.clients.index.should_prefetch_events() || self.net.interest.remote.filters.expects_events())
-    }
-
-    /// Prefetches the memory for matching the events of the next few dozen inputs. This does not change the outputs.
-    pub fn prefetch_events(&mut self, inputs: &[Input]) {
-        if self.net.interest.remote.filters.expects_events() {
-            self.net
-                .interest
-                .remote
-                .filters
-                .expect_events(&inputs.iter().filter_map(published_event).collect::<Vec<_>>());
-        }
-        if self.local.clients.index.should_prefetch_events() {
-            let event = |input| {
-                published_event(input).map(Cow::Borrowed).or_else(|| self.arriving_event(input).map(Cow::Owned))
-            };
-            let events: Vec<Cow<'_, Event>> = inputs.iter().filter_map(event).collect();
-            self.local.clients.index.prefetch_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
-        }
-    }
-
-    /// The event of a frame that is addressed to this broker.
-    fn arriving_event(&self, input: &Input) -> Option<Event> {
-        let Input::Event { frame, .. } = input else { return None };
-        let is_here = frame.destinations.contains(&self.net.cx.identity.id);
-        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()).flatten()
-    }
 
     /// Defers matcher insertions, about a third of the cost of a subscription, until [`Broker::take_insertions`]. This
     /// does not change the outputs. It saves time if dozens of subscriptions arrive together and a CPU core is idle.
@@ -411,15 +371,6 @@ impl Broker {
         let remote = self.net.interest.remote();
         let local = self.local.clients.index.len() + self.net.interest.leaves.matcher.len();
         local as u64 + remote.total() + remote.count(PARENT)
-    }
-}
-
-/// The event of a publication that is matched immediately.
-fn published_event(input: &Input) -> Option<&Event> {
-    match input {
-        Input::Publish { event, .. }
-        | Input::PublishAs { purpose: Purpose::Event(Mode::BestEffort | Mode::Reliable), event, .. } => Some(event),
-        _ => None,
     }
 }
 

@@ -265,6 +265,10 @@ pub enum InputExt {
     /// the broker has left. Only this project's drivers send it, and it may change.
     #[doc(hidden)]
     Leaving,
+    /// No other input is waiting, so the core may do a slice of the work that it would otherwise leave to a timer. Only
+    /// this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Idle,
 }
 
 /// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and

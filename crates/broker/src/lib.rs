@@ -88,6 +88,7 @@
 //!
 //! The files in `tests/transcripts` show these protocols message by message.
 
+mod batches;
 mod broker;
 mod capabilities;
 mod commands;

@@ -502,7 +502,17 @@ impl World {
             Input::Event { frame, .. } => self.charge_input(host, frame.event.len()),
             _ => {}
         }
-        self.drive(host, timer, |core, now, outputs| core.process(input, now, outputs));
+        let turn = self.scheduler.scheduled % 5;
+        self.drive(host, timer, |core, now, outputs| {
+            // The node matches some events in advance, and continues a catch-up whenever it has no other input.
+            if turn == 0 {
+                core.match_batch(std::slice::from_ref(&input), 1);
+            }
+            core.process(input, now, outputs);
+            while turn != 1 && core.has_idle_work() {
+                core.process_ext(InputExt::Idle, now, outputs);
+            }
+        });
     }
 
     /// As [`World::feed`], for an extension input.

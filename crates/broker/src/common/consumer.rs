@@ -1,12 +1,12 @@
 //! Parts that durable subscriptions, replays and groups share: a filter index, the window of unacknowledged deliveries,
 //! and the expiry of events.
 
-use super::{Expense, PeerIndex};
+use super::{Batch, Expense, Matcher, PeerIndex};
 use crate::Position;
 use crate::envelope::has_tests;
 use crate::envelope::reserved::attribute::TTL;
 use enroute_filter::{Event, Filter, ValueRef};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_matcher::{Owner, SubscriptionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
@@ -36,23 +36,24 @@ pub(crate) fn time_to_live(event: &Event) -> Option<f64> {
 /// A matcher over filters that are identified by keys.
 pub(crate) struct FilterIndex<K> {
     /// Allocated only while there are filters, because most indexes of most brokers are empty.
-    matcher: Option<Box<Matcher>>,
+    matcher: Option<Box<Matcher<SubscriptionId>>>,
+    /// A reusable buffer for its result.
+    matching: Vec<SubscriptionId>,
     /// The filters of other brokers that have expression tests. Each has its id as its owner.
     peer_tests: PeerIndex,
     keys: BTreeMap<SubscriptionId, K>,
     filters: BTreeMap<K, (SubscriptionId, Arc<Filter>)>,
 }
 
-#[derive(Default)]
-struct Matcher {
-    engine: Enindex,
-    scratch: Scratch,
-    matching: Vec<SubscriptionId>,
-}
-
 impl<K> Default for FilterIndex<K> {
     fn default() -> FilterIndex<K> {
-        FilterIndex { matcher: None, peer_tests: PeerIndex::default(), keys: BTreeMap::new(), filters: BTreeMap::new() }
+        FilterIndex {
+            matcher: None,
+            matching: Vec::new(),
+            peer_tests: PeerIndex::default(),
+            keys: BTreeMap::new(),
+            filters: BTreeMap::new(),
+        }
     }
 }
 
@@ -68,7 +69,7 @@ impl<K: Ord + Clone> FilterIndex<K> {
         key: K,
         filter: &Arc<Filter>,
     ) -> Option<(SubscriptionId, Arc<Filter>)> {
-        self.matcher.get_or_insert_default().engine.insert(id, Owner(0), filter);
+        self.matcher.get_or_insert_default().engine_mut().insert(id, Owner(0), filter);
         self.register(id, key, filter)
     }
 
@@ -101,7 +102,7 @@ impl<K: Ord + Clone> FilterIndex<K> {
     fn unregister(&mut self, removed: Option<(SubscriptionId, Arc<Filter>)>) -> Option<(SubscriptionId, Arc<Filter>)> {
         if let Some((id, _)) = &removed {
             if let Some(matcher) = &mut self.matcher {
-                matcher.engine.remove(*id);
+                matcher.engine_mut().remove(*id);
             }
             self.peer_tests.remove(*id);
             self.keys.remove(id);
@@ -118,9 +119,16 @@ impl<K: Ord + Clone> FilterIndex<K> {
     }
 
     pub(crate) fn most_expensive(&self, describe: impl FnOnce(&K) -> String) -> Option<Expense<'_>> {
-        let (id, steps) = self.matcher.as_ref()?.engine.costliest()?;
+        let (id, steps) = self.matcher.as_ref()?.engine().costliest()?;
         let key = self.keys.get(&id)?;
         Some(Expense { name: describe(key), filter: &self.filters.get(key)?.1, steps })
+    }
+
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        if let Some(matcher) = &mut self.matcher {
+            matcher.match_batch(batch);
+        }
+        self.peer_tests.match_batch(batch);
     }
 
     pub(crate) fn matches(&mut self, event: &Event) -> Vec<K> {
@@ -130,9 +138,9 @@ impl<K: Ord + Clone> FilterIndex<K> {
         let mut owners = Vec::new();
         self.peer_tests.add_owners(event, &mut owners);
         let mut keys: Vec<K> = owners.iter().filter_map(|id| self.keys.get(&SubscriptionId(id.0)).cloned()).collect();
-        if let Some(Matcher { engine, scratch, matching }) = self.matcher.as_deref_mut() {
-            engine.matches(event, scratch, matching);
-            keys.extend(matching.iter().filter_map(|id| self.keys.get(id).cloned()));
+        if let Some(matcher) = &mut self.matcher {
+            matcher.find(event, &mut self.matching);
+            keys.extend(self.matching.iter().filter_map(|id| self.keys.get(id).cloned()));
         }
         keys
     }

@@ -10,13 +10,13 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 /// Appends the matches of an event among some filters.
-pub(super) type Answer<F, T> = fn(&F, &Event, &mut Scratch, &mut Vec<T>);
+pub(crate) type Answer<F, T> = fn(&F, &Event, &mut Scratch, &mut Vec<T>);
 
 type Job = Box<dyn FnOnce(&mut Scratch) + Send>;
 
 /// A thread starts when it is first needed, and ends when the pool is dropped.
 #[derive(Debug, Default)]
-pub(super) struct MatchPool {
+pub(crate) struct MatchPool {
     helpers: Vec<Sender<Job>>,
 }
 

@@ -13,7 +13,7 @@ mod peer_tests;
 mod publications;
 
 pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
-pub(crate) use batch_match::{MatchCache, PREFETCH_BATCH};
+pub(crate) use batch_match::{Batch, MatchCache, Matcher, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use checkpoint::Checkpoint;
 pub(crate) use checkpoint::{Deferred, Piece};
@@ -21,5 +21,6 @@ pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, counted_cover, cover};
 pub(crate) use expense::Expense;
+pub(crate) use match_pool::MatchPool;
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;

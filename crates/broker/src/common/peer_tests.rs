@@ -18,10 +18,11 @@
 //!    they decide needs nothing else. One that they only narrow down falls under rule 2.
 //! 7. The alternatives of a nested filter become [entries] of their own if they have keys, while rule 3 leaves room.
 
+use super::{Batch, Matcher};
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
 use enroute_filter::keys::{Searched, entries, searches};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_matcher::{Enindex, Owner, SubscriptionId};
 use enroute_tables::Pages;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +157,7 @@ pub(crate) struct PeerIndex {
 struct Contents {
     /// The conjunctions without and with simple values. In one matcher, the tests of rule 1 could take all places for
     /// computed values, and a simple value would then be computed for each of its tests.
-    matchers: [(Enindex, Scratch); 2],
+    matchers: [Matcher<SubscriptionId>; 2],
     values: SimpleValues,
     candidates: Vec<SubscriptionId>,
     /// The conjunctions, by their ids in the matcher.
@@ -253,17 +254,17 @@ impl Contents {
     }
 
     fn matcher_of(&mut self, entry: &Entry) -> &mut Enindex {
-        &mut self.matchers[usize::from(!entry.values.is_empty())].0
+        self.matchers[usize::from(!entry.values.is_empty())].engine_mut()
     }
 
     fn add_owners(&mut self, evaluation: &mut Evaluation<'_>, owners: &mut Vec<Owner>) {
         // One match for each owner is enough, however many candidates are left.
         let mut missing = self.owners.len() - owners.iter().filter(|it| self.owners.contains_key(it)).count();
-        for (matcher, scratch) in self.matchers.iter_mut().filter(|(matcher, _)| !matcher.is_empty()) {
+        for matcher in self.matchers.iter_mut().filter(|matcher| !matcher.engine().is_empty()) {
             if missing == 0 {
                 return;
             }
-            matcher.matches(evaluation.event, scratch, &mut self.candidates);
+            matcher.find(evaluation.event, &mut self.candidates);
             for entry in self.candidates.iter().filter_map(|id| self.entries[id.0 as u32].as_ref()) {
                 if let Err(place) = owners.binary_search(&entry.owner)
                     && evaluation.may_pass(&entry.tests)
@@ -360,6 +361,13 @@ impl PeerIndex {
         }
         if contents.filters.is_empty() {
             self.contents = None;
+        }
+    }
+
+    /// Finds the candidates of a batch. The tests of rule 2 stay on the core's thread.
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        for matcher in self.contents.iter_mut().flat_map(|contents| &mut contents.matchers) {
+            matcher.match_batch(batch);
         }
     }
 

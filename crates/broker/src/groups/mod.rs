@@ -19,7 +19,7 @@ mod members;
 mod queues;
 mod rights;
 
-use crate::common::{Expense, FilterIndex};
+use crate::common::{Batch, Expense, FilterIndex};
 use crate::interest::Network;
 use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
@@ -62,6 +62,11 @@ impl Groups {
     /// Whether any local or remote member wants an event.
     pub(crate) fn matches_any(&mut self, event: &Event) -> bool {
         !self.index.matches(event).is_empty() || self.remote_members.matches_any(event)
+    }
+
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        self.index.match_batch(batch);
+        self.remote_members.index.match_batch(batch);
     }
 
     /// Removes all remote members, because the interest of all other brokers is about to be synchronised again.

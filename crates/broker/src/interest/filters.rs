@@ -1,7 +1,7 @@
 //! Stores the filters of other brokers, and finds the brokers that an event matches.
 
 use super::sync::receiver::{Changes, FilterSet, Step};
-use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH, PeerIndex};
+use crate::common::{Batch, CleanupBudget, MatchCache, MatchPool, PREFETCH_BATCH, PeerIndex};
 use crate::envelope::{has_reserved_constraint, has_tests};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
@@ -89,6 +89,7 @@ pub(crate) struct PrivateFilters {
     /// The filters that have expression tests, which are not in `matcher`.
     tests: PeerIndex,
     cache: MatchCache<Owner>,
+    pool: MatchPool,
     last_id: u64,
 }
 
@@ -170,11 +171,9 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn interested(&mut self, event: &Event, origins: &mut Vec<Owner>) {
-        if let Some(answer) = self.cache.take(event) {
-            *origins = answer;
-        } else if !self.matcher.is_empty() {
-            // Without remote filters, the event need not even be read.
-            self.matcher.interested(event, self.cache.scratch(), origins);
+        // Without remote filters, the event need not even be read.
+        if !self.matcher.is_empty() {
+            self.cache.find(&self.matcher, event, origins);
         }
         self.tests.add_owners(event, origins);
         if !self.garbage.is_empty() {
@@ -191,7 +190,7 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn expect_events(&mut self, events: &[&Event]) {
-        self.matcher.prefetch_events(events, self.cache.scratch());
+        self.cache.prefetch(&self.matcher, events);
     }
 
     fn expects_events(&self) -> bool {
@@ -199,12 +198,12 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        if let Some(threads) = self.cache.begin_batch(events.len(), threads) {
-            self.matcher = self.cache.fill(std::mem::take(&mut self.matcher), events, threads, Enindex::interested);
-        }
+        let batch = &mut Batch { events, threads, pool: &mut self.pool };
+        self.cache.fill(&mut self.matcher, batch);
+        self.tests.match_batch(batch);
     }
 
     fn looking_ahead_pays(&self) -> bool {
-        self.cache.should_batch()
+        self.cache.has_many_comparisons()
     }
 }

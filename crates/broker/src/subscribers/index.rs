@@ -2,7 +2,7 @@
 
 use super::insertions::DeferredMatcher;
 use super::owners::{Audience, Holder, Owners, Recipient};
-use crate::common::{Expense, MatchCache};
+use crate::common::{Batch, Expense, MatchCache};
 use crate::interest::Subscribed;
 use crate::{ClientId, Time};
 use enroute_filter::{Event, Filter};
@@ -80,7 +80,7 @@ impl Slot {
 pub(crate) struct SubscriptionIndex {
     owners: Owners,
     pub(crate) matcher: DeferredMatcher,
-    cache: MatchCache<Recipient>,
+    cache: MatchCache<SubscriptionId>,
     /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
     /// A reusable buffer for the recipients of an event.
@@ -145,20 +145,17 @@ impl SubscriptionIndex {
         may_share: bool,
         mut each: impl FnMut(Recipient, usize),
     ) -> Option<Audience> {
-        match self.cache.take(event).filter(|_| latest == ANY_TIME) {
-            Some(receivers) => self.receivers = receivers,
-            None if self.matcher.len() == 0 => return None,
-            None => {
-                self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
-                if let Some(receiver) = self.owners.only_receiver(&self.matching, latest) {
-                    each(receiver, 1);
-                    return None;
-                } else if may_share && let Some(audience) = self.owners.repeated_audience(&self.matching, latest) {
-                    return Some(audience);
-                }
-                self.owners.receivers(&self.matching, latest, &mut self.receivers);
-            }
+        if self.matcher.len() == 0 {
+            return None;
         }
+        self.cache.find(self.matcher.index(), event, &mut self.matching);
+        if let Some(receiver) = self.owners.only_receiver(&self.matching, latest) {
+            each(receiver, 1);
+            return None;
+        } else if may_share && let Some(audience) = self.owners.repeated_audience(&self.matching, latest) {
+            return Some(audience);
+        }
+        self.owners.receivers(&self.matching, latest, &mut self.receivers);
         let count = self.receivers.len();
         for mut receiver in self.receivers.drain(..) {
             if let Recipient::Handles(_, handles) = &mut receiver {
@@ -169,19 +166,12 @@ impl SubscriptionIndex {
         None
     }
 
-    /// Matches the next events on several threads, and caches their recipients.
-    pub(crate) fn match_batch(&mut self, events: &[Event], threads: usize) {
-        let Some(threads) = self.cache.begin_batch(events.len(), threads) else { return };
-        let lent = (std::mem::take(self.matcher.index()), std::mem::take(&mut self.owners));
-        (*self.matcher.index(), self.owners) = self.cache.fill(lent, events, threads, |lent, event, scratch, out| {
-            let (matcher, owners) = lent;
-            let mut matching = Vec::new();
-            matcher.matches(event, scratch, &mut matching);
-            match owners.only_receiver(&matching, ANY_TIME) {
-                Some(receiver) => out.push(receiver),
-                None => owners.receivers(&matching, ANY_TIME, out),
-            }
-        });
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        // Taking the matcher back would wait for its deferred insertions.
+        if batch.events.is_empty() {
+            return self.cache.invalidate();
+        }
+        self.cache.fill(self.matcher.index(), batch);
     }
 
     /// The number of cached match results.
@@ -196,11 +186,11 @@ impl SubscriptionIndex {
 
     /// Prefetches the memory for matching these events.
     pub(crate) fn prefetch_events(&mut self, events: &[&Event]) {
-        self.matcher.possibly_stale().prefetch_events(events, self.cache.scratch());
+        self.cache.prefetch(self.matcher.possibly_stale(), events);
     }
 
     pub(crate) fn should_match_batch(&self) -> bool {
-        self.matcher.len() > 0 && self.cache.should_batch()
+        self.matcher.len() > 0 && self.cache.has_many_comparisons()
     }
 
     /// The subscriptions that match an event.
@@ -212,7 +202,7 @@ impl SubscriptionIndex {
 
     /// Whether any subscription matches an event.
     pub(crate) fn has_match(&mut self, event: &Event) -> bool {
-        self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
+        self.cache.find(self.matcher.index(), event, &mut self.matching);
         !self.matching.is_empty()
     }
 }

@@ -3,6 +3,7 @@
 
 mod fan_out;
 mod inserter;
+mod match_cost;
 mod matching;
 mod memory;
 mod outputs;
@@ -39,6 +40,7 @@ use enroute_session::NodeStatus;
 use enroute_wire::{Goodbye, ShortText, placement_of};
 use fan_out::FanOut;
 use inserter::Inserter;
+use match_cost::MatchCost;
 use parking_lot::MappedMutexGuard;
 use regions::RegionBytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -105,6 +107,8 @@ pub(crate) struct EventLoop {
     threads: usize,
     /// The time per event that they have taken, while the batches that they have matched are handled.
     match_time: Option<Duration>,
+    /// The cost of each [stage](matching::Stage).
+    match_costs: [MatchCost; 2],
     inserter: Inserter,
     signer: Signer,
     mac_keys: MacKeys,
@@ -202,6 +206,7 @@ impl EventLoop {
             outputs: Vec::new(),
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
             match_time: None,
+            match_costs: Default::default(),
             inserter: Inserter::default(),
             overflowed: Vec::new(),
             backpressure: None,
@@ -249,6 +254,8 @@ impl EventLoop {
                     self.handle(Input::Timer);
                 }
                 _ = poll_fn(|context| poll_turn(&mut self.interrupted, awaits_disk, context)) => {}
+                // The other tasks run first, and may bring more input.
+                () = tokio::task::yield_now(), if self.broker.has_idle_work() => self.handle_ext(InputExt::Idle),
             }
             self.resume_next();
             self.release_held();
@@ -274,10 +281,10 @@ impl EventLoop {
 
     /// Handles pending control inputs before a batch, because its source may depend on them: events mean nothing before
     /// their `LinkUp`. Once the source is known, the batch waits for [`WAKE_INTERVAL`] at most.
-    fn on_traffic_after_control(&mut self, item: Traffic, control: &mut mpsc::Receiver<ControlInput>) {
+    fn handle_control_before(&mut self, item: &Traffic, control: &mut mpsc::Receiver<ControlInput>) {
         let started_at = Instant::now();
         for handled in 0..CONTROL_CAPACITY {
-            if handled > 0 && started_at.elapsed() >= WAKE_INTERVAL && self.knows_source(&item) {
+            if handled > 0 && started_at.elapsed() >= WAKE_INTERVAL && self.knows_source(item) {
                 break;
             }
             match control.try_recv() {
@@ -286,7 +293,6 @@ impl EventLoop {
             }
         }
         self.context.memory.note_input();
-        self.on_traffic(item);
     }
 
     /// Whether the batch can be handled before any further control inputs.
@@ -380,7 +386,7 @@ impl EventLoop {
                 {
                     self.disk_deadline = None;
                 }
-                self.handle(input);
+                self.on_storage(input);
             }
             ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::StoringPrefix(is_storing) => self.context.long_filters.set_storing_prefix(is_storing),

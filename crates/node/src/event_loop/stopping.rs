@@ -37,7 +37,8 @@ impl EventLoop {
         // The neighbours may send as fast as this broker handles their events.
         for _ in 0..traffic.len() {
             if let Ok(item) = traffic.try_recv() {
-                self.on_traffic_after_control(item, control);
+                self.handle_control_before(&item, control);
+                self.on_traffic(item);
             }
         }
         self.finish_all();

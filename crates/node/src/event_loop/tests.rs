@@ -1,3 +1,4 @@
+use super::matching::Stage;
 use super::traffic::{DISK_TIMEOUT, EVENTS_PER_CLOCK_CHECK};
 use super::*;
 use crate::Settings;
@@ -127,19 +128,13 @@ async fn a_slow_batch_keeps_no_writer_waiting() {
     assert_eq!(turns, [1, 2, 3].map(|looks| looks * clocked + 1));
 }
 
-#[test]
-fn expensive_events_of_different_publishers_are_matched_together() {
-    for (filters, handled) in [(0, 1), (1_000, 24)] {
+#[tokio::test(start_paused = true)]
+async fn expensive_events_of_different_publishers_are_matched_together() {
+    for (microseconds, handled) in [(1, 1), (200, 24)] {
         let (mut event_loop, subscriber) = event_loop(1_000);
         event_loop.threads = 3;
-        for number in 0..filters {
-            let filter = format!("n >= -{number}").parse().unwrap();
-            let command = Command::Subscribe { name: number.to_string().into(), filter };
-            event_loop.handle(Input::Command { client: PUBLISHER, request: RequestId(1), command });
-        }
-        // These measure the cost of matching.
-        for number in 0..40 {
-            event_loop.handle(publication(PUBLISHER, number));
+        for _ in 0..2 {
+            event_loop.match_costs[Stage::Arrival as usize].record(Duration::from_micros(microseconds), Instant::now());
         }
         let permits = Arc::new(tokio::sync::Semaphore::new(30));
         let ((sender, mut traffic), (_, mut control)) = (mpsc::channel(30), mpsc::channel(1));
@@ -149,7 +144,7 @@ fn expensive_events_of_different_publishers_are_matched_together() {
         }
         event_loop.on_batches(traffic.try_recv().unwrap(), &mut traffic, &mut control);
         event_loop.flush_fan_out(false);
-        assert_eq!((subscriber.outbox.counts().waiting, permits.available_permits()), (40 + handled, handled));
+        assert_eq!((subscriber.outbox.counts().waiting, permits.available_permits()), (handled, handled));
     }
 }
 

@@ -8,6 +8,11 @@ from .runner import Runner, extract, table, table_in
 
 
 @table()
+def parallel(run: Runner) -> list[str]:
+    return run.printed_table("parallel " + run.size("--events 20000 --rounds 3", "agents --events 200 --rounds 1"))
+
+
+@table()
 def catch_up(run: Runner) -> list[str]:
     return run.printed_table("catch-up " + run.size("--events 200000 --rounds 3", "--events 2000 --rounds 1"))
 

@@ -58,6 +58,8 @@ enum Command {
     Memory(enroute_bench::memory::Options),
     /// Measure durable consumers that drain their backlogs together
     CatchUp(catch_up::Options),
+    /// Compare a broker that matches on one thread with one that uses all CPUs
+    Parallel(enroute_bench::parallel::Options),
     /// Measure filter sets
     #[command(subcommand)]
     Alerts(enroute_bench::alerts::Command),
@@ -219,6 +221,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Mqtt(options) => mqtt::run(&options),
         Command::FanOut(options) => fan_out::run(&options),
         Command::Alerts(command) => enroute_bench::alerts::run(&command),
+        Command::Parallel(options) => enroute_bench::parallel::run(&options),
         Command::CatchUp(options) => catch_up::run(&options),
         Command::Filtering(options) => filtering::run(&options),
         Command::Replicas(options) => enroute_bench::replicas::run(&options),

@@ -1,17 +1,17 @@
 //! Finds the leaves whose announced filters match an event.
 
 use crate::LinkId;
-use crate::common::PeerIndex;
+use crate::common::{Batch, Matcher, PeerIndex};
 use crate::envelope::has_tests;
 use enroute_filter::{Conjunction, Event, Filter};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_matcher::{Owner, SubscriptionId};
 use std::fmt;
 
 /// One matcher for the filters of all leaves. The owner of a filter is its leaf's link.
 #[derive(Default)]
 pub(crate) struct LeafMatcher {
     /// The filters without expression tests. It is allocated for the first one, because most brokers have no leaves.
-    plain: Option<Box<(Enindex, Scratch)>>,
+    plain: Option<Box<Matcher<Owner>>>,
     tests: PeerIndex,
     /// The sorted result of the last match.
     matching: Vec<Owner>,
@@ -21,7 +21,7 @@ pub(crate) struct LeafMatcher {
 
 impl LeafMatcher {
     pub(crate) fn len(&self) -> usize {
-        self.plain.as_deref().map_or(0, |(index, _)| index.len()) + self.tests.len()
+        self.plain.as_deref().map_or(0, |matcher| matcher.engine().len()) + self.tests.len()
     }
 
     /// The number of filters that are matched without some of their tests.
@@ -39,14 +39,14 @@ impl LeafMatcher {
         if has_tests(conjunction) {
             return self.tests.insert(id, Owner(link.0), std::slice::from_ref(conjunction));
         }
-        let (index, _) = &mut **self.plain.get_or_insert_default();
+        let index = self.plain.get_or_insert_default().engine_mut();
         index.insert(id, Owner(link.0), &Filter::from(conjunction.clone()));
     }
 
     pub(super) fn remove(&mut self, id: SubscriptionId) {
         self.asked_for = None;
         self.tests.remove(id);
-        if let Some((index, _)) = self.plain.as_deref_mut()
+        if let Some(index) = self.plain.as_deref_mut().map(Matcher::engine_mut)
             && index.remove(id)
             && index.is_empty()
         {
@@ -54,12 +54,19 @@ impl LeafMatcher {
         }
     }
 
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        if let Some(matcher) = &mut self.plain {
+            matcher.match_batch(batch);
+        }
+        self.tests.match_batch(batch);
+    }
+
     #[inline]
     fn match_event(&mut self, event: &Event) {
         self.asked_for = None;
         self.matching.clear();
-        if let Some((index, scratch)) = self.plain.as_deref_mut() {
-            index.interested(event, scratch, &mut self.matching);
+        if let Some(matcher) = &mut self.plain {
+            matcher.find(event, &mut self.matching);
         }
         self.tests.add_owners(event, &mut self.matching);
     }

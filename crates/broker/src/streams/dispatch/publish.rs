@@ -2,6 +2,7 @@
 //! receive besides the plain subscriptions.
 
 use super::{Streams, lower, outlets};
+use crate::common::Batch;
 use crate::context::Timer;
 use crate::envelope::session::Change;
 use crate::envelope::{Age, SESSIONS_NAME, Stream};
@@ -52,6 +53,10 @@ impl Streams {
         let beyond = self.sources.publish_in_stream(Stream::Reliable, id, event, outlets!(self), net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
+    }
+
+    pub(crate) fn match_batch_for_replays(&mut self, batch: &mut Batch) {
+        self.replays.match_batch(batch);
     }
 
     /// Offers the durable subscriptions and the replays an event that no cursor of this broker tracks. Returns the

@@ -24,6 +24,8 @@ pub(super) enum Task {
     ReadOverdue,
     /// More entries of this shared read are distributed.
     Distribute(u64),
+    /// The consumers that are behind get their next slice.
+    NextSlice,
     /// The entries that were read for absent consumers are dropped.
     StopExpecting,
     /// More filters of deleted sets are freed.

@@ -5,7 +5,7 @@
 
 use super::lower::Lower;
 use super::sets::{FilterSets, SetClock};
-use crate::common::{Expense, FilterIndex};
+use crate::common::{Batch, Expense, FilterIndex};
 use crate::context::{Context, Waiter};
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
@@ -63,6 +63,10 @@ impl SubscriptionStore {
     /// Whether there are no subscriptions other than sets.
     pub(super) fn is_empty(&self) -> bool {
         self.filters.is_empty()
+    }
+
+    pub(super) fn match_batch(&mut self, batch: &mut Batch) {
+        self.filters.match_batch(batch);
     }
 
     pub(super) fn matches(&mut self, event: &Event) -> Vec<Arc<str>> {

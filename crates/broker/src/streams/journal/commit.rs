@@ -113,6 +113,14 @@ impl Journal {
         Some((at, action))
     }
 
+    /// The local events that a commit up to a position will publish.
+    pub(crate) fn unstored_publications(&self, upto: Position) -> impl Iterator<Item = &Event> {
+        self.unstored.iter().take_while(move |(at, _)| *at <= upto).filter_map(|(_, action)| match action {
+            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) => Some(event),
+            _ => None,
+        })
+    }
+
     /// The subscriptions that get the event of the last entry when it is stored.
     pub(crate) fn last_recipients(&self) -> &[Arc<str>] {
         self.unstored.back().map_or(&[], |(_, action)| action.recipients())

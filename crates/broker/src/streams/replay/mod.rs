@@ -46,7 +46,7 @@ use super::roster::{concerns, state_bound};
 use super::shared::{event_id, gap_of};
 use super::signals::Margin;
 use crate::capabilities::Capability;
-use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
+use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
@@ -315,6 +315,10 @@ impl Progress {
 }
 
 impl Replays {
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        self.index.match_batch(batch);
+    }
+
     fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
         self.waiting.insert(key.clone());
         cx.timers.start(Timer::CheckReplays, cx.now + CHECK_INTERVAL);

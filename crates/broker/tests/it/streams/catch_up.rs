@@ -199,3 +199,25 @@ fn each_consumer_gets_its_events_in_order_or_a_gap() {
         }
     }
 }
+
+#[test]
+fn a_long_catch_up_runs_in_slices_when_the_driver_is_idle_or_after_a_pause() {
+    let mut home = Home::new();
+    for (tenant, n) in (0..150).flat_map(|n| (0..TENANTS).map(move |tenant| (tenant, n))) {
+        let x = tenant as i64 * 1_000 + n;
+        home.published[tenant as usize].push(x);
+        home.world.publish_as(home.id, 99, Purpose::Event(Mode::Durable), event("x", x));
+    }
+    home.world.advance(SECOND);
+    for tenant in 0..TENANTS {
+        home.attach(tenant, None);
+    }
+    let delivered = |home: &Home| (0..TENANTS).map(|tenant| home.world.consumed(home.id, tenant).len()).sum::<usize>();
+    home.world.advance(Duration::from_millis(15));
+    let first = delivered(&home);
+    assert!((1..=512).contains(&first) && home.world.broker(home.id).has_idle_work(), "{first}");
+    home.world.input_ext(home.id, InputExt::Idle);
+    assert!((1..=512).contains(&(delivered(&home) - first)));
+    home.world.advance(SECOND);
+    assert!((0..TENANTS).all(|tenant| home.has_all(tenant)) && !home.world.broker(home.id).has_idle_work());
+}

@@ -42,19 +42,21 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
-    println!("| consumers | time, s | CPU µs per delivery | read, MB | bystander's median latency, ms |");
-    println!("| ---: | ---: | ---: | ---: | ---: |");
+    println!(
+        "| consumers | time, s | CPU µs per delivery | read, MB | bystander's median wait, ms | longest wait, ms |"
+    );
+    println!("| ---: | ---: | ---: | ---: | ---: | ---: |");
     for &consumers in &options.consumers {
         let runs = (0..options.rounds).map(|_| runtime.block_on(measure(consumers, options.events)));
         let runs = runs.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
-        let cells = [0, 1, 2, 3].map(|cell| with_spread(runs.iter().map(|run| run[cell])));
+        let cells = [0, 1, 2, 3, 4].map(|cell| with_spread(runs.iter().map(|run| run[cell])));
         println!("| {consumers} | {} |", cells.join(" | "));
     }
     Ok(())
 }
 
 /// Returns the figures of one row.
-async fn measure(consumers: usize, events: usize) -> Result<[f64; 4], Failure> {
+async fn measure(consumers: usize, events: usize) -> Result<[f64; 5], Failure> {
     let directory = data_directory("catch-up")?;
     let broker = start_enroute("Enroute", free_port()?, None, true, &directory)?;
     let creator = connect(broker.address.parse()?).await?;
@@ -91,7 +93,8 @@ async fn measure(consumers: usize, events: usize) -> Result<[f64; 4], Failure> {
         start.elapsed().as_secs_f64(),
         broker.cpu_time().saturating_sub(cpu_before).as_secs_f64() * 1e6 / events as f64,
         (broker.read_bytes() - read_before) as f64 / 1e6,
-        median(latencies.into_iter()),
+        median(latencies.iter().copied()),
+        latencies.into_iter().fold(0.0, f64::max),
     ])
 }
 

@@ -9,6 +9,7 @@ pub mod json;
 pub mod live;
 pub mod memory;
 pub mod mqtt;
+pub mod parallel;
 pub mod placing;
 pub mod replay;
 pub mod restart;

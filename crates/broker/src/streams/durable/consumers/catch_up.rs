@@ -4,6 +4,7 @@
 //! within [`RETURN_WINDOW`], the other subscriptions with a backlog get queues too, for the same length of time.
 
 use super::read_ahead::{Next, ReadAhead};
+use super::slices::Slices;
 use crate::common::PeerFilter;
 use crate::context::Context;
 use crate::streams::durable::schedule::{DISK_RETRY_DELAY, Schedule, Task};
@@ -26,6 +27,7 @@ const MAX_EXPECTED: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
     queues: ReadAhead,
+    pub(super) slices: Slices,
     /// The position after which each pending read starts, by its number.
     starts: BTreeMap<u64, Position>,
     /// The read that the next one waits for.
@@ -58,7 +60,7 @@ impl CatchUp {
             ensure!(schedule.has(&Task::Distribute(*read)), "the distribution of a read has stopped");
         }
         ensure!(!self.is_expecting || schedule.has(&Task::StopExpecting), "absent consumers are expected for ever");
-        Ok(())
+        self.slices.check_invariants(schedule)
     }
 
     /// See [`ReadAhead::next`].
@@ -106,9 +108,11 @@ impl CatchUp {
         self.queues.remove_unclaimed();
     }
 
-    /// Starts a read if a consumer waits for one, and none is under way.
+    /// Starts a read if a consumer waits for one, and none is under way. The others take their turns first, because
+    /// a full queue would miss the read.
     pub(super) fn read_backlogs(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
         if self.current.is_none()
+            && !self.slices.has_waiting()
             && let Some(after) = self.queues.next_start()
         {
             let number = journal.start_read(ReadOwner::Consumers, After::Position(after), READ_BYTES, cx);

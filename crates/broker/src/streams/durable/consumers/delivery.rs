@@ -68,6 +68,19 @@ impl Consumers {
         }
     }
 
+    pub(crate) fn awaits_slice(&self) -> bool {
+        self.catch_up.slices.has_waiting()
+    }
+
+    /// Runs the next [slice](super::slices) of the catch-up.
+    pub(crate) fn run_slice(&mut self, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
+        self.catch_up.slices.begin(stores.schedule, &mut net.cx);
+        while let Some(name) = self.catch_up.slices.next_turn(stores.schedule, &mut net.cx) {
+            self.dispatch(&name, stores, journal, net);
+        }
+        self.catch_up.read_backlogs(stores.schedule, journal, &mut net.cx);
+    }
+
     /// Delivers, drops or dead-letters one ready event. Returns false if none can be handled now.
     fn deliver_next(&mut self, name: &Arc<str>, stores: &mut Stores, journal: &mut Journal, net: &mut Network) -> bool {
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
@@ -126,7 +139,7 @@ impl Consumers {
             self.catch_up.remove(name);
             return false;
         }
-        if !consumer.wants_more() {
+        if !consumer.wants_more() || !self.catch_up.slices.take_step(name, stores.schedule, cx) {
             return false;
         }
         let next = match subscription.span.skip(consumer.offset, stored) {
@@ -344,10 +357,13 @@ impl Consumers {
         for name in names {
             let Some(subscription) = journal.count_stored(name, at) else { continue };
             let is_wanted = !subscription.acked.has(at);
-            let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.is_live && is_wanted) else {
+            let Some(consumer) = self.by_name.get_mut(name).filter(|it| is_wanted && (it.is_live || it.has_members()))
+            else {
                 continue;
             };
-            if consumer.wants_more() {
+            if !consumer.is_live {
+                self.catch_up.slices.note_new_event();
+            } else if consumer.wants_more() {
                 let open = OpenEvent::new(id, now, age, event.clone(), matched.clone());
                 self.open_event(name, at, open, stores.subscriptions, journal);
                 self.dispatch(name, stores, journal, net);

@@ -1,13 +1,14 @@
 //! The consumers of the durable subscriptions. This module attaches and detaches them.
 //!
 //! A [`ConsumerSet`] has the open events of one subscription. [`delivery`] fills it from the log, [`redelivery`] handles
-//! its failures, and [`CatchUp`] runs the reads that the subscriptions share.
+//! its failures, and [`CatchUp`] runs the reads that the subscriptions share. [`slices`] limits the work for one input.
 
 mod catch_up;
 mod delivery;
 mod read_ahead;
 mod redelivery;
 mod set;
+mod slices;
 
 pub(crate) use delivery::StoredEvent;
 

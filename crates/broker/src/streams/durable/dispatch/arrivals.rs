@@ -1,6 +1,7 @@
 //! Offers the events that arrive to the subscriptions, sets and sessions, and stores them for those that want them.
 
 use super::Durables;
+use crate::common::Batch;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::streams::durable::schedule::{DISK_RETRY_DELAY, Task};
@@ -30,6 +31,12 @@ pub(crate) struct Arrival<'a> {
 }
 
 impl Durables {
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        self.sessions.match_batch(batch);
+        self.subscriptions.match_batch(batch);
+        self.sets.match_batch(batch);
+    }
+
     /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
     pub(crate) fn store_for_durable(
         &mut self,

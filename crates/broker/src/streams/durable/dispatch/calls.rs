@@ -27,6 +27,14 @@ impl Durables {
         self.consumers.deliver_stored(stored, names, stores!(self), journal, net);
     }
 
+    pub(crate) fn awaits_slice(&self) -> bool {
+        self.consumers.awaits_slice()
+    }
+
+    pub(crate) fn run_slice(&mut self, journal: &mut Journal, net: &mut Network) {
+        self.consumers.run_slice(stores!(self), journal, net);
+    }
+
     pub(crate) fn on_consumer_ack(
         &mut self,
         client: ClientId,

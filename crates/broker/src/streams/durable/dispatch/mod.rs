@@ -240,6 +240,7 @@ impl Durables {
                 Task::Dropped => self.report_dropped(lower.journal, &mut net.cx),
                 Task::ReadOverdue => self.consumers.on_read_overdue(&mut self.schedule, lower.journal, &mut net.cx),
                 Task::Distribute(read) => self.consumers.distribute_read(read, stores!(self), lower.journal, net),
+                Task::NextSlice => self.run_slice(lower.journal, net),
                 Task::StopExpecting => self.consumers.stop_expecting(),
                 Task::FreeSets => self.sets.free_deleted(&mut self.schedule, net),
                 Task::ReviewFullSets => self.review_full_sets(lower, net),

@@ -17,7 +17,7 @@ mod queue;
 pub(crate) use queue::Body;
 
 use super::memory::checkpoint_room;
-use crate::common::{Expense, FilterIndex};
+use crate::common::{Batch, Expense, FilterIndex};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
@@ -83,6 +83,10 @@ pub(crate) struct SessionRead {
 }
 
 impl SessionStore {
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        self.filters.match_batch(batch);
+    }
+
     pub(super) fn check_invariants(&self, journal: &Journal) -> Checked {
         let sessions = || journal.ledger().sessions.sessions.values();
         ensure!(self.bytes == sessions().map(|it| it.bytes).sum::<usize>(), "the size of the sessions is miscounted");

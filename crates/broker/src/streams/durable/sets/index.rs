@@ -2,13 +2,13 @@
 
 use super::outline::{MAX_CONJUNCTIONS, Outline};
 use crate::Time;
-use crate::common::{CleanupBudget, Expense};
+use crate::common::{Batch, CleanupBudget, Expense, Matcher};
 use crate::streams::durable::schedule::{Schedule, Task};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::Journal;
 use enroute_covering::filter_covers;
 use enroute_filter::{Conjunction, Event, Filter};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_matcher::{Owner, SubscriptionId};
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::ops::Bound;
@@ -38,14 +38,6 @@ pub(crate) struct Hit {
 struct Slot {
     set: u64,
     member: Member,
-}
-
-#[derive(Default)]
-struct Matcher {
-    engine: Enindex,
-    scratch: Scratch,
-    /// The slots that the last event has matched.
-    slots: Vec<SubscriptionId>,
 }
 
 struct Set {
@@ -79,7 +71,9 @@ pub(crate) struct FilterSets {
     garbage: Vec<btree_map::IntoValues<Arc<str>, usize>>,
     clauses: usize,
     /// Allocated only while there are filters.
-    matcher: Option<Box<Matcher>>,
+    matcher: Option<Box<Matcher<SubscriptionId>>>,
+    /// The slots that the last event has matched.
+    matching: Vec<SubscriptionId>,
 }
 
 /// The number of conjunctions that a filter counts for.
@@ -181,7 +175,7 @@ impl FilterSets {
 
     /// Prefetches the memory that inserting these filters will need.
     pub(super) fn prefetch<'a>(&self, filters: impl Iterator<Item = &'a Filter>) {
-        if let Some(Matcher { engine, .. }) = self.matcher.as_deref() {
+        if let Some(engine) = self.matcher.as_deref().map(Matcher::engine) {
             engine.prefetch_subscriptions((self.members.len() as u64..).map(SubscriptionId).zip(filters));
         }
     }
@@ -194,7 +188,8 @@ impl FilterSets {
             self.members.len() - 1
         });
         self.clauses += clauses_of(&member.filter);
-        self.matcher.get_or_insert_default().engine.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
+        let engine = self.matcher.get_or_insert_default().engine_mut();
+        engine.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
         let replaced = set.slots.insert(member.name.clone(), slot);
         if let Some(outline) = &mut set.outline {
             outline.add(&member);
@@ -215,17 +210,17 @@ impl FilterSets {
 
     fn free(&mut self, slot: usize) -> Option<Member> {
         let Slot { member, .. } = self.members[slot].take()?;
-        self.matcher.as_mut()?.engine.remove(SubscriptionId(slot as u64));
+        self.matcher.as_mut()?.engine_mut().remove(SubscriptionId(slot as u64));
         self.free_slots.push(slot);
         self.clauses -= clauses_of(&member.filter);
         if self.clauses == 0 {
-            (self.matcher, self.members, self.free_slots) = Default::default();
+            (self.matcher, self.matching, self.members, self.free_slots) = Default::default();
         }
         Some(member)
     }
 
     pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
-        let (slot, steps) = self.matcher.as_ref()?.engine.costliest()?;
+        let (slot, steps) = self.matcher.as_ref()?.engine().costliest()?;
         let Slot { set, member } = self.members[slot.0 as usize].as_ref()?;
         let name = format!("filter '{}' of the set '{}'", member.name, self.names.get(set)?);
         Some(Expense { name, filter: &member.filter, steps })
@@ -234,21 +229,25 @@ impl FilterSets {
     /// The names of one set's filters that match an event, in any order.
     pub(super) fn matching_names(&mut self, set: &str, event: &Event) -> impl Iterator<Item = &Arc<str>> {
         let (number, members) = (self.sets.get(set).map(|set| set.number), &self.members);
-        let slots = self.matcher.as_deref_mut().map(|Matcher { engine, scratch, slots }| {
-            engine.matches(event, scratch, slots);
-            &*slots
-        });
-        let found = slots.into_iter().flatten().filter_map(|slot| members[slot.0 as usize].as_ref());
+        if let Some(matcher) = &mut self.matcher {
+            matcher.find(event, &mut self.matching);
+        }
+        let found = self.matching.iter().filter_map(|slot| members[slot.0 as usize].as_ref());
         found.filter(move |slot| Some(slot.set) == number).map(|slot| &slot.member.name)
+    }
+
+    pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
+        if let Some(matcher) = &mut self.matcher {
+            matcher.match_batch(batch);
+        }
     }
 
     /// Matches an event that was published at `latest` or before.
     pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
-        let Some(Matcher { engine, scratch, slots }) = self.matcher.as_deref_mut() else {
-            return Vec::new();
-        };
-        engine.matches(event, scratch, slots);
-        let mut found: Vec<_> = slots.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
+        let Some(matcher) = &mut self.matcher else { return Vec::new() };
+        matcher.find(event, &mut self.matching);
+        let mut found: Vec<_> =
+            self.matching.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
         found.sort_unstable_by_key(|slot| (slot.set, &*slot.member.name));
         let hit = |same: &[&Slot]| {
             let names: Vec<_> =
