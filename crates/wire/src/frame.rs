@@ -251,7 +251,8 @@ impl FrameReader {
     /// Returns a buffer to read into. It has `size` bytes, or fewer if a useful part of the previous buffer is left.
     /// Report the number of bytes read with [`FrameReader::filled`].
     pub fn room(&mut self, size: usize) -> &mut [u8] {
-        let (min_free, max_free) = (size / 8, size.saturating_mul(4));
+        // The room that doubling has made for a long frame stays until that frame is taken.
+        let (min_free, max_free) = (size / 8, size.saturating_mul(4).max(self.buffer.len()));
         if self.room.len() <= min_free || self.room.len() > max_free {
             let read = self.buffer.len();
             // Doubling ensures that a long frame is copied at most twice in total.
@@ -401,4 +402,21 @@ pub(crate) fn frame_length(content_length: usize) -> [u8; 4] {
 pub(crate) fn check_length(kind: Kind, found: usize) -> Result<(), WireError> {
     let limit = kind.max_content();
     if found <= limit { Ok(()) } else { Err(WireError::TooLong { kind, found, limit }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_for_a_long_frame_moves_only_when_it_doubles() {
+        let (mut frames, mut addresses) = (FrameReader::new(Traffic::Data), Vec::new());
+        while frames.pending() < 256 << 10 {
+            let count = frames.room(1 << 10).len();
+            frames.filled(count);
+            addresses.push(frames.buffer.as_ptr());
+        }
+        addresses.dedup();
+        assert!(addresses.len() <= 9, "{} buffers", addresses.len());
+    }
 }
