@@ -153,7 +153,7 @@ impl Connection {
                 answer = self.incoming.acknowledgement() => self.put(answer?),
                 release = self.outgoing.written() => self.on_written(release)?,
                 Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_outcome(outcome)?,
-                publish = self.system.next(), if !is_wire_full => self.send(publish),
+                publish = self.system.next(&self.service.app, &self.caller), if !is_wire_full => self.send(publish),
                 arrival = self.feed.next(), if sends => self.deliver(arrival?),
                 () = &mut silence => {
                     // The client is not silent if the gateway has stopped reading because it waits for the broker.

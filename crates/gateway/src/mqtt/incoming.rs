@@ -35,7 +35,7 @@ const ORDERING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Incoming {
     pub(super) converter: MessageConverter,
     sender: Sender,
-    limits: MqttLimits,
+    limits: InputLimits,
     /// Packet ids of QoS 2 messages that the client has not released.
     received: BTreeSet<NonZeroU16>,
     aliases: HashMap<u16, String>,
@@ -45,6 +45,13 @@ pub(super) struct Incoming {
     unconfirmed: Unconfirmed,
     /// Whether the latest QoS 0 message was retained.
     was_retained: bool,
+}
+
+/// The part of [`MqttLimits`] that a connection keeps.
+struct InputLimits {
+    max_payload_size: Option<usize>,
+    receive_maximum: u16,
+    max_topic_aliases: u16,
 }
 
 /// The client whose messages these are.
@@ -82,6 +89,8 @@ enum State {
 impl Incoming {
     /// `received` carries the unreleased QoS 2 ids over from the previous connection.
     pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
+        let MqttLimits { max_payload_size, receive_maximum, max_topic_aliases, .. } = limits;
+        let limits = InputLimits { max_payload_size, receive_maximum, max_topic_aliases };
         let (converter, aliases, open, unconfirmed) = Default::default();
         Incoming { converter, sender, limits, received, aliases, open, unconfirmed, was_retained: false }
     }

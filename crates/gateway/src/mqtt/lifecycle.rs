@@ -300,7 +300,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
     };
     let window = connect.receive_max.map_or(u16::MAX, NonZeroU16::get).min(limits.max_inflight);
     let mut connection = Box::new(Connection {
-        system: SystemFeed::new(service.app.clone(), caller.clone()),
+        system: SystemFeed::default(),
         holding: Holding::new(service.app.memory()),
         software,
         owner,

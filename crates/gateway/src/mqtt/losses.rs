@@ -11,15 +11,18 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn log_losses(mut status: watch::Receiver<ConnectionStatus>, client: String) {
     let (mut dropped, mut gaps) = (0, 0);
     loop {
-        let has_news = |status: &ConnectionStatus| status.lost() > dropped || status.gaps() > gaps;
-        let Ok(news) = status.wait_for(has_news).await.map(|status| status.clone()) else { return };
-        if news.lost() > dropped {
-            tracing::warn!(client, events = news.lost() - dropped, "dropped messages for a slow MQTT client");
-        }
-        if let Some(latest) = news.last_gap().filter(|_| news.gaps() > gaps) {
-            tracing::warn!(client, gaps = news.gaps() - gaps, %latest, "an MQTT client may have missed messages");
-        }
-        (dropped, gaps) = (news.lost(), news.gaps());
+        // The block keeps the copy of the status out of the task, which every subscriber has.
+        (dropped, gaps) = {
+            let has_news = |status: &ConnectionStatus| status.lost() > dropped || status.gaps() > gaps;
+            let Ok(news) = status.wait_for(has_news).await.map(|status| status.clone()) else { return };
+            if news.lost() > dropped {
+                tracing::warn!(client, events = news.lost() - dropped, "dropped messages for a slow MQTT client");
+            }
+            if let Some(latest) = news.last_gap().filter(|_| news.gaps() > gaps) {
+                tracing::warn!(client, gaps = news.gaps() - gaps, %latest, "an MQTT client may have missed messages");
+            }
+            (news.lost(), news.gaps())
+        };
         tokio::time::sleep(REPORT_INTERVAL).await; // sleep: limits the rate of log lines
     }
 }

@@ -344,7 +344,7 @@ impl Connection {
     fn announce(&mut self, number: u32) {
         let Some(Subscription { pattern, options, selection, .. }) = self.subscriptions.get(number) else { return };
         self.device.subscribed(pattern, options.qos);
-        self.system.subscribe(pattern, selection.filter.clone(), options.id);
+        self.system.subscribe(&self.service.app, &self.caller, pattern, selection.filter.clone(), options.id);
     }
 
     /// Queues the retained messages for a subscription. A shared one receives none.

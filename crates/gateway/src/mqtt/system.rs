@@ -16,9 +16,8 @@ use std::num::NonZeroU32;
 use tokio::sync::watch;
 
 /// A client's subscriptions to `$SYS` topics.
+#[derive(Default)]
 pub(super) struct SystemFeed {
-    app: App,
-    caller: Caller,
     /// `None` while there are no such subscriptions.
     state: Option<Box<State>>,
 }
@@ -41,21 +40,24 @@ struct Subscription {
 }
 
 impl SystemFeed {
-    pub(super) fn new(app: App, caller: Caller) -> SystemFeed {
-        SystemFeed { app, caller, state: None }
-    }
-
     /// Adds or replaces a subscription, if its topic filter starts with `$SYS`.
-    pub(super) fn subscribe(&mut self, pattern: &str, filter: Filter, id: Option<NonZeroU32>) {
+    pub(super) fn subscribe(
+        &mut self,
+        app: &App,
+        caller: &Caller,
+        pattern: &str,
+        filter: Filter,
+        id: Option<NonZeroU32>,
+    ) {
         if !pattern.starts_with("$SYS/") {
             return;
         }
         let state = self.state.get_or_insert_with(|| {
-            let updates = self.app.devices().system.subscribe();
+            let updates = app.devices().system.subscribe();
             let (previous, subscriptions, queue) = Default::default();
             Box::new(State { updates, previous, subscriptions, queue })
         });
-        let approval = Some(Box::pin(approve(self.app.clone(), self.caller.behalf(), filter)) as _);
+        let approval = Some(Box::pin(approve(app.clone(), caller.behalf(), filter)) as _);
         let subscription = Subscription { filter: Filter::never(), approval, id, is_new: true };
         state.subscriptions.insert(pattern.to_owned(), subscription);
     }
@@ -65,7 +67,7 @@ impl SystemFeed {
     }
 
     /// Waits for the next message. Cancel safe.
-    pub(super) async fn next(&mut self) -> Publish {
+    pub(super) async fn next(&mut self, app: &App, caller: &Caller) -> Publish {
         let Some(state) = &mut self.state else { return pending().await };
         loop {
             if let Some(publish) = state.queue.pop_front() {
@@ -75,13 +77,13 @@ impl SystemFeed {
                 if let Some(approval) = &mut subscription.approval {
                     subscription.filter = approval.await;
                     subscription.approval = None;
-                    state.updates = self.app.devices().system.subscribe();
+                    state.updates = app.devices().system.subscribe();
                 }
             }
             if state.updates.changed().await.is_err() {
                 return pending().await;
             }
-            state.queue_update(&self.caller);
+            state.queue_update(caller);
         }
     }
 }

@@ -105,16 +105,31 @@ pub(crate) async fn connect(
 }
 
 /// Serves one client, from the handshake until its stream closes.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
+pub(crate) fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
+    context: Arc<ClientContext>,
+    principal: Principal,
+    stream: S,
+    location: Location,
+) -> impl Future<Output = ()> {
+    // Each step is boxed, so that an admitted client does not keep the memory of its handshake.
+    let admitting = Box::pin(admit(context, principal, stream, location));
+    async move {
+        let Some(running) = admitting.await else { return };
+        running.await;
+    }
+}
+
+/// Reads the hello. If the client is admitted, returns the future that serves it and then releases its slot.
+async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
     context: Arc<ClientContext>,
     mut principal: Principal,
     stream: S,
     location: Location,
-) {
+) -> Option<impl Future<Output = ()>> {
     let peer_id = principal.peer_id().to_owned();
     let mut frames = FramedReader::new(stream, enroute_wire::Traffic::FromClient);
     let (hello, invitation) =
-        match Box::pin(tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames))).await {
+        match tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
                 // An overloaded broker refuses many clients, so this warning is throttled.
@@ -126,14 +141,19 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
                 if ServerFrame::HelloRefused(refused).encode(&mut bytes).is_ok() {
                     send_and_close(frames.get_mut(), &bytes).await;
                 }
-                return;
+                return None;
             }
-            Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
-            Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
+            Ok(Err(None)) => {
+                tracing::debug!(%peer_id, "a client disconnected before the handshake");
+                return None;
+            }
+            Err(_) => {
+                tracing::debug!(%peer_id, "the handshake of a client timed out");
+                return None;
+            }
         };
     // Decoding the hello has verified that a common version exists.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
-    // `read_hello` has taken a client slot, which is released at the end.
     let config = &context.local.config;
     let rights = Rights::new(context.access.subscribe(), principal, invitation.as_ref().and_then(Invitation::filters));
     let limits = rights.permit.limits();
@@ -147,14 +167,13 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
     let outbox = outbox.with_budget(&context.budget);
     let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
-    let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
     let expires = invitation.map(|invitation| invitation.until);
     let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, version, rights));
-    // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
-    // tasks.
-    Box::pin(run(&context, &entry, authorizer, frames, expires, location)).instrument(span).await;
-    context.clients.fetch_sub(1, Ordering::AcqRel);
+    let running = run(Arc::clone(&context), entry, authorizer, frames, expires, location).instrument(span);
+    Some(Box::pin(running.map(move |()| {
+        context.clients.fetch_sub(1, Ordering::AcqRel);
+    })))
 }
 
 /// Reads and validates the hello. An admitted client holds a client slot. `Err(None)` means that the client is gone.
@@ -204,14 +223,15 @@ async fn read_hello<S: AsyncRead + Unpin>(
 
 /// Serves an admitted client in the negotiated protocol version.
 async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
-    context: &Arc<ClientContext>,
-    entry: &Arc<ClientEntry>,
+    context: Arc<ClientContext>,
+    entry: Arc<ClientEntry>,
     authorizer: Box<ClientAuthorizer>,
     frames: FramedReader<S>,
     expires: Option<u64>,
     location: Location,
 ) {
-    let version = authorizer.version;
+    let (context, entry, version) = (&context, &entry, authorizer.version);
+    let _tracked = context.health.track_client(entry);
     let (connection, session) = match location {
         Location::Remote(connection) => (Some(connection), None),
         Location::InProcess(session) => (None, Some(session)),
@@ -237,14 +257,17 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     }
     let meter = connection.as_ref().and_then(|connection| connection.meter.clone());
     let unresponsive = connection.filter(|_| !supports_keepalive).map(|connection| Box::pin(connection.unresponsive()));
-    let (interval, intervals) = watch::channel(Duration::ZERO);
-    let mut output = match session {
-        Some(session) => in_process::lend_outbox(entry, Arc::clone(&window), session).map(Ok).boxed(),
-        None => write_all(entry, writer, Keepalive::new(supports_keepalive), intervals, meter, &window).boxed(),
+    let (interval, mut output) = match session {
+        Some(session) => (None, in_process::lend_outbox(entry, Arc::clone(&window), session).map(Ok).boxed()),
+        None => {
+            let (interval, intervals) = watch::channel(Duration::ZERO);
+            let keepalive = Keepalive::new(supports_keepalive);
+            (Some(interval), write_all(entry, writer, keepalive, intervals, meter, &window).boxed())
+        }
     };
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     let mut input = Box::pin(
-        RequestReader::new(context, entry, authorizer, &window, &permits, &interval)
+        RequestReader::new(context, entry, authorizer, &window, &permits, interval.as_ref())
             .run(&mut frames, &mut idle_timeout),
     );
     let end = tokio::select! {

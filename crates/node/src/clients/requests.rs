@@ -101,8 +101,8 @@ pub(super) struct RequestReader<'a> {
     window: Window<'a>,
     /// One permit for each batch that may wait for the core.
     permits: &'a Arc<Semaphore>,
-    /// The heartbeat interval that the client has requested.
-    interval: &'a watch::Sender<Duration>,
+    /// The heartbeat interval that the client has requested. A client in this process has no heartbeats.
+    interval: Option<&'a watch::Sender<Duration>>,
     /// The attachments for the next extension command, by number, and the size of all that were sent.
     attachments: Vec<(u64, Bytes)>,
     attached_bytes: usize,
@@ -115,7 +115,7 @@ impl<'a> RequestReader<'a> {
         authorizer: Box<ClientAuthorizer>,
         window: &'a Semaphore,
         permits: &'a Arc<Semaphore>,
-        interval: &'a watch::Sender<Duration>,
+        interval: Option<&'a watch::Sender<Duration>>,
     ) -> RequestReader<'a> {
         RequestReader {
             context,
@@ -135,9 +135,11 @@ impl<'a> RequestReader<'a> {
         frames: &mut FramedReader<R>,
         idle_timeout: &mut IdleTimeout,
     ) -> Result<Infallible, ConnectionEnd> {
-        let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
+        let (reads, mut intervals) = (frames.reads(), self.interval.map(watch::Sender::subscribe));
         loop {
-            if intervals.has_changed().unwrap_or(false) {
+            if let Some(intervals) = &mut intervals
+                && intervals.has_changed().unwrap_or(false)
+            {
                 let is_replicated = enroute_broker::is_replicated(self.context.local.start_nonce);
                 let least = if is_replicated { MIN_REPLICATED_INTERVAL } else { Duration::ZERO };
                 idle_timeout.set_interval(least.max(*intervals.borrow_and_update()));
@@ -330,7 +332,9 @@ impl<'a> RequestReader<'a> {
     /// Authorizes an extension frame, and returns the request for the core if there is one.
     async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, ConnectionEnd> {
         if let ClientFrameExt::KeepAlive { interval } = frame {
-            self.interval.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
+            if let Some(sender) = self.interval {
+                sender.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
+            }
             return Ok(None);
         }
         self.window.take().await?;

@@ -9,12 +9,12 @@ use enroute_wire::{Frame, FrameReader, Kind, Traffic, WireError};
 use futures::FutureExt;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, ReadHalf, WriteHalf};
 
 /// The sizes of reads. There may be very many streams and few are busy, so a stream starts small, moves up after a full
 /// read, and moves down after a short one.
@@ -40,6 +40,9 @@ pub(crate) struct FramedReader<R> {
     /// Present on the stream of a remote client, whose large publications wait for memory.
     inlet: Option<Box<Inlet>>,
     read_size: usize,
+    /// Whether the buffer stays while the stream is idle, as it does for links and publishers. Their events are slices
+    /// of it, and would otherwise hold one buffer each.
+    keeps_buffer: bool,
     reads: Arc<AtomicU64>,
 }
 
@@ -62,6 +65,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
             link_frames: None,
             inlet: None,
             read_size: READ_SIZES[0],
+            keeps_buffer: traffic != Traffic::FromClient,
             reads: Arc::default(),
         }
     }
@@ -88,6 +92,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
             return link_frames.next_frame(&mut self.frames);
         }
         let mut frame = self.frames.next_frame()?;
+        self.keeps_buffer |= matches!(frame, Some(Frame { kind: Kind::Publish | Kind::PublishAs, .. }));
         if let Some(frame) = frame.as_mut().filter(|frame| is_large_publication(frame.kind, frame.size())) {
             if frame.size() >= LARGE_FRAME_BYTES {
                 self.frames.shrink();
@@ -134,25 +139,30 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
                 self.reads.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
-            let room = self.frames.room(self.read_size);
-            let size = room.len();
-            let mut read = pin!(self.reader.read(room));
-            let count = poll_fn(|context| {
-                let polled = read.as_mut().poll(context);
-                if let (Poll::Pending, Some(link_frames)) = (&polled, &mut self.link_frames) {
-                    link_frames.on_wait();
-                }
-                if let (Poll::Pending, Some(inlet)) = (&polled, &self.inlet) {
-                    inlet.await_sender();
-                }
-                polled
-            });
-            let count = count.await?;
+            let (count, size) = poll_fn(|context| self.poll_read(context)).await?;
             if count == 0 {
                 return if self.buffered().pending() == 0 { Ok(None) } else { Err(ReadError::Truncated) };
             }
             self.record_read(count, size);
         }
+    }
+
+    /// Reads from the stream. Returns the number of bytes, and the size of the buffer that was offered.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(usize, usize)>> {
+        let mut room = ReadBuf::new(self.frames.room(self.read_size));
+        if Pin::new(&mut self.reader).poll_read(context, &mut room)?.is_ready() {
+            return Poll::Ready(Ok((room.filled().len(), room.capacity())));
+        }
+        if let Some(link_frames) = &mut self.link_frames {
+            link_frames.on_wait();
+        }
+        if let Some(inlet) = &self.inlet {
+            inlet.await_sender();
+        }
+        if !self.keeps_buffer && self.read_size == READ_SIZES[0] && self.frames.pending() == 0 {
+            self.frames.shrink();
+        }
+        Poll::Pending
     }
 
     /// Records a read of `count` bytes into a buffer of `size`, and adapts the size of the next read.
@@ -211,6 +221,7 @@ impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
                 link_frames: self.link_frames,
                 inlet: self.inlet,
                 read_size: self.read_size,
+                keeps_buffer: self.keeps_buffer,
                 reads: self.reads,
             },
             writer,
@@ -233,5 +244,25 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(writer: &mut W, bytes: &[u8]) -
 pub(crate) async fn send_and_close(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
     if let Ok(Ok(())) = tokio::time::timeout(CLOSE_TIMEOUT, write(stream, bytes)).await {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_client_keeps_its_buffer_only_if_it_publishes() {
+        for (kind, is_kept) in [(Kind::Request, false), (Kind::Publish, true)] {
+            let (mut near, far) = tokio::io::duplex(64);
+            let mut frames = FramedReader::new(far, Traffic::FromClient);
+            near.write_all(&[2, 0, 0]).await.unwrap();
+            assert!(frames.next().now_or_never().is_none());
+            near.write_all(&[0, kind as u8, 7]).await.unwrap();
+            let frame = frames.next().await.unwrap().unwrap();
+            assert!(frames.next().now_or_never().is_none());
+            assert_eq!(frame.content[..], [7]);
+            assert_eq!(frame.content.is_unique(), !is_kept, "{kind}");
+        }
     }
 }

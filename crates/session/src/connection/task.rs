@@ -195,32 +195,41 @@ where
     }
 
     /// Runs the session until it ends, starting with `connection` if there is one.
-    pub(crate) async fn run(mut self, mut connection: Option<Box<Connection<S>>>) {
+    pub(crate) fn run(mut self, mut connection: Option<Box<Connection<S>>>) -> impl Future<Output = ()> {
         // Delay even the first reconnect, so that the clients of a failed broker do not all return together.
         let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
         let mut max_wait = MAX_RETRY_DELAY;
         let mut lost = ClientError::disconnected("no broker has been reached yet");
-        loop {
-            let (current, first) = match connection.take() {
-                Some(connection) => (connection, VecDeque::new()),
-                None => {
-                    // Boxed, so that the rare wait does not enlarge every session's task.
-                    let Some(connection) = Box::pin(self.reconnect(&lost, &mut wait, max_wait)).await else { break };
-                    self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
-                    let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
-                    let replays = self.session.inbox.durable.restore_commands();
-                    first.extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
-                    first.extend(self.session.gaps.restore_request().filter(|_| connection.has_extensions()));
-                    first.extend(self.session.offline.take());
-                    (connection, first)
-                }
-            };
-            let (began, is_replicated) = (Instant::now(), current.is_replicated());
-            let Err(error) = self.run_connection(current, first).await else { break };
-            lost = error;
-            max_wait = if is_replicated { MAX_FAILOVER_DELAY } else { MAX_RETRY_DELAY };
-            wait =
-                if began.elapsed() >= STABLE_CONNECTION_THRESHOLD { INITIAL_RETRY_DELAY } else { wait.min(max_wait) };
+        // The future of an `async fn` would have room for `self` twice.
+        async move {
+            loop {
+                let (current, first) = match connection.take() {
+                    Some(connection) => (connection, VecDeque::new()),
+                    None => {
+                        // Boxed, so that the rare wait does not enlarge every session's task.
+                        let Some(connection) = Box::pin(self.reconnect(&lost, &mut wait, max_wait)).await else {
+                            break;
+                        };
+                        self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
+                        let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
+                        let replays = self.session.inbox.durable.restore_commands();
+                        first
+                            .extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
+                        first.extend(self.session.gaps.restore_request().filter(|_| connection.has_extensions()));
+                        first.extend(self.session.offline.take());
+                        (connection, first)
+                    }
+                };
+                let (began, is_replicated) = (Instant::now(), current.is_replicated());
+                let Err(error) = self.run_connection(current, first).await else { break };
+                lost = error;
+                max_wait = if is_replicated { MAX_FAILOVER_DELAY } else { MAX_RETRY_DELAY };
+                wait = if began.elapsed() >= STABLE_CONNECTION_THRESHOLD {
+                    INITIAL_RETRY_DELAY
+                } else {
+                    wait.min(max_wait)
+                };
+            }
         }
     }
 

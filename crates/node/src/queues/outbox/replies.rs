@@ -8,6 +8,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// A write takes no further replies once it has this size.
 const MAX_WRITE_BYTES: usize = 64 << 10;
+/// The capacity of a queue that has grown only once.
+const FEW_FRAMES: usize = 4;
 
 /// The frames in the order in which they are written.
 #[derive(Default)]
@@ -98,6 +100,10 @@ impl ReplyQueue {
                 _ => batch.answered += 1,
             }
             frame.encode(&mut batch.replies)?;
+        }
+        // Most clients of a gateway get a few replies and no more. The queue of a busy one has grown, and stays.
+        if is_in_process && batch.answered > 0 && self.waiting.is_empty() && self.waiting.capacity() <= FEW_FRAMES {
+            self.waiting = VecDeque::new();
         }
         Ok(deliveries)
     }
