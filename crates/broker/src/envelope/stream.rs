@@ -295,6 +295,16 @@ impl FetchResponse {
         (self.at == Position::default() && self.status == FetchStatus::Continues).then_some(self.age)
     }
 
+    /// Announces how long the live events up to a position have waited at their leaf.
+    pub(crate) fn of_delay(upto: Position, delay: Duration) -> FetchResponse {
+        FetchResponse { at: upto, ..FetchResponse::of_downtime(Position::default(), delay) }
+    }
+
+    /// The delay, if this is such an announcement.
+    pub(crate) fn delay(&self) -> Option<Duration> {
+        (self.fetch_id == Position::default() && !self.age.is_zero()).then_some(self.age)
+    }
+
     /// Whether a reader at this position accepts the message. A gap can lead back to a lower position.
     pub(crate) fn follows(&self, offset: Position) -> bool {
         let leads_back = self.status == FetchStatus::Gap && self.previous == offset && self.at < offset;

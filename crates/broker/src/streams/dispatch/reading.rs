@@ -339,10 +339,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
-        // Only its proxy knows how long a live event has waited at a leaf.
-        let waited = || self.sources.delay_of((id.origin, stream), id.into());
+        let (origin, at) = ((id.origin, stream), Position::from(id));
+        let waited = || self.readers.leaf_delay(origin, at).unwrap_or_else(|| self.sources.delay_of(origin, at));
         let age = age.unwrap_or_else(|| Age { downtime: waited(), ..Age::default() });
-        let origin = (id.origin, stream);
         let proxy = self.readers.proxy_or_source(origin);
         match Event::from_bytes(event, &net.cx.config.limits) {
             // The cursor has moved past it, so it is not fetched again.

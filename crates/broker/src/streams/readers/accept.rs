@@ -1,6 +1,6 @@
 //! Decides which prompts, live events and responses a cursor accepts.
 
-use super::cursor::{Completion, Cursor, Downtime, Losses, Phase, Presence};
+use super::cursor::{Completion, Cursor, Downtime, LeafDelay, Losses, Phase, Presence};
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
@@ -68,6 +68,13 @@ fn shares_lineage(proxy: BrokerId, net: &Network) -> bool {
 }
 
 impl Readers {
+    /// The time for which a live event has waited at its leaf, as another proxy has announced it.
+    pub(crate) fn leaf_delay(&self, origin: Origin, at: Position) -> Option<Duration> {
+        let cursor = self.cursors.get(&origin)?;
+        let LeafDelay { fetch, upto, length } = cursor.leaf_delay;
+        (fetch == cursor.last_fetch && at <= upto).then_some(length)
+    }
+
     /// Records the source of a prompt. Returns whether it is new, or `None` if there are too many sources.
     pub(crate) fn admit_source(
         &mut self,
@@ -224,6 +231,10 @@ impl Readers {
         let incarnation = cx.identity.incarnation;
         let may_store = journal.may_store(cx);
         let cursor = self.cursors.get_mut(&origin)?;
+        if let Some(length) = part.delay() {
+            cursor.leaf_delay = LeafDelay { fetch: cursor.last_fetch, upto: part.at, length };
+            return None;
+        }
         if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return None;
         }

@@ -47,6 +47,7 @@ pub(crate) struct Cursor {
     pub(super) bytes: usize,
     pub(super) acked_at: Time,
     pub(super) downtime: Downtime,
+    pub(super) leaf_delay: LeafDelay,
     pub(super) lower_prompt: Option<LowerPrompt>,
     pub(super) completion: Completion,
     pub(super) start: Start,
@@ -133,6 +134,15 @@ pub(super) struct Losses {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Downtime {
     pub(super) fetch_id: Position,
+    pub(super) length: Duration,
+}
+
+/// The time for which the live events up to a position have waited at their leaf.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LeafDelay {
+    /// The number of the fetch that it has followed. It ends with the next one, because a restore can repeat positions.
+    pub(super) fetch: u64,
+    pub(super) upto: Position,
     pub(super) length: Duration,
 }
 

@@ -12,13 +12,15 @@
 //! 3. A proxy prompts itself, and reads the leaf's streams like any other reader.
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
 //!    messages. The proxy sends them the matching events that it had to fetch.
+//! 5. A live event has no age. The leaf announces how long its events have waited, and the proxy passes that on to the
+//!    readers of the durable stream. Those of earlier releases ignore it, because it answers no fetch.
 
 use super::Sources;
 use super::outlets::Outlets;
 use super::source::{AnnouncedDelay, Moment, ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
-use crate::envelope::{Origin, Stream, StreamMessage};
+use crate::envelope::{FetchResponse, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, EventId, Position, Time};
@@ -64,7 +66,7 @@ impl Sources {
         if is_missing {
             source.miss(previous, running);
         }
-        // A live event has no age, so readers must fetch a delayed one that can expire.
+        // Older readers ignore the delay of a live event, so readers must fetch a delayed one that can expire.
         if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
             self.make_readers_fetch(origin, net);
         }
@@ -138,6 +140,31 @@ impl Sources {
     /// Records the delay that a leaf has announced for its events up to a position.
     pub(crate) fn on_leaf_delay(&mut self, origin: Origin, upto: Position, delay: Duration) {
         self.streams[origin].delay = AnnouncedDelay { upto, length: delay };
+    }
+
+    /// Announces the delay of a live event to those of its readers that do not know it yet.
+    pub(super) fn pass_on_delay(
+        &mut self,
+        origin: Origin,
+        at: Position,
+        readers: &[(BrokerId, Position)],
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) {
+        let (source, own) = (&mut self.streams[origin], net.cx.identity.id);
+        if origin.1 != Stream::Durable || source.delay_of(at).is_zero() {
+            return;
+        }
+        let delay = source.delay;
+        for &(broker, _) in readers.iter().filter(|(broker, _)| *broker != own) {
+            if let Some(reader) = source.readers.get_mut(&broker)
+                && reader.delay != (reader.fetch_id, delay)
+            {
+                reader.delay = (reader.fetch_id, delay);
+                let part = FetchResponse::of_delay(delay.upto, delay.length);
+                pacer.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
+            }
+        }
     }
 
     /// The time for which an event that has just been pushed has waited at its leaf.

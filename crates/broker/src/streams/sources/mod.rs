@@ -275,6 +275,7 @@ impl Sources {
                 self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
+        self.pass_on_delay(origin, id.into(), &live, pacer, net);
         pacer.send_live(&LiveEvent { origin, id, event: event.as_bytes().clone() }, &live, net);
         if !plain.is_empty() {
             net.router.send_to(plain, id, event.as_bytes().clone(), &mut net.cx);

@@ -32,7 +32,7 @@ pub(super) struct Moment {
 }
 
 /// The time for which the events up to a position have waited at their leaf broker.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AnnouncedDelay {
     pub(super) upto: Position,
     pub(super) length: Duration,
@@ -79,6 +79,8 @@ pub(super) struct Reader {
     pub(super) reminded: Position,
     pub(super) retry: Backoff,
     pub(super) unacked: Unacknowledged,
+    /// The delay that has last been passed on to it, after the fetch with this id.
+    pub(super) delay: (Position, AnnouncedDelay),
 }
 
 impl Reader {

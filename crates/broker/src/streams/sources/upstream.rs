@@ -344,7 +344,7 @@ impl Sources {
         let last = &events[events.partition_point(|it| waited(it) + tolerance >= delay).max(index + 1) - 1];
         let (at, delay) = (last.at, waited(last));
         self.upstreams[stream as usize].delay = AnnouncedDelay { upto: at, length: delay };
-        let part = FetchResponse { at, ..FetchResponse::of_downtime(Position::default(), delay) };
+        let part = FetchResponse::of_delay(at, delay);
         send_pushed(stream, net.cx.next_control_id(), &StreamMessage::FetchResponse(part), pacer, net);
     }
 
