@@ -361,6 +361,7 @@ impl NodeBuilder {
         let swarm_task = SwarmTask::<FULL_FEATURED>::new(
             links,
             handles.remote_addresses.clone(),
+            transport_options.failed_peers.clone(),
             replicated_files.as_ref(),
             swarm,
             streams,

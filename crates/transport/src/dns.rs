@@ -1,7 +1,7 @@
 //! Resolves host names on each dial with the system resolver, so that the hosts file, caches and other system settings
 //! apply.
 
-use crate::is_websocket;
+use crate::{FailedPeers, is_websocket};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use libp2p::core::muxing::StreamMuxerBox;
@@ -27,14 +27,16 @@ pub(crate) const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type Connection = (PeerId, StreamMuxerBox);
 
 /// Adds host names to a transport that dials IP addresses.
+#[derive(Clone)]
 pub(crate) struct DnsTransport {
     inner: Arc<Mutex<Boxed<Connection>>>,
     local_peer: PeerId,
+    failed: FailedPeers,
 }
 
 impl DnsTransport {
-    pub(crate) fn new(inner: Boxed<Connection>, local_peer: PeerId) -> DnsTransport {
-        DnsTransport { inner: Arc::new(Mutex::new(inner)), local_peer }
+    pub(crate) fn new(inner: Boxed<Connection>, local_peer: PeerId, failed: FailedPeers) -> DnsTransport {
+        DnsTransport { inner: Arc::new(Mutex::new(inner)), local_peer, failed }
     }
 }
 
@@ -58,7 +60,7 @@ impl Transport for DnsTransport {
         if !has_name || is_websocket(&address) {
             return self.inner.lock().dial(address, options);
         }
-        let resolver = DnsTransport { inner: Arc::clone(&self.inner), local_peer: self.local_peer };
+        let resolver = self.clone();
         let dial = async move {
             let found = resolve(&address).await?;
             tracing::debug!(%address, ?found, "resolved a host name");
@@ -73,12 +75,12 @@ impl Transport for DnsTransport {
 }
 
 impl DnsTransport {
-    /// Returns the first connection to the expected peer, or to any peer if the address names none. A connection to the
-    /// local peer is returned only if all others fail.
+    /// Returns the first connection to the expected peer, or to any peer if the address names none. A connection to one
+    /// of the [`FailedPeers`], or else to the local peer, is returned only if there is no other.
     async fn dial_any(&self, addresses: Vec<Multiaddr>, options: DialOpts) -> io::Result<Connection> {
         let mut untried = addresses.into_iter();
         let mut dials = FuturesUnordered::new();
-        let (mut errors, mut to_self) = (Vec::new(), None);
+        let (mut errors, mut fallbacks) = (Vec::new(), Vec::new());
         loop {
             if let Some(address) = untried.next() {
                 match self.inner.lock().dial(address.clone(), options) {
@@ -96,11 +98,18 @@ impl DnsTransport {
                     Some(Protocol::P2p(wanted)) if wanted != connection.0 => {
                         errors.push(format!("{address} belongs to a different peer, {}", connection.0));
                     }
-                    _ if connection.0 == self.local_peer => to_self = Some(connection),
-                    _ => return Ok(connection),
+                    _ if connection.0 == self.local_peer => fallbacks.push((usize::MAX, connection)),
+                    Some(Protocol::P2p(_)) => return Ok(connection),
+                    _ => match self.failed.rank(connection.0) {
+                        Some(rank) => fallbacks.push((rank, connection)),
+                        None => return Ok(connection),
+                    },
                 },
                 Ok(Some((address, Err(error)))) => errors.push(format!("{address}: {}", root_cause(&error))),
-                Ok(None) if untried.len() == 0 => return to_self.ok_or_else(|| io::Error::other(errors.join("; "))),
+                Ok(None) if untried.len() == 0 => {
+                    let best = fallbacks.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, connection)| connection);
+                    return best.ok_or_else(|| io::Error::other(errors.join("; ")));
+                }
                 // Start the next address in parallel.
                 Ok(None) | Err(_) => {}
             }
@@ -136,4 +145,43 @@ pub(crate) async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
 /// The text of the innermost cause.
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use libp2p::core::Endpoint;
+    use libp2p::core::transport::PortUse;
+    use libp2p::identity::Keypair;
+
+    fn new_transport() -> Boxed<Connection> {
+        crate::transport(&Keypair::generate_ed25519(), Duration::from_secs(60)).unwrap()
+    }
+
+    async fn start_listener() -> Multiaddr {
+        let mut listener = new_transport();
+        listener.listen_on(ListenerId::next(), "/memory/0".parse().unwrap()).unwrap();
+        let address = listener.select_next_some().await.into_new_address().unwrap();
+        tokio::spawn(async move {
+            let mut open = Vec::new();
+            while let Some((upgrade, _)) = listener.select_next_some().await.into_incoming() {
+                open.push(tokio::spawn(upgrade));
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn peers_that_refuse_take_turns() {
+        let addresses = vec![start_listener().await, start_listener().await, start_listener().await];
+        let dialler = DnsTransport::new(new_transport(), PeerId::random(), FailedPeers::default());
+        let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+        let mut reached = Vec::new();
+        for attempt in 0..6 {
+            let (peer, _) = dialler.dial_any(addresses.clone(), options).await.unwrap();
+            assert_eq!(dialler.failed.insert(peer), attempt < 3);
+            reached.push(peer);
+        }
+        assert_eq!(reached[..3], reached[3..]);
+    }
 }

@@ -12,6 +12,7 @@ mod bundle;
 mod clock;
 mod coalescing;
 mod dns;
+mod failed_peers;
 mod handover;
 mod listen;
 mod meter;
@@ -34,6 +35,8 @@ pub use coalescing::CoalescingStream;
 /// Old name of [`CoalescingStream`].
 #[doc(hidden)]
 pub use coalescing::CoalescingStream as Gathering;
+#[doc(hidden)]
+pub use failed_peers::FailedPeers;
 pub use handover::Handover;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]

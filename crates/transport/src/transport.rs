@@ -6,7 +6,7 @@ use crate::listen::LocalAddresses;
 use crate::meter::MeteredSocket;
 #[cfg(feature = "websocket")]
 use crate::websocket::{WebSocket, trust::read_ca_file};
-use crate::{Multiplexer, Security, SecurityError};
+use crate::{FailedPeers, Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
@@ -49,6 +49,9 @@ pub struct TransportOptions {
     pub ca_file: Option<PathBuf>,
     /// The source of inbound TCP and WebSocket connections, if the transport is not to bind their ports itself.
     pub handover: Option<Handover>,
+    /// The peers to avoid among those of a host name. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub failed_peers: FailedPeers,
 }
 
 impl TransportOptions {
@@ -73,7 +76,7 @@ impl TransportOptions {
     /// # Errors
     /// If the key cannot sign.
     pub fn transport(&self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-        Ok(with_dns(LocalAddresses::new(ip_transport(keypair, limit, self)?.boxed()).boxed(), keypair, limit))
+        Ok(with_dns(LocalAddresses::new(ip_transport(keypair, limit, self)?.boxed()).boxed(), keypair, limit, self))
     }
 
     /// Like [`dialling_transport`], with these options.
@@ -81,13 +84,18 @@ impl TransportOptions {
     /// # Errors
     /// If the key cannot sign.
     pub fn dialling_transport(&self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-        Ok(with_dns(DialOnly(ip_transport(keypair, limit, self)?).boxed(), keypair, limit))
+        Ok(with_dns(DialOnly(ip_transport(keypair, limit, self)?).boxed(), keypair, limit, self))
     }
 }
 
-fn with_dns(inner: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
+fn with_dns(
+    inner: Boxed<Connection>,
+    keypair: &Keypair,
+    limit: Duration,
+    options: &TransportOptions,
+) -> Boxed<Connection> {
     let inner = TransportTimeout::new(inner, limit.saturating_mul(MAX_HANDSHAKE_STEPS)).boxed();
-    DnsTransport::new(inner, keypair.public().to_peer_id()).boxed()
+    DnsTransport::new(inner, keypair.public().to_peer_id(), options.failed_peers.clone()).boxed()
 }
 
 /// Plain TCP, whose sockets count their bytes and limit each step of the handshake.

@@ -15,6 +15,7 @@ use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::BrokerId;
 use enroute_broker::mesh::{Action, Member, Purpose};
 use enroute_session::LinkReason;
+use enroute_transport::FailedPeers;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
 use libp2p::core::transport::ListenerId;
@@ -67,6 +68,7 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     swarm: Swarm<Behaviour>,
     streams: Control,
     peers: Peers,
+    failed_peers: FailedPeers,
     /// `None` if this broker does not choose neighbours itself.
     mesh: Option<NeighbourSelector>,
     fixed_costs: Arc<Mutex<BTreeMap<BrokerId, u32>>>,
@@ -79,6 +81,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     pub(crate) fn new(
         context: Arc<LinkContext>,
         remote_addresses: Arc<RemoteAddresses>,
+        failed_peers: FailedPeers,
         replicated: Option<&ReplicatedFiles>,
         swarm: Swarm<Behaviour>,
         streams: Control,
@@ -103,6 +106,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             swarm,
             streams,
             peers,
+            failed_peers,
             mesh,
             fixed_costs,
             dialled_peers,
@@ -398,10 +402,13 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
 
     fn on_handshake_failed(&mut self, entry: usize, failure: DialFailure, reason: String, now: Instant) {
         let is_metered = self.context.local.settings.link_profile == LinkProfile::Metered;
+        // The next dial prefers the other hubs of a host name, so the first refusal by each causes no long wait.
+        let hub = self.peers.answered_for_name(entry).filter(|_| failure != DialFailure::Renewed);
+        let may_have_others = hub.is_some_and(|hub| self.failed_peers.insert(hub));
         match failure {
             DialFailure::Full => self.peers.full(entry, reason, now, rand::random()),
             DialFailure::Renewed => self.peers.renewed(entry, now),
-            DialFailure::Refused if is_metered => {
+            DialFailure::Refused if is_metered && !may_have_others => {
                 self.peers.refused_on_metered_link(entry, reason, now, rand::random())
             }
             DialFailure::Refused | DialFailure::Transient => self.peers.failed(entry, reason, now, rand::random()),
@@ -422,6 +429,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     self.reached(target, peer);
                 }
                 self.peers.link_up(peer);
+                self.failed_peers.remove(peer);
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_up(&peer, is_demanded);
                 }

@@ -189,6 +189,13 @@ impl Peers {
         }
     }
 
+    /// The broker that the last dial of an uplink has led to, if its address is a host name that may have others.
+    pub(crate) fn answered_for_name(&self, entry: usize) -> Option<PeerId> {
+        let Entry { address, answered, .. } = self.entries.get(&entry)?;
+        let is_name = matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)));
+        answered.filter(|_| self.one_is_enough && is_name && peer_id_in(address).is_none())
+    }
+
     /// Records the addresses of a broker's replicas, or none, in each entry that leads to that broker.
     pub(crate) fn set_replicas(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) {
         addresses.truncate(MAX_REPLICA_ADDRESSES);
