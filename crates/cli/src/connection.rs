@@ -233,6 +233,10 @@ fn no_broker(error: &ClientError) -> Failure {
                 "`enroute replicas status --replicas FILE` shows the state of each replica"
             }
             RefusalCode::Busy => "try again later, or choose another broker with --broker or ENROUTE_BROKER",
+            _ if cfg!(feature = "gateway") && COMMAND.get().is_some_and(|command| command == "status") => {
+                "check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER; at a \
+                 site of a fleet, pass its directory to --site"
+            }
             _ => "check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER",
         };
         return Failure::new("the broker refused the connection").because(error).hint(hint);

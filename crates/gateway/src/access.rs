@@ -84,6 +84,8 @@ pub(crate) struct Caller {
     grant: Option<Arc<Grant>>,
     /// Cancelled when a reload changes or removes the entry that admitted this caller, or when its JWT expires.
     revoked: CancellationToken,
+    /// Set for a configured token, and cancelled when that is revoked. It outlasts changes of the token's entry.
+    token_revoked: Option<CancellationToken>,
 }
 
 /// The other end of a connection. It is attached to each HTTP request as an extension.
@@ -105,7 +107,11 @@ impl fmt::Display for Peer {
 
 impl Access {
     pub(crate) fn new(users: &[User], issuers: Issuers, acl: Option<&AclFile>, is_open: bool) -> Access {
-        let users = users.iter().map(|user| (user.token, Caller::of_user(user.clone(), acl))).collect();
+        let caller = |user: &User| Caller {
+            token_revoked: Some(CancellationToken::new()),
+            ..Caller::of_user(user.clone(), acl)
+        };
+        let users = users.iter().map(|user| (user.token, caller(user))).collect();
         let anonymous = is_open.then(|| Caller { topics: topic_rights(acl, None), ..Caller::default() });
         Access { users, issuers, anonymous }
     }
@@ -118,6 +124,16 @@ impl Access {
         self.issuers.carry_over(&previous.issuers);
         if let Some(old) = &previous.anonymous {
             old.carry_over(self.anonymous.as_mut());
+        }
+    }
+
+    /// Refuses these tokens, and ends their streams and MQTT connections.
+    pub(crate) fn revoke_tokens(&self, tokens: &[TokenHash]) {
+        for caller in tokens.iter().filter_map(|token| self.users.get(token)) {
+            if let Some(token_revoked) = &caller.token_revoked {
+                token_revoked.cancel();
+            }
+            caller.revoked.cancel();
         }
     }
 
@@ -141,6 +157,9 @@ impl Access {
     /// Returns the user who has this token.
     pub(crate) fn user(&self, token: &str) -> Result<Caller, Rejection> {
         if let Some(caller) = self.users.get(&TokenHash::of(token)) {
+            if caller.is_token_revoked() {
+                return Err(Rejection::unknown_token(TOKEN_REVOKED));
+            }
             return Ok(caller.clone());
         }
         let (user, grant) = self.issuers.verify(token)?;
@@ -196,6 +215,7 @@ fn topic(event: &Event) -> Option<&str> {
 
 /// The reason that a caller is given when a reload revokes it.
 const REVOKED: &str = "the gateway's configuration was reloaded, and this user or its rights were changed or removed";
+const TOKEN_REVOKED: &str = "the network has revoked the holder of this token";
 
 impl Caller {
     /// Returns an unauthenticated caller with the request's address.
@@ -225,7 +245,8 @@ impl Caller {
     /// Returns this caller for one MQTT connection, which has its own rules and can be revoked separately.
     pub(crate) fn for_connection(self, address: IpAddr, rules: Option<ClientRules>) -> Caller {
         let topics = Some(Arc::new(TopicRights::new(rules)));
-        let revoked = self.grant().map(|grant| grant.revoked.child_token()).unwrap_or_default();
+        let parent = self.grant().map(|grant| &grant.revoked).or(self.token_revoked.as_ref());
+        let revoked = parent.map(CancellationToken::child_token).unwrap_or_default();
         Caller { address: Some(address), topics, revoked, ..self }
     }
 
@@ -238,7 +259,11 @@ impl Caller {
         let rules = |caller: &Caller| caller.topics.as_ref().and_then(|topics| topics.rules());
         match next {
             Some(next) if next.user == self.user && rules(next) == rules(self) => *next = self.clone(),
-            _ => self.revoked.cancel(),
+            Some(next) => {
+                next.token_revoked.clone_from(&self.token_revoked);
+                self.revoked.cancel();
+            }
+            None => self.revoked.cancel(),
         }
     }
 
@@ -252,8 +277,13 @@ impl Caller {
         match self.grant() {
             Some(grant) if grant.has_expired() => EXPIRED,
             Some(_) => "the token's key was removed, or the gateway's configuration was reloaded with other rights",
+            None if self.is_token_revoked() => TOKEN_REVOKED,
             None => REVOKED,
         }
+    }
+
+    fn is_token_revoked(&self) -> bool {
+        self.token_revoked.as_ref().is_some_and(CancellationToken::is_cancelled)
     }
 
     fn has_expired(&self) -> bool {

@@ -98,6 +98,7 @@ impl Policy {
         if let Some(previous) = previous {
             access.carry_over(&previous.access);
         }
+        access.revoke_tokens(&config.revoked_tokens);
         let version = previous.map_or(0, |previous| previous.version + 1);
         let (hosts, views) = (config.hosts.clone(), config.views.clone());
         let advertised = previous.map_or_else(|| config.advertise.clone().map(Arc::new), |it| it.advertised.clone());

@@ -12,6 +12,7 @@ use crate::policy::{Policy, SharedPolicy};
 use crate::quotas::Quota;
 use crate::task::spawn_until;
 use crate::tls::Bytestream;
+use crate::token::TokenHash;
 use axum::{Extension, Router, middleware};
 use enroute_protocol::Problem;
 use enroute_session::descriptors::{BUDGET, Kind};
@@ -194,6 +195,14 @@ impl Gateway {
         reload_policy(&self.policy, config)?;
         self.apply_policy();
         Ok(())
+    }
+
+    /// Refuses these users' tokens, and ends their streams and MQTT connections. Unlike a reload, this reads no file and
+    /// cannot fail. Only the `enroute` program uses it, and it may change.
+    #[doc(hidden)]
+    pub fn revoke_tokens(&self, tokens: &[TokenHash]) {
+        let _turn = self.reloading.lock();
+        self.policy.get().access.revoke_tokens(tokens);
     }
 
     fn apply_policy(&self) {

@@ -8,7 +8,7 @@ use crate::problem::Problem;
 use crate::server::{Endpoint, LISTEN_BACKLOG, Socket, reload_policy, serve_http};
 use crate::task::spawn;
 use crate::tls::Bytestream;
-use crate::{Gateway, GatewayConfig, GatewayError};
+use crate::{Gateway, GatewayConfig, GatewayError, TokenHash};
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONNECTION, RETRY_AFTER};
@@ -65,6 +65,12 @@ impl StandbyGateway {
     /// If a file or a setting is invalid. All previous settings then stay in effect.
     pub fn reload(&self, config: &GatewayConfig) -> Result<(), GatewayError> {
         reload_policy(&self.policy, config)
+    }
+
+    /// As [`Gateway::revoke_tokens`], for the time in which no gateway runs.
+    #[doc(hidden)]
+    pub fn revoke_tokens(&self, tokens: &[TokenHash]) {
+        self.policy.get().access.revoke_tokens(tokens);
     }
 
     /// Starts a gateway as [`Gateway::start`] does, but for the given connections.

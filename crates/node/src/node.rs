@@ -192,6 +192,12 @@ impl Node {
         self.handles.admission.list_revocations(None, usize::MAX)
     }
 
+    /// Signals each change of [`Node::revocations`]. Only the `enroute` program uses it, and it may change.
+    #[doc(hidden)]
+    pub fn watch_revocations(&self) -> watch::Receiver<()> {
+        self.handles.admission.watch_revocations()
+    }
+
     /// Boxed, so that the code is compiled once with this crate and not again in each program.
     fn connect_boxed(&self, principal: Principal, options: Options) -> BoxFuture<'_, Result<Client, ClientError>> {
         Box::pin(self.connect_in_process(principal, options))

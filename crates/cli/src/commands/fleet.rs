@@ -1,5 +1,7 @@
 //! `enroute fleet`: the roster of a network's brokers.
 
+mod waiting;
+
 use crate::clock::unix_seconds;
 use crate::connection::BrokerOption;
 use crate::failure::{Context, Failure};
@@ -23,7 +25,7 @@ pub(crate) enum FleetCommand {
         #[command(flatten)]
         broker: BrokerOption,
     },
-    /// Declare that an absent broker will not return, which frees its sessions and names
+    /// Declare that an absent broker will not return. Frees its sessions and names, and reports the commands for it
     Retire {
         /// The name, broker id or peer id of the absent broker
         #[arg(value_name = "NAME")]
@@ -142,5 +144,8 @@ async fn retire(client: &Client, broker: &str) -> Result<(), Failure> {
         false => "its last events may not have arrived, so the subscribers that could receive them get a gap",
     };
     tell(format_args!("retired broker {}; {outcome}", retired.id));
+    if retired.hub.is_some() {
+        tell(waiting::report(client, &retired).await);
+    }
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(crate) enum NetworkCommand {
     /// Revoke the invitations of a broker or client. Prints an event to pipe to `enroute pub`
     #[command(mut_args = ignore_empty_variable)]
     Revoke {
-        /// The name of a site. Unless the network key's directory records it, the hub of --broker is asked
+        /// The name of a site, hub or client. Unless the network key's directory records it, the hub of --broker is asked
         #[arg(value_name = "NAME", value_parser = values::name, required_unless_present = "peer", conflicts_with = "peer")]
         name: Option<String>,
         /// The peer id to revoke
@@ -161,6 +161,8 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
             };
             let line = revoke(&signer, peer, unix_seconds()).map_err(Failure::new)?;
             warn_if_unrecorded(records::add_revocation(&key.dir, &line), "would renew this peer's invitation");
+            #[cfg(feature = "gateway")]
+            super::provision::report_token(&key.dir, peer);
             // The revocation covers the whole current second, and must not cover an invitation that is issued next.
             await_next_second();
             output.json(&json!({ REVOCATION: line }))?;

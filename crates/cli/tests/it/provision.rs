@@ -1,4 +1,4 @@
-//! `enroute fleet init` and `enroute fleet add`, and the brokers that run their files.
+//! The commands that write the files of a fleet, and the brokers that run those files.
 
 use crate::support::{Broker, DEADLINE, Finished, Running, TempDir, enroute, until};
 use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
@@ -42,6 +42,26 @@ impl Office {
         running.end()
     }
 
+    /// Runs a command at a hub, as one of the generated clients.
+    fn run_as(&self, client: &str, hub: &Started, line: &str) -> Finished {
+        self.run(&format!("{line} --identity clients/{client} --broker {}", hub.broker.address))
+    }
+
+    /// Revokes and replaces the operator, and returns the messages of `network revoke`.
+    fn replace_operator(&self, hub: &Started) -> String {
+        let revoked = self.run("network revoke operator").succeeds();
+        self.0.write("revocation", &revoked.stdout);
+        fs::remove_dir_all(self.0.join("clients/operator")).unwrap();
+        self.run("fleet replace-client operator").succeeds();
+        self.run_as("operator", hub, "pub revocation").succeeds();
+        revoked.stderr
+    }
+
+    fn install_tokens(&self, hub: &Started) {
+        self.0.write("hubs/hub-1/fleet-tokens.toml", &self.read("enroute-network/fleet-tokens.toml"));
+        self.run_as("operator", hub, "access reload").succeeds();
+    }
+
     fn read(&self, file: &str) -> String {
         fs::read_to_string(self.0.join(file)).unwrap().trim().to_owned()
     }
@@ -82,11 +102,21 @@ impl Started {
         Ok(client)
     }
 
+    fn accepts(&self, token: &str) -> bool {
+        self.status_code(&format!("/v1/fleet?token={token}")) == "200"
+    }
+
     fn status_code(&self, path: &str) -> String {
+        self.get(path).0
+    }
+
+    /// Returns the status code, and the connection with the rest of the response.
+    fn get(&self, path: &str) -> (String, TcpStream) {
         let (mut stream, mut line) = (TcpStream::connect(&self.http).unwrap(), [0; 12]);
         write!(stream, "GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
         stream.read_exact(&mut line).unwrap();
-        String::from_utf8_lossy(&line[9..]).into_owned()
+        (String::from_utf8_lossy(&line[9..]).into_owned(), stream)
     }
 }
 
@@ -185,6 +215,12 @@ fn a_refused_command_changes_nothing() {
         ("fleet init hub:7440 --network-key other", "hubs already exists"),
         ("fleet init hub:7440 HUB:7440 --network-key other --output elsewhere", "two hubs"),
         ("fleet init hub:7440 --network-key other --output empty", "cannot create"),
+        ("fleet init a:1 b:2 --host hubs --network-key other --output elsewhere", "same port"),
+        ("fleet add-hub hub:1 --host hubs", "same port"),
+        ("fleet add-hub hub:1 --host hubs:1", "without a port"),
+        ("fleet add-hub hub:1 --output empty", "cannot create"),
+        ("fleet add-hub hub:1 --network-key other", "no fleet"),
+        ("fleet replace-client operator --output elsewhere", "not revoked"),
         ("fleet add new --network-key other", "no fleet"),
         ("fleet add new North --output elsewhere", "already has a member named 'North'"),
         ("fleet add new hub-1", "already has a member"),
@@ -212,6 +248,7 @@ fn a_revocation_frees_the_name_but_not_the_key() {
     office.run("network revoke north").succeeds();
     office.run(&format!("fleet add north --peer {peer}")).fails("used in this network");
     office.run("fleet add north").succeeds();
+    assert!(!office.run("network renew north").succeeds().stderr.contains("skipping"));
 }
 
 #[test]
@@ -233,4 +270,86 @@ fn a_site_gets_the_sizes_of_its_device_or_those_of_a_server() {
     let [small, large] = ["small", "large"].map(|name| office.read(&format!("sites/{name}/enroute.toml")));
     assert!(small.contains("retention_size = \"10 MiB\"\n\nmemory_limit = \"32 MiB\"\n"), "{small}");
     assert!(large.contains("\"1 GiB\"") && large.contains("unattended = true") && !large.contains("memory_limit"));
+}
+
+#[test]
+fn a_revocation_ends_the_token_and_its_connections_for_good() {
+    let office = Office::with_local_hub();
+    let [old, backend] = ["operator", "backend"].map(|name| office.read(&format!("clients/{name}/token")));
+    let hub = office.start("hubs/hub-1");
+    let (mut revoked, mut spared) = (hub.connect("a", Some(&old)).unwrap(), hub.connect("b", Some(&backend)).unwrap());
+    let (code, mut stream) = hub.get(&format!("/v1/events?filter=n%3D1&token={old}"));
+    assert_eq!(code, "200");
+
+    assert!(office.replace_operator(&hub).contains("also ends the token"));
+    revoked.wait_until_closed().unwrap();
+    stream.read_to_end(&mut Vec::new()).unwrap();
+    assert!(!hub.accepts(&old) && hub.connect("a", Some(&old)).is_err());
+    office.install_tokens(&hub);
+    publish(&mut spared, "north/command");
+    let new = office.read("clients/operator/token");
+    assert_eq!([&old, &new].map(|token| hub.accepts(token)), [false, true]);
+
+    until("the stored revocation", || office.0.join("hubs/hub-1/data/revocations").exists(), |exists| *exists);
+    hub.broker.running.kill();
+    let hub = office.start("hubs/hub-1");
+    assert_eq!([&old, &new].map(|token| hub.accepts(token)), [false, true]);
+    office.0.write("hubs/hub-1/fleet-tokens.toml", "");
+    office.run("config check hubs/hub-1/enroute.toml").fails("fleet-tokens.toml");
+}
+
+#[test]
+fn a_hub_with_its_original_directory_learns_that_a_token_is_revoked() {
+    let office = Office::with_hubs(&[(); 2].map(|()| format!("127.0.0.1:{}", reserve_port().unwrap())).join(" "));
+    let (old, first) = (office.read("clients/operator/token"), office.start("hubs/hub-1"));
+    office.replace_operator(&first);
+    let second = office.start("hubs/hub-2");
+    until("the refusal", || second.status_code(&format!("/status?token={old}")), |code| code == "401");
+}
+
+#[test]
+fn a_fleet_of_release_0_1_4_gets_a_new_operator_and_a_new_hub() {
+    let office = Office::with_local_hub();
+    for directory in ["enroute-network", "hubs/hub-1"] {
+        fs::remove_file(office.0.join(directory).join("fleet-tokens.toml")).unwrap();
+    }
+    let (old, first) = (office.read("clients/operator/token"), office.start("hubs/hub-1"));
+    assert!(office.replace_operator(&first).contains("clients/operator/token, remains valid"));
+    office.install_tokens(&first);
+
+    let add = format!("fleet add-hub 127.0.0.1:{}", reserve_port().unwrap());
+    assert!(office.run(&add).succeeds().stderr.contains("existing sites dial only"));
+    assert!(office.run(&add).stderr.contains("two hubs"));
+    assert_eq!(office.read("hubs/hub-2/data/revocations"), office.read("enroute-network/revocations"));
+    let second = office.start("hubs/hub-2");
+    office.wait_until_online(&second, 2);
+    let tokens = [old, office.read("clients/operator/token"), office.read("clients/backend/token")];
+    for hub in [&first, &second] {
+        assert_eq!(tokens.each_ref().map(|token| hub.accepts(token)), [false, true, true]);
+    }
+}
+
+#[test]
+fn a_site_shows_its_status_and_its_retirement_reports_the_waiting_commands() {
+    let office = Office::with_local_hub();
+    office.run("fleet add north south").succeeds();
+    let [hub, north] = ["hubs/hub-1", "sites/north"].map(|directory| office.start(directory));
+    let list = || office.run_as("backend", &hub, "fleet list").succeeds().stdout;
+    until("the site", list, |listed| listed.contains(" north ") && listed.contains("'north'"));
+    let status = |site: &str| office.run(&format!("status --site sites/{site} --http {}", north.http));
+    assert!(status("north").succeeds().stdout.starts_with("north ("));
+    status("south").fails("token");
+    office.run("status --site sites/north").fails("--http");
+    north.broker.run(&["status"], "").fails("--site");
+
+    north.broker.running.kill();
+    until("its absence", list, |listed| listed.contains("overdue"));
+    let mut backend = hub.connect("backend", Some(&office.read("clients/backend/token"))).unwrap();
+    for topic in ["north/command", "south/command", "north/command"] {
+        publish(&mut backend, topic);
+    }
+    office.run_as("backend", &hub, "fleet retire north").fails("admin");
+    office.run_as("backend", &hub, "status").fails("admin");
+    let report = office.run_as("operator", &hub, "fleet retire north").succeeds().stderr;
+    assert!(report.contains("2 durable events were") && report.contains("north/command"), "{report}");
 }

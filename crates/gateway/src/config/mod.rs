@@ -11,6 +11,7 @@ pub use listener::{CertificateName, Listener};
 pub(crate) use user::ReadRight;
 pub use user::User;
 
+use crate::token::TokenHash;
 use enroute_filter::Filter;
 use serde::{Deserialize, Deserializer};
 use std::collections::HashMap;
@@ -68,6 +69,10 @@ pub struct GatewayConfig {
     pub limits: MqttLimits,
     /// The limits of the HTTP server.
     pub http_limits: HttpLimits,
+    /// The tokens of `users` that are refused. Only the `enroute` program uses it, and it may change.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub revoked_tokens: Vec<TokenHash>,
 }
 
 /// A topic that stands for a filter, for MQTT clients that cannot send one.
@@ -194,7 +199,6 @@ fn parse(text: &str, default: SocketAddr) -> Result<SocketAddr, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::token::TokenHash;
 
     #[test]
     fn public_addresses_need_users_or_anonymous() {

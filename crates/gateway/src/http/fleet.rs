@@ -1,4 +1,4 @@
-//! `/v1/fleet`: the roster of the network's brokers. The broker checks the admin right, and the gateway refuses the
+//! `/v1/fleet`: the roster of the network's brokers. The broker checks the access rule, and the gateway refuses the
 //! users that only it knows to be restricted.
 
 use super::json;

@@ -58,6 +58,11 @@ pub(crate) struct Rejection {
 }
 
 impl Rejection {
+    /// Refuses a token that no longer belongs to a configured user.
+    pub(crate) fn unknown_token(detail: &'static str) -> Rejection {
+        Reason::UnknownToken.because(detail)
+    }
+
     pub(super) fn hint(self, hint: String) -> Rejection {
         Rejection { hint: Some(hint), ..self }
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// The size of the cache of verified invitations, which is cleared when it is full.
 const MAX_CACHED_INVITATIONS: usize = 1 << 17;
@@ -30,6 +30,7 @@ pub(crate) struct Admission {
     configured: Mutex<BTreeSet<PeerId>>,
     /// The latest revocation of each peer by each network.
     revoked: Mutex<BTreeMap<PeerId, BTreeMap<PeerId, Revoked>>>,
+    revocation_added: watch::Sender<()>,
     /// The verified invitations, by the peer that presented them.
     known: Mutex<BTreeMap<PeerId, (Bytes, Invitation)>>,
     admitted: Mutex<BTreeMap<PeerId, Admitted>>,
@@ -253,7 +254,12 @@ impl Admission {
             return None;
         }
         by_network.insert(network, Revoked { at, line: line.trim().to_owned() });
+        self.revocation_added.send_replace(());
         Some(peer)
+    }
+
+    pub(crate) fn watch_revocations(&self) -> watch::Receiver<()> {
+        self.revocation_added.subscribe()
     }
 
     /// All signed revocations, in an order that is the same at every broker.

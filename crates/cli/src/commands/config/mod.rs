@@ -251,6 +251,10 @@ pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Con
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
+    #[cfg(feature = "gateway")]
+    if file.is_some() {
+        configuration.gateway.read_client_tokens(directory)?;
+    }
     configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
     configuration.replicas.file = configuration.replicas.file.map(|file| directory.join(file));
     if paths.data_dir_relative_to == Base::File {

@@ -1,19 +1,22 @@
 //! The gateway's options, configuration and lifecycle in `enroute run`.
 
+pub(crate) mod client_tokens;
 #[cfg(feature = "replicas")]
 pub(crate) mod standby;
 
 use crate::failure::{Context, Failure};
 use crate::output::tell;
 use clap::Args;
+use client_tokens::ClientTokens;
 use enroute_gateway::{Behalf, Gateway, GatewayConfig, GatewayError, Listener, parse_address, parse_mqtt_address};
 use enroute_node::Node;
 use enroute_session::{Client, ClientError, Options};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 #[derive(Args)]
 pub(crate) struct GatewayOptions {
@@ -35,6 +38,8 @@ const DEFAULT_MQTT: &str = "127.0.0.1:1883";
 #[serde(default)]
 pub(crate) struct Config {
     pub(crate) gateway: GatewayConfig,
+    #[serde(skip)]
+    tokens: ClientTokens,
 }
 
 impl Config {
@@ -66,6 +71,20 @@ impl Config {
         for file in self.gateway.paths_mut() {
             *file = directory.join(&*file);
         }
+    }
+
+    /// Applies the tokens of a fleet's clients, if the configuration file's directory has them.
+    pub(crate) fn read_client_tokens(&mut self, directory: &Path) -> Result<(), Failure> {
+        self.tokens = ClientTokens::read(directory)?.unwrap_or_default();
+        self.tokens.add_replacements(&mut self.gateway.users);
+        Ok(())
+    }
+
+    /// The gateway's settings, with the tokens that this node knows to be revoked.
+    fn for_node(&self, node: &Node) -> GatewayConfig {
+        let mut config = self.gateway.clone();
+        config.revoked_tokens = self.tokens.revoked_at(node);
+        config
     }
 
     /// Fails if the gateway would not start, and warns if its certificate has expired or soon will.
@@ -132,7 +151,8 @@ impl Config {
             return Ok(Running(None));
         }
         let secure = self.scheme_suffix();
-        Running::new(Gateway::start(self.gateway, connector(node)).await, node, secure)
+        let started = Gateway::start(self.for_node(node), connector(node)).await;
+        Running::new(started, node, secure, Arc::new(Mutex::new(self.tokens)))
     }
 
     fn scheme_suffix(&self) -> &'static str {
@@ -167,22 +187,49 @@ fn describe_without_values(error: &toml::de::Error, text: &str) -> String {
     format!("line {line}, column {column}: {message}")
 }
 
-/// The gateway, if enabled, and the suffix of its URL schemes ("s" with TLS).
-pub(crate) struct Running(Option<(Gateway, &'static str)>);
+/// The gateway, if it is enabled.
+pub(crate) struct Running(Option<Arc<Enabled>>);
+
+struct Enabled {
+    gateway: Gateway,
+    /// The suffix of its URL schemes, which is "s" with TLS.
+    secure: &'static str,
+    node: Arc<Node>,
+    /// Locked during a reload, so that the new users miss no revocation.
+    tokens: Arc<Mutex<ClientTokens>>,
+}
+
+/// Ends the token of each client that the network revokes, for as long as the gateway exists.
+async fn enforce_revocations(enabled: Weak<Enabled>, mut changes: tokio::sync::watch::Receiver<()>) {
+    // A revocation may have arrived while the gateway was starting.
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let Some(enabled) = enabled.upgrade() else { return };
+        let revoked = enabled.tokens.lock().revoked_at(&enabled.node);
+        enabled.gateway.revoke_tokens(&revoked);
+    }
+}
 
 impl Running {
-    fn new(started: Result<Gateway, GatewayError>, node: &Node, secure: &'static str) -> Result<Running, Failure> {
+    fn new(
+        started: Result<Gateway, GatewayError>,
+        node: &Arc<Node>,
+        secure: &'static str,
+        tokens: Arc<Mutex<ClientTokens>>,
+    ) -> Result<Running, Failure> {
         let gateway = started.context("cannot start the gateway")?;
         if let Some(devices) = gateway.devices() {
             node.report_devices(devices);
         }
         node.report_gateway_problems(gateway.problem_source());
-        Ok(Running(Some((gateway, secure))))
+        let enabled = Arc::new(Enabled { gateway, secure, node: Arc::clone(node), tokens });
+        tokio::spawn(enforce_revocations(Arc::downgrade(&enabled), node.watch_revocations()));
+        Ok(Running(Some(enabled)))
     }
 
     /// Returns the lines that announce the gateway's addresses on standard output.
     pub(crate) fn announcements(&self) -> Vec<String> {
-        let Some((gateway, secure)) = &self.0 else { return Vec::new() };
+        let Some(Enabled { gateway, secure, .. }) = self.0.as_deref() else { return Vec::new() };
         let http = gateway.http_address().map(|address| format!("gateway http{secure}://{address}"));
         let mqtt = gateway.mqtt_address().map(|address| format!("gateway mqtt{secure}://{address}"));
         let listeners = gateway.listeners().iter().map(|(scheme, address)| format!("gateway {scheme}://{address}"));
@@ -191,22 +238,25 @@ impl Running {
 
     /// Applies the settings that can change without a restart. On an error, nothing changes.
     pub(crate) fn reload(&self, config: &Config) -> Result<(), String> {
-        let Some((gateway, _)) = &self.0 else { return Ok(()) };
-        gateway.reload(&config.gateway).map_err(|error| error.to_string())
+        let Some(Enabled { gateway, node, tokens, .. }) = self.0.as_deref() else { return Ok(()) };
+        let mut tokens = tokens.lock();
+        gateway.reload(&config.for_node(node)).map_err(|error| error.to_string())?;
+        *tokens = config.tokens.clone();
+        Ok(())
     }
 
     pub(crate) fn certificate_warning(&self) -> Option<String> {
-        self.0.as_ref()?.0.certificate_warning()
+        self.0.as_ref()?.gateway.certificate_warning()
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
-        self.0.as_ref().is_some_and(|(gateway, secure)| {
+        self.0.as_deref().is_some_and(|Enabled { gateway, secure, .. }| {
             !secure.is_empty() || gateway.listeners().iter().any(|(scheme, _)| matches!(*scheme, "mqtts" | "wss"))
         })
     }
 
     pub(crate) async fn shutdown(&self) {
-        if let Some((gateway, _)) = &self.0 {
+        if let Some(Enabled { gateway, .. }) = self.0.as_deref() {
             gateway.shutdown().await;
         }
     }

@@ -1,11 +1,12 @@
 //! The gateway of a replica. The proxy owns its ports for the whole process, and they lead to the leader's gateway.
 
-use super::{Config, Running, connector};
+use super::{ClientTokens, Config, Running, connector};
 use crate::failure::{Context, Failure};
 use enroute_gateway::{Accepted, Endpoint, GatewayConfig, StandbyGateway};
 use enroute_node::{Multiaddr, Node};
 use enroute_replicas::{GatewayPort, Incoming, Proxy, Replica};
 use futures::{FutureExt, StreamExt, future, stream};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -13,6 +14,8 @@ pub(crate) struct Standby {
     /// `None` if neither HTTP nor MQTT is served.
     gateway: Option<StandbyGateway>,
     secure: &'static str,
+    /// Shared with the running gateway, whose reloads also hold for its successors.
+    tokens: Arc<Mutex<ClientTokens>>,
 }
 
 impl Standby {
@@ -22,6 +25,7 @@ impl Standby {
         Ok(Standby {
             gateway: gateway.transpose().context("cannot start the gateway")?,
             secure: config.scheme_suffix(),
+            tokens: Arc::new(Mutex::new(config.tokens.clone())),
         })
     }
 
@@ -47,7 +51,9 @@ impl Standby {
 
     pub(crate) fn reload(&self, config: &Config) -> Result<(), String> {
         let Some(gateway) = &self.gateway else { return Ok(()) };
-        gateway.reload(&config.gateway).map_err(|error| error.to_string())
+        gateway.reload(&config.gateway).map_err(|error| error.to_string())?;
+        *self.tokens.lock() = config.tokens.clone();
+        Ok(())
     }
 
     /// Starts the gateway for one tenure as the leader.
@@ -57,8 +63,9 @@ impl Standby {
         mut incoming: mpsc::Receiver<Incoming>,
     ) -> Result<Running, Failure> {
         let Some(gateway) = &self.gateway else { return Ok(Running(None)) };
+        gateway.revoke_tokens(&self.tokens.lock().revoked_at(node));
         let connections = stream::poll_fn(move |cx| incoming.poll_recv(cx)).map(accepted).boxed();
-        Running::new(gateway.start(connections, connector(node)).await, node, self.secure)
+        Running::new(gateway.start(connections, connector(node)).await, node, self.secure, Arc::clone(&self.tokens))
     }
 }
 

@@ -11,7 +11,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 pub(super) const INVITATIONS: &str = "invitations";
-const REVOCATIONS: &str = "revocations";
+pub(crate) const REVOCATIONS: &str = "revocations";
 
 /// The latest invitation of a peer.
 pub(crate) struct Issued {

@@ -8,6 +8,7 @@ use crate::output::{Output, tell};
 use crate::table::printable;
 use clap::Args;
 use enroute_node::{Invitation, Keypair};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 const DAY: u64 = 86_400;
@@ -29,11 +30,20 @@ pub(crate) struct RenewOptions {
     key: NetworkKey,
 }
 
+impl RenewOptions {
+    fn selects(&self, issued: &Issued) -> bool {
+        self.names.is_empty() || self.names.iter().any(|name| is_named(issued, name))
+    }
+}
+
 pub(super) fn run(options: &RenewOptions, output: &mut Output) -> Result<(), Failure> {
     let key = options.key.read()?;
     let (revoked, valid): (Vec<_>, Vec<_>) =
         records::invitations(&options.key.dir)?.into_iter().partition(|issued| issued.is_revoked);
-    for issued in &revoked {
+    // The name of a revoked member may have passed to its replacement.
+    let current: BTreeSet<&String> = valid.iter().filter_map(|issued| issued.name.as_ref()).collect();
+    let is_replaced = |issued: &Issued| issued.name.as_ref().is_some_and(|name| current.contains(name));
+    for issued in revoked.iter().filter(|issued| options.selects(issued) && !is_replaced(issued)) {
         tell(format_args!("skipping {}, which is revoked", label(issued)));
     }
     if valid.is_empty() {
@@ -51,7 +61,7 @@ pub(super) fn run(options: &RenewOptions, output: &mut Output) -> Result<(), Fai
     let (mut lines, mut renewed) = (Vec::new(), Vec::new());
     for issued in &valid {
         check(issued, now, &key)?;
-        let is_chosen = options.names.is_empty() || options.names.iter().any(|name| is_named(issued, name));
+        let is_chosen = options.selects(issued);
         let invitation =
             if is_chosen { renew(&issued.invitation, options.days, now) } else { issued.invitation.clone() };
         if invitation.until < now + WARNING_DAYS * DAY {

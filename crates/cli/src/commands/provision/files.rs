@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 #[derive(Default)]
 pub(super) struct NewFiles {
     files: Vec<PathBuf>,
+    /// Those of the files that replace another, each with its final path.
+    updates: Vec<(PathBuf, PathBuf)>,
     directories: Vec<PathBuf>,
     /// The missing parents of those directories, outermost first. Another command may have written there meanwhile.
     parents: Vec<PathBuf>,
@@ -41,6 +43,14 @@ impl NewFiles {
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
     }
 
+    /// Writes a file that may exist. It takes the place of the old one in [`NewFiles::keep`].
+    pub(super) fn update(&mut self, path: &Path, text: &str) -> Result<(), Failure> {
+        let partial = path.with_extension(format!("partial-{}", std::process::id()));
+        self.file(&partial, text)?;
+        self.updates.push((partial, path.to_owned()));
+        Ok(())
+    }
+
     /// Creates a directory with a new key.
     pub(super) fn key(&mut self, directory: &Path) -> Result<Keypair, Failure> {
         self.directory(directory)?;
@@ -59,10 +69,14 @@ impl NewFiles {
         Ok(TokenHash::of(&token))
     }
 
-    pub(super) fn keep(mut self) {
+    pub(super) fn keep(mut self) -> Result<(), Failure> {
+        for (partial, path) in &self.updates {
+            fs::rename(partial, path).map_err(|error| cannot_create(path, &error))?;
+        }
         for paths in [&mut self.files, &mut self.directories, &mut self.parents] {
             paths.clear();
         }
+        Ok(())
     }
 }
 

@@ -1,27 +1,30 @@
-//! `enroute fleet init`: the network key, the hubs and the first two clients.
+//! `enroute fleet init` and `enroute fleet add-hub`: the network key and the hubs.
 
 use super::files::{NewFiles, check_absent};
 use super::{
-    CONFIG_FILE, DATA_DIR, FLEET_FILE, Fleet, LocalAddresses, Member, SITES_TEAM, print_members, record, subdirectory,
+    CONFIG_FILE, DATA_DIR, FLEET_FILE, Fleet, LocalAddresses, Member, SITES_TEAM, Writer, clients, subdirectory,
 };
 use crate::clock::unix_seconds;
-use crate::commands::network::{NetworkKey, load_or_create_key};
-use crate::connection::IDENTITY_INVITATION;
+use crate::commands::gateway::client_tokens::{ClientTokens, TOKENS_FILE};
+use crate::commands::network::{NetworkKey, load_or_create_key, records};
 use crate::failure::Failure;
+use crate::input::read_text;
 use crate::output::tell;
 use crate::values;
 use clap::Args;
-use enroute_gateway::TokenHash;
-use enroute_node::{Invitation, Invited, Keypair};
+use enroute_node::{Invitation, Invited};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The address at which the sites reach each hub, as HOST:PORT, in failover order
+    /// The public address of each hub, as HOST:PORT. Without --host, the sites dial these in order
     #[arg(value_name = "HUB", required = true, value_parser = HubAddress::parse)]
     hubs: Vec<HubAddress>,
+    /// Let the sites dial this host name, which resolves to all hubs, so that hubs can be added and removed later
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    host: Option<String>,
     /// Days until the invitations of the hubs and clients expire
     #[arg(long, value_name = "N", default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
@@ -30,6 +33,30 @@ pub(crate) struct Options {
     output: Option<PathBuf>,
     #[command(flatten)]
     key: NetworkKey,
+}
+
+#[derive(Args)]
+pub(crate) struct AddOptions {
+    /// The public address of the new hub, as HOST:PORT
+    #[arg(value_name = "HUB", value_parser = HubAddress::parse)]
+    hub: HubAddress,
+    /// Let new sites dial this host name, which resolves to all hubs [default: the one that the fleet has]
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    host: Option<String>,
+    /// Days until the invitation expires
+    #[arg(long, value_name = "N", default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    days: u32,
+    /// Write below `hubs` in this directory [default: the working directory]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    key: NetworkKey,
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    let host = HubAddress::parse(&format!("{text}:1")).ok().map(|address| address.host);
+    host.filter(|host| host.parse::<IpAddr>().is_err())
+        .ok_or_else(|| "expected a host name without a port, such as hubs.example.org".to_owned())
 }
 
 /// The public address of a hub.
@@ -88,40 +115,55 @@ impl fmt::Display for HubAddress {
     }
 }
 
-/// The hashes of the tokens with which the two clients use a hub's gateway.
-struct Tokens {
-    operator: TokenHash,
-    backend: TokenHash,
+impl Fleet {
+    /// Adds a hub. `host` becomes the name of all hubs.
+    fn add_hub(&mut self, hub: &HubAddress, host: Option<&str>) -> Result<(), Failure> {
+        let others = parse_all(self.hub_addresses());
+        if others.contains(hub) {
+            return Err(Failure::usage(format!("two hubs have the address {hub}")));
+        }
+        if let Some(host) = host {
+            self.addresses = Some(self.hub_addresses().to_vec());
+            self.hubs = vec![format!("{host}:{}", hub.port)];
+        }
+        if let Some(other) = others.iter().find(|other| self.addresses.is_some() && other.port != hub.port) {
+            return Err(Failure::usage(format!("{other} and {hub} share a host name, so they need the same port")));
+        }
+        self.addresses.as_mut().unwrap_or(&mut self.hubs).push(hub.to_string());
+        Ok(())
+    }
 }
 
-/// The state of one run of the command.
-struct Writer<'a> {
-    options: &'a Options,
-    key: Keypair,
-    files: NewFiles,
-    members: Vec<Member>,
+/// Omits the addresses of reverse proxies.
+fn parse_all(addresses: &[String]) -> Vec<HubAddress> {
+    addresses.iter().filter_map(|address| HubAddress::parse(address).ok()).collect()
 }
 
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let key_dir = options.key.dir();
-    let [hubs, clients] = ["hubs", "clients"].map(|kind| subdirectory(options.output.as_deref(), kind));
-    check(options)?;
-    [&hubs, &clients].into_iter().try_for_each(|directory| check_absent(directory))?;
+    let [hubs_dir, clients_dir] = ["hubs", "clients"].map(|kind| subdirectory(options.output.as_deref(), kind));
+    let mut fleet = Fleet::default();
+    options.hubs.iter().try_for_each(|hub| fleet.add_hub(hub, options.host.as_deref()))?;
+    if key_dir.join(FLEET_FILE).exists() {
+        return Err(Failure::new(format!("{} already has a fleet, so nothing was written", key_dir.display()))
+            .hint("extend it with `enroute fleet add` or `add-hub`, or choose another directory with --network-key"));
+    }
+    [&hubs_dir, &clients_dir].into_iter().try_for_each(|directory| check_absent(directory))?;
 
     let mut files = NewFiles::default();
     let key = if key_dir.exists() { load_or_create_key(key_dir)? } else { files.key(key_dir)? };
-    let fleet = Fleet { hubs: options.hubs.iter().map(HubAddress::to_string).collect() };
     files.file(&key_dir.join(FLEET_FILE), &fleet.text())?;
-    let mut writer = Writer { options, key, files, members: Vec::new() };
-    let tokens =
-        Tokens { operator: writer.client("operator", &clients)?, backend: writer.client("backend", &clients)? };
-    for (number, address) in (1..).zip(&options.hubs) {
-        writer.hub(&format!("hub-{number}"), address, &tokens, &hubs)?;
+    let mut writer = Writer { key, days: options.days, files, members: Vec::new() };
+    let mut tokens = ClientTokens::default();
+    for name in clients::NAMES {
+        tokens.clients.push(writer.client(name, &clients_dir)?);
     }
-    record(&writer.members, key_dir)?;
-    writer.files.keep();
+    writer.files.update(&key_dir.join(TOKENS_FILE), &tokens.to_string())?;
+    for (number, address) in (1..).zip(&options.hubs) {
+        writer.hub(&format!("hub-{number}"), address, &fleet, &tokens, &hubs_dir)?;
+    }
+    writer.finish(key_dir)?;
 
-    print_members(&writer.members)?;
     tell(format_args!(
         "the network key is in {}. It admits brokers: back it up and keep it offline",
         key_dir.display()
@@ -130,57 +172,88 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check(options: &Options) -> Result<(), Failure> {
-    let hubs = &options.hubs;
-    if let Some((_, hub)) = hubs.iter().enumerate().find(|(index, hub)| hubs[..*index].contains(hub)) {
-        return Err(Failure::usage(format!("two hubs have the address {hub}")));
+pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
+    let (key_dir, output) = (options.key.dir(), options.output.as_deref());
+    let mut fleet = Fleet::read(key_dir)?;
+    let dialled = fleet.hubs.clone();
+    fleet.add_hub(&options.hub, options.host.as_deref()).map_err(|failure| {
+        failure.hint(format!("if the other hub is gone, remove it from {}", key_dir.join(FLEET_FILE).display()))
+    })?;
+    let (name, parent) = (next_name(key_dir)?, subdirectory(output, "hubs"));
+    let tokens = clients::known_tokens(key_dir, output)?;
+
+    let mut writer =
+        Writer { key: options.key.read()?, days: options.days, files: NewFiles::default(), members: Vec::new() };
+    writer.hub(&name, &options.hub, &fleet, &tokens, &parent)?;
+    // The hub must refuse revoked members even before its first link. It reads neither comments nor an empty file.
+    let record = key_dir.join(records::REVOCATIONS);
+    let text = if record.exists() { read_text(&record)? } else { String::new() };
+    let lines = text.lines().map(str::trim).filter(|line| enroute_node::read_revocation(line).is_some());
+    let revocations: String = lines.flat_map(|line| [line, "\n"]).collect();
+    if !revocations.is_empty() {
+        writer.files.file(&parent.join(&name).join(DATA_DIR).join(records::REVOCATIONS), &revocations)?;
     }
-    if options.key.dir().join(FLEET_FILE).exists() {
-        return Err(Failure::new(format!(
-            "{} already has a fleet, so nothing was written",
-            options.key.dir().display()
-        ))
-        .hint("add sites with `enroute fleet add`, or choose another directory with --network-key"));
+    writer.files.update(&key_dir.join(TOKENS_FILE), &tokens.to_string())?;
+    writer.files.update(&key_dir.join(FLEET_FILE), &fleet.text())?;
+    writer.finish(key_dir)?;
+
+    tell(format_args!("copy the hub's directory to its machine, and run `enroute run --config DIR/{CONFIG_FILE}`"));
+    let (is_unchanged, dialled) = (dialled == fleet.hubs, dialled.join(", "));
+    if is_unchanged {
+        tell(format_args!("then add its IP address to the host name that the sites dial, {dialled}"));
+    } else {
+        tell(format_args!(
+            "warning: existing sites dial only {dialled}. They find the new hub if one of these is a host name with \
+             its port, and you add its IP address to that name. Otherwise change their setting `leaf`"
+        ));
     }
     Ok(())
 }
 
-impl Writer<'_> {
-    /// Writes a client whose team has the same name, and returns the hash of its token.
-    fn client(&mut self, name: &str, parent: &Path) -> Result<TokenHash, Failure> {
-        let directory = parent.join(name);
-        let peer = self.files.identity(&directory)?;
-        let mut invitation = Invitation::new(&self.key, peer, Invited::Client, unix_seconds(), self.options.days);
-        invitation.team = Some(name.to_owned());
-        let member = Member::invite(name, directory, &invitation, &self.key)?;
-        self.files.file(&member.directory.join(IDENTITY_INVITATION), &format!("{}\n", member.invitation))?;
-        let token = self.files.token(&member.directory.join("token"))?;
-        self.members.push(member);
-        Ok(token)
-    }
+/// The name after those of all hubs so far, including revoked ones.
+fn next_name(key_dir: &Path) -> Result<String, Failure> {
+    let number = |name: String| name.to_lowercase().strip_prefix("hub-")?.parse::<u32>().ok();
+    let last = records::invitations(key_dir)?.into_iter().filter_map(|issued| number(issued.name?)).max();
+    Ok(format!("hub-{}", u64::from(last.unwrap_or(0)) + 1))
+}
 
-    fn hub(&mut self, name: &str, address: &HubAddress, tokens: &Tokens, parent: &Path) -> Result<(), Failure> {
+impl Writer {
+    fn hub(
+        &mut self,
+        name: &str,
+        address: &HubAddress,
+        fleet: &Fleet,
+        tokens: &ClientTokens,
+        parent: &Path,
+    ) -> Result<(), Failure> {
         let directory = parent.join(name);
         self.files.directory(&directory)?;
         let peer = self.files.identity(&directory.join(DATA_DIR))?;
-        let invitation = Invitation::new(&self.key, peer, Invited::Core, unix_seconds(), self.options.days);
+        let invitation = Invitation::new(&self.key, peer, Invited::Core, unix_seconds(), self.days);
         let member = Member::invite(name, directory, &invitation, &self.key)?;
-        let others = self.options.hubs.iter().filter(|other| *other != address);
-        let local = address.local_addresses(&self.options.hubs);
+        let own = address.to_string();
+        let others: Vec<String> = fleet.hub_addresses().iter().filter(|other| **other != own).cloned().collect();
+        let local = address.local_addresses(&parse_all(fleet.hub_addresses()));
+        let [operator_token, backend_token] = clients::NAMES.map(|user| {
+            let latest = tokens.clients.iter().rfind(|client| client.name == user).map(|client| client.token);
+            latest.ok_or_else(|| Failure::new(format!("{TOKENS_FILE} has no token for '{user}'")))
+        });
         let settings = format!(
             include_str!("hub.toml.in"),
             name = name,
             listen = address.listen(),
             address = address,
-            peers = toml::Value::from(others.map(HubAddress::to_string).collect::<Vec<_>>()),
+            peers = toml::Value::from(others),
             invitation = member.invitation,
             sites_team = SITES_TEAM,
             http = local.http,
             mqtt = local.mqtt,
-            operator_token = tokens.operator,
-            backend_token = tokens.backend,
+            tokens_file = TOKENS_FILE,
+            operator_token = operator_token?,
+            backend_token = backend_token?,
         );
         self.files.file(&member.directory.join(CONFIG_FILE), &settings)?;
+        self.files.file(&member.directory.join(TOKENS_FILE), &tokens.to_string())?;
         self.members.push(member);
         Ok(())
     }

@@ -1,11 +1,14 @@
-//! `enroute fleet init` and `enroute fleet add`: write the keys, invitations and settings of a closed fleet.
+//! The commands of `enroute fleet` that write the keys, invitations and settings of a closed fleet.
 //!
-//! Neither replaces a file, and both remove their new files again if they fail.
+//! None replaces a member's file, and all remove their new files again if they fail.
 
+mod clients;
 mod files;
 mod hubs;
 mod list;
 mod sites;
+
+pub(super) use clients::report_token;
 
 use super::network::records;
 use crate::failure::{Context, Failure};
@@ -19,7 +22,8 @@ use std::path::{Path, PathBuf};
 
 /// The file beside the network key from which `fleet add` learns the hubs.
 const FLEET_FILE: &str = "fleet.toml";
-const CONFIG_FILE: &str = "enroute.toml";
+pub(super) const CONFIG_FILE: &str = "enroute.toml";
+pub(super) const DEVICE_TOKEN_FILE: &str = "device.token";
 /// A broker's data directory, as its settings name it.
 const DATA_DIR: &str = "data";
 /// The team of all sites, which the hubs' access rules name.
@@ -31,20 +35,29 @@ pub(crate) enum ProvisionCommand {
     Init(hubs::Options),
     /// Write the directory of each new site, with its key, its settings and an invitation to its own topics
     Add(Box<sites::Options>),
+    /// Write the directory of a further hub, which joins the others and copies their archive
+    AddHub(hubs::AddOptions),
+    /// Write a new key, invitation and token for the operator or the backend, after `network revoke` of the old ones
+    ReplaceClient(clients::Options),
 }
 
 pub(crate) fn run(command: &ProvisionCommand) -> Result<(), Failure> {
     match command {
         ProvisionCommand::Init(options) => hubs::run(options),
         ProvisionCommand::Add(options) => sites::run(options),
+        ProvisionCommand::AddHub(options) => hubs::add(options),
+        ProvisionCommand::ReplaceClient(options) => clients::replace(options),
     }
 }
 
 /// The contents of [`FLEET_FILE`].
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fleet {
+    /// The addresses that the sites dial.
     hubs: Vec<String>,
+    /// The address of each hub, if the sites dial one host name for all. Release 0.1.4 refuses this field.
+    addresses: Option<Vec<String>>,
 }
 
 impl Fleet {
@@ -59,15 +72,23 @@ impl Fleet {
         if fleet.hubs.is_empty() {
             return Err(invalid().showing("`hubs` is empty"));
         }
-        for hub in &fleet.hubs {
+        for hub in fleet.hubs.iter().chain(fleet.addresses.iter().flatten()) {
             parse_address(hub).map_err(|error| invalid().because(&error))?;
         }
         Ok(fleet)
     }
 
+    /// The addresses at which the hubs reach each other.
+    fn hub_addresses(&self) -> &[String] {
+        self.addresses.as_deref().unwrap_or(&self.hubs)
+    }
+
     fn text(&self) -> String {
         let comment = "# The hubs that `enroute fleet add` gives to each new site, in failover order.";
-        format!("{comment}\nhubs = {}\n", toml::Value::from(self.hubs.clone()))
+        let hubs = format!("{comment}\nhubs = {}\n", toml::Value::from(self.hubs.clone()));
+        let Some(addresses) = self.addresses.clone() else { return hubs };
+        let comment = "# The address of each hub, which `enroute fleet add-hub` gives to a new one.";
+        format!("{hubs}\n{comment}\naddresses = {}\n", toml::Value::from(addresses))
     }
 }
 
@@ -98,6 +119,24 @@ impl Member {
     fn invite(name: &str, directory: PathBuf, invitation: &Invitation, key: &Keypair) -> Result<Member, Failure> {
         let line = invitation.sign(key).map_err(|reason| Failure::new(format!("cannot invite '{name}': {reason}")))?;
         Ok(Member { name: name.to_owned(), directory, peer: invitation.peer, invitation: line })
+    }
+}
+
+/// The files and the members that one command creates.
+struct Writer {
+    key: Keypair,
+    /// The days until the invitations expire.
+    days: u32,
+    files: files::NewFiles,
+    members: Vec<Member>,
+}
+
+impl Writer {
+    /// Records the members, keeps their files, and lists them.
+    fn finish(self, key_dir: &Path) -> Result<(), Failure> {
+        record(&self.members, key_dir)?;
+        self.files.keep()?;
+        print_members(&self.members)
     }
 }
 

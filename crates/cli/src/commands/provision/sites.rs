@@ -3,7 +3,10 @@
 use super::files::{NewFiles, check_absent};
 use super::hubs::HubAddress;
 use super::list::{self, Site};
-use super::{CONFIG_FILE, DATA_DIR, Fleet, LocalAddresses, Member, SITES_TEAM, print_members, record, subdirectory};
+use super::{
+    CONFIG_FILE, DATA_DIR, DEVICE_TOKEN_FILE, Fleet, LocalAddresses, Member, SITES_TEAM, print_members, record,
+    subdirectory,
+};
 use crate::clock::unix_seconds;
 use crate::commands::network::{NetworkKey, records};
 use crate::failure::Failure;
@@ -23,7 +26,6 @@ use std::path::{Path, PathBuf};
 const OWN_TOPICS: &str = "topic.l1 = :site";
 const MIN_MEMORY_MIB: u64 = 32;
 const MIN_DISK_MIB: u64 = 8;
-const TOKEN_FILE: &str = "device.token";
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -83,7 +85,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let members = sites.iter().map(|site| options.write(site, parent.join(&site.name), &fleet, &key, &mut files));
     let members = members.collect::<Result<Vec<_>, _>>()?;
     record(&members, options.key.dir())?;
-    files.keep();
+    files.keep()?;
 
     print_members(&members)?;
     tell(format_args!("copy each site's directory to its device, and run `enroute run --config DIR/{CONFIG_FILE}`"));
@@ -138,7 +140,8 @@ impl Options {
         let member = Member::invite(&site.name, directory, &invitation, key)?;
 
         // A site whose hub is on loopback shares that hub's machine.
-        let is_trial = fleet.hubs.iter().any(|hub| HubAddress::parse(hub).is_ok_and(|hub| hub.is_loopback()));
+        let is_trial =
+            fleet.hub_addresses().iter().any(|hub| HubAddress::parse(hub).is_ok_and(|hub| hub.is_loopback()));
         let local = if is_trial { LocalAddresses::ANY_PORT } else { LocalAddresses::USUAL };
         let settings = format!(
             include_str!("site.toml.in"),
@@ -153,8 +156,8 @@ impl Options {
             // The rest is for the reserve, the next segment, the summaries and the file system itself.
             retention_size = self.disk.map_or_else(|| "1 GiB".to_owned(), |mib| format!("{} MiB", mib * 5 / 8)),
             memory_limit = self.memory.map(|mib| format!("\nmemory_limit = \"{mib} MiB\"\n")).unwrap_or_default(),
-            token_file = TOKEN_FILE,
-            token = files.token(&member.directory.join(TOKEN_FILE))?,
+            token_file = DEVICE_TOKEN_FILE,
+            token = files.token(&member.directory.join(DEVICE_TOKEN_FILE))?,
         );
         files.file(&member.directory.join(CONFIG_FILE), &settings)?;
         Ok(member)

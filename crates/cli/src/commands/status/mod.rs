@@ -5,6 +5,8 @@ mod health;
 mod names;
 mod replicas;
 mod resources;
+#[cfg(feature = "gateway")]
+mod site;
 mod summary;
 mod tables;
 
@@ -29,6 +31,9 @@ const SUMMARY_ROWS: usize = 10;
 pub(crate) struct Options {
     #[command(flatten)]
     broker: BrokerOption,
+    #[cfg(feature = "gateway")]
+    #[command(flatten)]
+    site: site::SiteOptions,
     /// Also show routes, filter statistics, diagnostic counters and every row of each table
     #[arg(long, conflicts_with = "json")]
     details: bool,
@@ -44,6 +49,10 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+    #[cfg(feature = "gateway")]
+    if let Some(json) = options.site.status_json(&options.broker)? {
+        return print(&json, options);
+    }
     current_thread(async {
         let client = options.broker.connect().await?;
         if let Some(search) = &options.devices {
@@ -53,22 +62,26 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         }
         let json = client.status_json().await.map_err(no_status)?;
         client.close().await;
-        let report = StatusReport::from_json(&json).map_err(no_status)?;
-        let mut output = Output::new();
-        let printed = match (options.json, &report.extension) {
-            // A newer broker may report members that this program does not know.
-            (true, Some(_)) => output.line(json),
-            // An older broker does not report its health.
-            (true, None) => output.json(&report),
-            (false, _) => output.line(render(&report, options.details)),
-        };
-        let printed = printed.and_then(|()| output.flush());
-        // This comes first, because a closed pipe counts as success.
-        if options.check && !report.health.is_healthy() {
-            return Err(Failure::new("the broker is degraded"));
-        }
-        printed
+        print(&json, options)
     })
+}
+
+fn print(json: &str, options: &Options) -> Result<(), Failure> {
+    let report = StatusReport::from_json(json).map_err(no_status)?;
+    let mut output = Output::new();
+    let printed = match (options.json, &report.extension) {
+        // A newer broker may report members that this program does not know.
+        (true, Some(_)) => output.line(json),
+        // An older broker does not report its health.
+        (true, None) => output.json(&report),
+        (false, _) => output.line(render(&report, options.details)),
+    };
+    let printed = printed.and_then(|()| output.flush());
+    // This comes first, because a closed pipe counts as success.
+    if options.check && !report.health.is_healthy() {
+        return Err(Failure::new("the broker is degraded"));
+    }
+    printed
 }
 
 /// The failure of a status request.

@@ -172,6 +172,11 @@ impl Permit {
         self.admin().is_ok() && !self.is_bounded
     }
 
+    /// Whether the client may read every event and owns every name, as the backend of a fleet does.
+    pub(crate) fn reads_and_owns_all(&self) -> bool {
+        !self.is_bounded && self.readable().is_none() && self.owned_names().any(|pattern| pattern == "*")
+    }
+
     /// The name patterns that the client's rule claims with `owns`.
     pub fn owned_names(&self) -> impl Iterator<Item = &str> {
         self.rule.iter().flat_map(|rule| rule.owns.iter().map(|pattern| pattern.as_str()))

@@ -1,0 +1,80 @@
+//! `enroute status --site`: asks a site's gateway, because the site's only credential for clients is its token.
+
+use crate::commands::gateway;
+use crate::commands::provision::{CONFIG_FILE, DEVICE_TOKEN_FILE};
+use crate::connection::BrokerOption;
+use crate::failure::{Context, Failure};
+use crate::input::read_text;
+use crate::table::printable;
+use clap::Args;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Longer than the gateway's own wait for the status.
+const TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+
+#[derive(Args)]
+pub(super) struct SiteOptions {
+    /// Ask the site that runs on this machine from this directory of `enroute fleet add`, with its own token
+    #[arg(long, value_name = "DIR", conflicts_with = "devices")]
+    site: Option<PathBuf>,
+    /// The HTTP address of that site [default: the one in its settings]
+    #[arg(long, value_name = "ADDRESS", requires = "site", conflicts_with = "devices", value_parser = enroute_gateway::parse_address)]
+    http: Option<SocketAddr>,
+}
+
+impl SiteOptions {
+    /// Returns the status as JSON, or `None` without `--site`.
+    pub(super) fn status_json(&self, broker: &BrokerOption) -> Result<Option<String>, Failure> {
+        let Some(directory) = &self.site else { return Ok(None) };
+        if broker.is_given() {
+            return Err(Failure::usage("--site and --broker both select a broker: pass only one"));
+        }
+        let file = directory.join(DEVICE_TOKEN_FILE);
+        let (token, address) = (read_text(&file)?, self.address(directory)?);
+        if !token.trim().bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Failure::new(format!("{} does not contain a token", file.display())));
+        }
+        let response = get_status(address, token.trim()).context(format!("cannot reach the site at {address}"))?;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+        if head.split(' ').nth(1) == Some("200") {
+            return Ok(Some(body.trim_end().to_owned()));
+        }
+        let problem: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+        let reason = problem["detail"].as_str().or(head.lines().next()).unwrap_or("the response is not HTTP");
+        Err(Failure::new(format!("cannot get the status from {address}: {}", printable(reason)))
+            .hint(format!("check that the broker there runs from {}", directory.display())))
+    }
+
+    fn address(&self, directory: &Path) -> Result<SocketAddr, Failure> {
+        let file = directory.join(CONFIG_FILE);
+        let invalid = |error: String| Failure::new(format!("in {}", file.display())).showing(error);
+        let settings = gateway::Config::read(&read_text(&file)?).map_err(invalid)?.gateway;
+        if settings.certificate.is_some() {
+            return Err(Failure::new("the site's gateway uses TLS, which --site does not support")
+                .hint(format!("request /status with curl, and the token in {DEVICE_TOKEN_FILE}")));
+        }
+        let mut address = self.http.or(settings.http).filter(|address| address.port() != 0).ok_or_else(|| {
+            Failure::new(format!("{} sets no fixed port for HTTP", file.display()))
+                .hint("pass the address that the site printed at its start to --http")
+        })?;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        Ok(address)
+    }
+}
+
+/// With HTTP/1.0, the response has no chunks, and ends with the connection.
+fn get_status(address: SocketAddr, token: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let request = format!("GET /status HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut response = String::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response)?;
+    Ok(response)
+}
