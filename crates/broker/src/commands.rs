@@ -6,7 +6,7 @@ use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent, traced};
-use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
+use crate::{ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
 
@@ -159,6 +159,7 @@ impl Broker {
         status.problems.extend(self.sessions.problems(self.net.cx.now));
         self.streams.add_fleet_status(&mut status, &self.net);
         self.streams.durables.retained.add_retained_status(&mut status, &self.streams.journal, &self.net.cx);
+        self.streams.name_brokers_in_problems(&mut status, &self.net);
         status
     }
 
@@ -172,22 +173,20 @@ impl Broker {
         let mut here = Tracer::new(event, 0);
         let mut tracer = Tracer::new(event, brokers);
         let slots = local.clients.index.matches(event);
-        let links = net.interest.leaves.matcher.links(event).into_iter().collect();
         let replays = streams.client_replays().filter(|(_, _, filter)| filter.matches(event));
         let subscriptions = here.subscriptions(
             local.clients.subscriptions_at(&slots).into_iter().map(traced).chain(replays),
             streams.client_replays().chain(local.clients.all_subscriptions().map(traced)),
         );
-        let matching = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: net.router.has_event_in_scope(event, &net.cx)
                 && net.interest.view_is_complete_for(event, &net.router, &net.cx),
             subscriptions,
-            durable: streams.durables.matching_durable_names(event),
+            durable: streams.durables.trace(event, &streams.journal, &net.cx),
             groups: local.groups.matching_group_names(event, net),
-            brokers: trace_brokers(&matching, &mut tracer, net),
-            leaves: trace_leaves(&links, &mut tracer, net),
-            parent: trace_parent(&matching, &mut tracer, net),
+            brokers: trace_brokers(&mut tracer, net),
+            leaves: trace_leaves(&mut tracer, net),
+            parent: trace_parent(&mut tracer, net),
         }
     }
 }

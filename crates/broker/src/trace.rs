@@ -1,13 +1,17 @@
 //! Explains where an event would go, and why other filters reject it. Tracing sends and counts nothing.
+//!
+//! The recipients come from the functions that forwarding calls. This module only finds the filters that explain them.
 
 use crate::common::TestRestorer;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::reserved::PARENT;
+use crate::envelope::reserved::attribute::ENROUTE_PREFIX;
 use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
-use crate::{BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
+use crate::{Bound, BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
+use enroute_protocol::diagnostics::is_internal_filter;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -19,36 +23,35 @@ const MAX_NEAR_MISSES: usize = 10;
 /// The maximum numbers of matching subscriptions and of brokers in a trace.
 const MAX_LISTED: usize = 10_000;
 
-pub(super) fn trace_brokers(matching: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_brokers(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<BrokerTrace> {
+    let recipients: BTreeSet<_> = net.interest.interested(tracer.event).iter().map(|owner| BrokerId(owner.0)).collect();
+    let net = &*net;
     let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(MAX_LISTED);
     let trace = |id: BrokerId| {
         let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
-        let verdict = match net.interest.bounds().of(id).filter(|bound| !bound.may_get(tracer.event)) {
-            Some(bound) => tracer.broker(false, bound.subscribe.conjunctions().iter().cloned()),
-            None => tracer.broker(matching.contains(&id), filters),
-        };
+        let verdict = tracer.bounded(recipients.contains(&id), net.interest.bounds().of(id), filters);
         BrokerTrace { id: id.to_string(), path: net.router.path_to(id, &net.cx), verdict }
     };
     others.map(trace).collect()
 }
 
-pub(super) fn trace_leaves(matching: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_leaves(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<BrokerTrace> {
+    let recipients: BTreeSet<_> = net.interest.leaves.recipients(tracer.event).into_iter().collect();
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
-        let verdict = tracer.broker(matching.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
+        let filters = filters.iter().map(|(filter, _)| filter.or_always());
+        let verdict = tracer.bounded(recipients.contains(&link), net.interest.leaves.bound_on(link), filters);
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
     };
     net.interest.leaves.interests().take(MAX_LISTED).map(trace).collect()
 }
 
-/// Without a lease, every event goes to the parent.
-pub(super) fn trace_parent(
-    matching: &BTreeSet<BrokerId>,
-    tracer: &mut Tracer<'_>,
-    net: &Network,
-) -> Option<BrokerTrace> {
+pub(super) fn trace_parent(tracer: &mut Tracer<'_>, net: &mut Network) -> Option<BrokerTrace> {
     let id = net.interest.uplink.as_ref()?.parent()?.to_string();
-    let filters = net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
-    let verdict = tracer.broker(!net.interest.is_leased(&net.cx) || matching.contains(&PARENT), filters);
+    let wants = net.interest.would_send_up(tracer.event, &net.cx);
+    let verdict = match net.interest.confinement().filter(|bound| !bound.may_publish(tracer.event)) {
+        Some(bound) => tracer.broker(wants, bound.publish.conjunctions().iter().cloned()),
+        None => tracer.broker(wants, net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always())),
+    };
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 
@@ -69,9 +72,21 @@ pub(super) struct Tracer<'e> {
     restorer: TestRestorer<'e>,
 }
 
-/// The distance of a conjunction from a match: the number of failing predicates, and then their total distance. The
-/// latter is stored as the bits of a float, which sort like the float if it is not negative.
-type Distance = (usize, u64);
+/// The distance of a conjunction from a match. The fields are compared in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance {
+    is_miss: bool,
+    /// A user's filter explains more than one of Enroute's own, however close that is.
+    is_internal: bool,
+    /// The number of failing predicates.
+    failures: usize,
+    /// Their total distance, as the bits of a float, which sort like the float if it is not negative.
+    total: u64,
+}
+
+impl Distance {
+    const MAX: Distance = Distance { is_miss: true, is_internal: true, failures: usize::MAX, total: u64::MAX };
+}
 
 impl<'e> Tracer<'e> {
     /// A tracer that shares its limit among this many other brokers.
@@ -85,8 +100,8 @@ impl<'e> Tracer<'e> {
         let judged = looked_at.map(|one| (distance(&one, self.event), one));
         let closest = judged.min_by_key(|(distance, _)| *distance);
         // The budget may have run out before the matching conjunction.
-        let Some((distance, closest)) = closest.filter(|((fails, _), _)| !wants || *fails == 0) else {
-            return ((usize::MAX, 0), Verdict { wants, ..Verdict::default() });
+        let Some((distance, closest)) = closest.filter(|(distance, _)| !wants || !distance.is_miss) else {
+            return (Distance::MAX, Verdict { wants, ..Verdict::default() });
         };
         let fails = failing(&closest, self.event).map(|(what, _)| abbreviate(&what)).collect();
         (distance, Verdict { wants, fails, filter: Some(abbreviate(&closest)) })
@@ -99,6 +114,14 @@ impl<'e> Tracer<'e> {
         let filters = filters.filter(|one| !has_reserved_constraint(one)).take(share.max(1));
         let filters: Vec<Conjunction> = filters.map(|one| self.restorer.restore(one)).collect();
         self.verdict(wants, filters.into_iter()).1
+    }
+
+    /// As [`Tracer::broker`], but shows the broker's invitation if that excludes the event.
+    fn bounded(&mut self, wants: bool, bound: Option<&Bound>, filters: impl Iterator<Item = Conjunction>) -> Verdict {
+        match bound.filter(|bound| !bound.may_get(self.event)) {
+            Some(bound) => self.broker(wants, bound.subscribe.conjunctions().iter().cloned()),
+            None => self.broker(wants, filters),
+        }
     }
 
     fn subscription(&mut self, wants: bool, (client, name, filter): Traced<'_>) -> (Distance, SubscriptionTrace) {
@@ -126,7 +149,10 @@ impl<'e> Tracer<'e> {
 
 fn distance(conjunction: &Conjunction, event: &Event) -> Distance {
     let (count, by) = failing(conjunction, event).fold((0, 0.0), |(count, by), (_, more)| (count + 1, by + more));
-    (count, by.to_bits())
+    // The first test avoids formatting the filters of users.
+    let is_internal = conjunction.constraints().first().is_some_and(|it| it.attribute().starts_with(ENROUTE_PREFIX))
+        && is_internal_filter(&abbreviate(conjunction));
+    Distance { is_miss: count > 0, is_internal, failures: count, total: by.to_bits() }
 }
 
 /// The predicates of a conjunction that an event fails, each with its distance.

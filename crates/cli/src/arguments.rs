@@ -34,7 +34,7 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// The commands, in the order of the help text.
+/// The commands, in the order of the reference. [`crate::help`] groups them.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Run a demo: route a month of flight and weather events through eight brokers in this process

@@ -12,6 +12,7 @@ mod connection;
 mod event_text;
 mod failure;
 mod filter_text;
+mod help;
 mod input;
 mod logging;
 mod memory;
@@ -34,7 +35,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let small_pages = memory::SmallPages::begin();
-    let matches = Arguments::command().get_matches();
+    let matches = help::grouped(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // A program that `sub` starts would inherit the setting.
     let is_plain_subscriber = matches!(&arguments.command, Command::Sub(options) if !options.runs_program());

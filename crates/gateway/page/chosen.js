@@ -22,21 +22,23 @@ function choose(whom, isFarAway) {
 function showChosen() {
   const leaf = network.leaves.get(chosen);
   const broker = network.brokers.get(chosen);
-  if (!leaf && !broker) return choose(network.id);
+  const site = network.sites.get(chosen);
+  if (!site && !broker) return choose(network.id);
   const link = leaf ?? network.links.find((link) => link.id === chosen);
-  const kind = chosen === network.id ? "This broker" : leaf ? "Leaf of this broker" : "Broker";
-  const facts = chosen === network.id ? factsOfSelf() : leaf ? factsOfLeaf(leaf) : factsOfBroker(broker);
+  const kind = chosen === network.id ? "This broker" : site ? "Leaf of this broker" : "Broker";
+  const facts =
+    chosen === network.id ? factsOfSelf() : leaf ? factsOfLeaf(leaf) : site ? factsOfAbsent(site) : factsOfBroker(broker);
   setText(byId("chosen-kind"), kind);
   setText(byId("chosen-name"), nameOf(chosen));
   showFacts([...facts, ...(link ? factsOfLink(link) : [])]);
   showTraffic(link);
-  showNeighbours(chosen === network.id ? network.links.map((link) => link.id) : (broker?.neighbours ?? [network.id]));
+  showNeighbours(chosen === network.id ? network.links.map((link) => link.id) : (broker?.neighbours ?? (leaf ? [network.id] : [])));
 }
 
 function factsOfSelf() {
   const { broker, status } = network;
   return [
-    ["Clients", number(broker.clients)],
+    ["Clients", number(Math.max(0, broker.clients - network.clients.filter(isHiddenClient).length))],
     ["Subscriptions", number(broker.subscriptions + durableCount())],
     ["Links", number(network.links.length)],
     ["Leaf brokers", number(network.leaves.size)],
@@ -71,7 +73,13 @@ const factsOfLeaf = (leaf) => [
   ["Publishes", scopeText(leaf.scope)],
   ["Id", leaf.id],
 ];
-const scopeText = (scope) => (scope === "nobody" ? "no publishers" : scope);
+const factsOfAbsent = (site) => [
+  ["State", site.state, needsAttention(site)],
+  ["Absent for", site.absent_seconds != null && duration(site.absent_seconds)],
+  ["Id", site.id],
+];
+const scopeText = (scope) =>
+  (scope !== "nobody" && scope.split(" OR ").filter((clause) => !isHiddenFilter(clause)).join(" OR ")) || "no publishers";
 const filters = (count) => (count ? counted(count, "filter") : "nothing");
 
 function factsOfLink(link) {

@@ -5,7 +5,9 @@ const ROW = 50;
 const durableCount = () => network.status.extension?.durable_subscriptions ?? network.broker.durable.subscriptions.length;
 
 function showCovering() {
-  const { forest_roots, announced, merging, leaves, roots = [] } = network.broker;
+  const { forest_roots, announced, merging, leaves, roots: all = [] } = network.broker;
+  // A second subscription to an internal filter is a user's.
+  const roots = all.filter((root) => root.subscriptions > 1 || !isHiddenFilter(root.filter));
   const subscriptions = network.broker.subscriptions + durableCount();
   const plural = (count, noun) => noun + (count === 1 ? "" : "s");
   showCounts(
@@ -16,9 +18,9 @@ function showCovering() {
     ].filter(Boolean),
   );
   // The rows are filters, not subscriptions: a subscription with OR has clauses under several of them.
-  const rest = (merging ? forest_roots : announced) - roots.length;
+  const rest = (merging ? forest_roots : announced) - all.length;
   const box = byId("covering");
-  const shown = JSON.stringify([roots, rest]);
+  const shown = JSON.stringify([roots, rest, hidesInternals()]);
   box.hidden = !roots.length;
   if (!roots.length || box.dataset.shown === shown) return;
   box.dataset.shown = shown;
@@ -28,7 +30,7 @@ function showCovering() {
     standsFor(clauses, example),
   ]);
   if (rest > 0)
-    rows.push([rest, html("span", {}, counted(rest, "more filter")), "of other subscriptions, queue groups or leaves"]);
+    rows.push([rest, html("span", {}, counted(rest, "more filter")), "of other subscriptions, queue groups, leaves or Enroute itself"]);
   drawStreams(
     box.firstElementChild,
     rows.map(([count]) => count),
@@ -54,7 +56,7 @@ function showCounts(counts) {
 
 function standsFor(clauses, example) {
   if (clauses === 1) return "covers no other clause";
-  return `covers ${counted(clauses - 1, "other clause")}` + (example ? `, such as ${example}` : "");
+  return `covers ${counted(clauses - 1, "other clause")}` + (example && !isHiddenFilter(example) ? `, such as ${example}` : "");
 }
 
 /** From the left edge, shared by the counts, a stream to each row. */

@@ -36,7 +36,8 @@
  * @property {FleetBroker[]} brokers
  */
 
-const FLEET_CELLS = ["", "ids", "", "", "number", "number", "lines", "lines", "lines"];
+const FLEET_CELLS = ["", "", "", "number", "number", "lines", "lines", "lines"];
+const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 const NOT_ADMITTED = ["expired", "revoked", "refused"];
 
 /**
@@ -73,13 +74,29 @@ function fleetRights({ publish, subscribe }) {
  * @returns {string}
  */
 function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, is_drained }) {
-  // The row already shows the peer id.
+  // The peer id would fill the row.
   const reason = peer_id ? refusal?.reason.split(peer_id).join("…") : refusal?.reason;
   const notes = [
     has_duplicate_key ? "duplicate key" : is_drained ? "drained" : "",
     refusal && state !== "online" ? `Refused ${fleetTime(refusal.at)}: ${reason}` : "",
   ];
   return notes.filter(Boolean).join("\n");
+}
+
+/**
+ * @param {FleetBroker} broker
+ * @returns {boolean}
+ */
+function needsAttention({ standing, state, has_duplicate_key }) {
+  return NOT_ADMITTED.includes(standing ?? "") || state === "overdue" || has_duplicate_key;
+}
+
+/**
+ * @param {FleetBroker} broker
+ * @returns {number} its group in the table
+ */
+function fleetRank(broker) {
+  return [needsAttention(broker), broker.standing === "expiring", broker.state !== "online", true].indexOf(true);
 }
 
 /**
@@ -90,8 +107,7 @@ function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, i
 function fillFleetRow(row, broker) {
   const isShutOut = NOT_ADMITTED.includes(broker.standing ?? "");
   const texts = [
-    broker.name || "–",
-    [broker.id, broker.peer_id].filter(Boolean).join("\n"),
+    broker.name || broker.id,
     broker.hub || broker.last_refusal ? "leaf" : "core",
     isShutOut ? `${broker.standing}` : broker.state,
     broker.absent_seconds == null ? "–" : duration(broker.absent_seconds),
@@ -101,9 +117,9 @@ function fillFleetRow(row, broker) {
     fleetNote(broker),
   ];
   texts.forEach((text, column) => setText(row.children[column], text));
-  const isBad = isShutOut || broker.state === "overdue" || broker.has_duplicate_key;
-  for (const column of [0, 3]) row.children[column].classList.toggle("bad", isBad);
-  row.children[6].classList.toggle("bad", broker.standing === "expiring" || broker.standing === "expired");
+  row.children[0].setAttribute("title", broker.id);
+  for (const column of [0, 2]) row.children[column].classList.toggle("bad", needsAttention(broker));
+  row.children[5].classList.toggle("bad", broker.standing === "expiring" || broker.standing === "expired");
 }
 
 /**
@@ -130,7 +146,7 @@ function showFleet(fleet) {
   byId("to-fleet").hidden = byId("fleet").hidden;
   if (!fleet) return;
   setText(byId("fleet-summary"), fleetSummary(fleet));
-  const { brokers } = fleet;
+  const brokers = [...fleet.brokers].sort((a, b) => fleetRank(a) - fleetRank(b) || NAME_ORDER.compare(a.name, b.name));
   const body = byId("fleet-rows");
   while (body.children.length > brokers.length) body.lastElementChild?.remove();
   while (body.children.length < brokers.length) {

@@ -70,12 +70,12 @@ function showMap() {
     one.parent,
     one.neighbours.length,
   ]);
-  const leaves = [...network.leaves.values()].map((leaf) => [leaf.id, leaf.interest > 0]);
+  const leaves = [...network.sites.values()].map((leaf) => [leaf.id, leaf.interest > 0, leaf.state]);
   const shape = JSON.stringify([brokers, leaves, network.links.map((link) => [link.id, nameOf(link.id)])]);
   if (shape === shownShape) return map.update();
   shownShape = shape;
   findPlaces();
-  byId("map").classList.toggle("few", network.brokers.size < 5);
+  byId("map").classList.toggle("few", network.brokers.size < 5 && leaves.length <= MANY_LEAVES);
   byId("main").classList.toggle("alone", brokers.length + leaves.length === 1 && !network.broker.uplink);
   map.draw();
   eventMap.draw(ways);
@@ -84,7 +84,7 @@ function showMap() {
     "aria-label",
     `Map of ${counted(brokers.length, "broker")} and ${counted(leaves.length, "leaf broker")}`,
   );
-  const names = [...network.brokers.keys(), ...network.leaves.keys()].map(nameOf).sort();
+  const names = [...network.brokers.keys(), ...network.sites.keys()].map(nameOf).sort();
   byId("names").replaceChildren(...names.map((value) => html("option", { value })));
 }
 
@@ -122,6 +122,12 @@ function listen() {
   });
   on("try", "click", tryFilter);
   on("ask", "click", traceEvent);
+  on("internals", "change", () => {
+    showChosen();
+    showCovering();
+    showTables();
+    if (byId("goes").textContent) traceEvent();
+  });
   on("pause", "click", () => {
     isPaused = !isPaused;
     setAttribute(byId("pause"), "aria-pressed", isPaused);
@@ -134,7 +140,7 @@ function listen() {
     byId("login").hidden = true;
   });
   on("find", "input", (event) => {
-    const found = [...network.brokers.keys(), ...network.leaves.keys()].find((id) => nameOf(id) === event.target.value);
+    const found = [...network.brokers.keys(), ...network.sites.keys()].find((id) => nameOf(id) === event.target.value);
     if (found) choose(found);
   });
   on("map", "click", (event) => {

@@ -2,7 +2,7 @@
 
 /** Names of brokers that are neither near nor chosen. */
 const OTHER_NAMES = 24;
-/** Above so many leaf brokers there is no room for their names and traffic. */
+/** Above so many leaf brokers there is no room for their traffic. */
 const MANY_LEAVES = 12;
 /** On a map with more brokers, a curve would only cross other ones. */
 const MOST_WITH_CURVES = 30;
@@ -41,13 +41,13 @@ class NetworkMap {
     const margin = count > 100 ? 16 : Math.min(86, this.width * 0.1);
     const size = count > 200 ? 2.2 : count > 30 ? 4.2 : 7;
     this.points.clear();
-    for (const one of [...network.brokers.values(), ...network.leaves.values()]) {
+    for (const one of [...network.brokers.values(), ...network.sites.values()]) {
       const isSelf = one.id === network.id;
-      const isLeaf = network.leaves.has(one.id);
+      const isLeaf = network.sites.has(one.id);
       const { angle, radius } = isSelf ? { angle: 0, radius: 0 } : places.get(one.id);
       const x = this.width / 2 + Math.cos(angle) * radius * (this.width / 2 - margin);
       const y = this.height / 2 + Math.sin(angle) * radius * (this.height / 2 - 26);
-      const own = isSelf ? 10 : !isLeaf ? size : network.leaves.size > MANY_LEAVES ? 3 : 5.5;
+      const own = isSelf ? 10 : !isLeaf ? size : network.sites.size > NAMED_SITES ? 3 : 5.5;
       this.points.set(one.id, { one, id: one.id, x, y, size: own, isSelf, isLeaf, isCentral: isSelf || isLeaf });
       this.labels.take([x - own, y - own, x + own, y + own]);
     }
@@ -89,7 +89,7 @@ class NetworkMap {
         else far += this.line(id, other);
       }
     }
-    if (this.routes || network.leaves.size > MANY_LEAVES)
+    if (this.routes || network.sites.size > MANY_LEAVES)
       for (const id of network.leaves.keys()) far += this.line(network.id, id);
     const width = network.brokers.size > 200 ? 0.7 : 1.3;
     return [
@@ -100,7 +100,7 @@ class NetworkMap {
 
   /** This broker's own links, as wide as their traffic. */
   drawOwnLinks() {
-    const leaves = network.leaves.size > MANY_LEAVES ? [] : [...network.leaves.values()];
+    const leaves = network.sites.size > MANY_LEAVES ? [] : [...network.leaves.values()];
     const drawn = [...network.links, ...leaves].filter((link) => this.points.has(link.id));
     this.ownLinks = drawn.map((link) => {
       const [from, to] = [this.points.get(network.id), this.points.get(link.id)];
@@ -152,7 +152,8 @@ class NetworkMap {
 
   drawBroker({ one, x, y, size, isSelf, isLeaf }) {
     const wants = this.routes ? this.routes.some((path) => path.at(-1) === one.id) : one.interest > 0;
-    const kind = isSelf ? "broker self" : one.reachable === false ? "broker gone" : wants ? "broker wants" : "broker";
+    const absent = one.state === "asleep" ? "broker asleep" : "broker gone";
+    const kind = isSelf ? "broker self" : one.reachable === false ? absent : wants ? "broker wants" : "broker";
     const shape =
       kind === "broker gone"
         ? svg("path", { class: kind, d: `${circle(x, y, 7)}M${x - 3} ${y - 3}l6 6m0 -6l-6 6` })
@@ -177,9 +178,9 @@ class NetworkMap {
     const first = ranked.findIndex(({ rank }) => rank === 7);
     for (const { point, rank } of ranked.slice(0, first < 0 ? undefined : first + OTHER_NAMES)) {
       if (this.routes && rank > 4) break;
-      if (rank === 6 && network.leaves.size > MANY_LEAVES) continue;
-      const kind = point.one.reachable === false ? "gone" : rank <= 2 ? "strong" : null;
-      this.labels.write(point, nameOf(point.id), kind, rank <= 2 || rank === 4);
+      if (rank === 6 && network.sites.size > NAMED_SITES) continue;
+      const kind = point.one.reachable === false && point.one.state !== "asleep" ? "gone" : rank <= 2 ? "strong" : null;
+      this.labels.write(point, nameOf(point.id), kind, rank <= 2 || (rank === 4 && !point.isLeaf));
     }
   }
 
@@ -239,6 +240,7 @@ function showKey() {
     sign("has subscribers", dot("broker wants")),
     sign("no subscribers", dot("broker")),
     sign("leaf broker", svg("rect", { class: "broker", x: 3, y: 2, width: 10, height: 10 })),
+    sign("asleep", svg("rect", { class: "broker asleep", x: 3, y: 2, width: 10, height: 10 })),
     sign("unreachable", svg("path", { class: "broker gone", d: circle(8, 7, 5) + "M6 5l4 4m0 -4l-4 4" })),
     sign("link (width shows traffic)", svg("path", { class: "own", d: "M2 7h12" })),
   );

@@ -1,6 +1,6 @@
 // What the page shows, made of the latest status. docs/reference/metrics.md says what its members mean.
 
-/** This broker, `brokers` and `leaves` by their ids, `links` of this broker, `clients`, and `rates`. */
+/** This broker, `brokers`, `leaves` and `sites` by their ids, `links` of this broker, `clients`, and `rates`. */
 let network = null;
 
 /** Names that neighbours have said, and those of brokers that were neighbours. */
@@ -19,10 +19,19 @@ function readStatus(status, now) {
   const clients = status.clients.map((client) => readClient(client, status, now));
   const rates = readRates(status, now);
   const hosts = countHosts(brokers.values());
-  return { id: broker.id, now, status, broker, brokers, hosts, links, leaves, clients, rates };
+  const sites = readSites(status, leaves);
+  return { id: broker.id, now, status, broker, brokers, hosts, links, leaves, sites, clients, rates };
 }
 
-function readNames({ software, broker, link_queues, past_neighbours = {} }) {
+/** The leaves, and the absent sites whose last hub is this broker, in the order of their names. */
+function readSites({ broker, extension }, leaves) {
+  const absent = (extension?.fleet?.brokers ?? []).filter((one) => one.hub === broker.id && one.state !== "online");
+  const sites = [...absent.map((one) => [one.id, { ...one, reachable: false }]), ...leaves];
+  return new Map(sites.sort(([a], [b]) => NAME_ORDER.compare(names.get(a) ?? a, names.get(b) ?? b)));
+}
+
+function readNames({ software, broker, link_queues, past_neighbours = {}, extension }) {
+  for (const { id, name } of extension?.fleet?.brokers ?? []) if (name) names.set(id, name);
   const past = Object.entries(past_neighbours).map(([neighbour, software]) => ({ neighbour, software }));
   for (const one of [...past, ...link_queues, { neighbour: broker.id, software }]) {
     const name = one.software.split(" on ").slice(1).join(" on ");

@@ -5,16 +5,19 @@
 const places = new Map();
 /** Fewer brokers have room for names and wide rings. */
 const FEW = 12;
+/** So many sites fit on one ring, with their names. */
+const NAMED_SITES = 40;
 /** The neighbours when all places were last chosen. They are on the first ring. */
 let placedNeighbours = new Set();
 
 function findPlaces() {
   const others = [...network.brokers.keys()].filter((id) => id !== network.id);
-  const leaves = [...network.leaves.keys()];
+  const leaves = [...network.sites.keys()];
   const fresh = () => [...others, ...leaves].filter((id) => !places.has(id));
   const count = fresh().length;
   const hasNewNeighbour = network.links.some((link) => !placedNeighbours.has(link.id));
-  if (places.size <= FEW ? count || hasNewNeighbour : count >= places.size / 5) {
+  const hasNewSite = leaves.length <= NAMED_SITES && leaves.some((id) => !places.has(id));
+  if (hasNewSite || (places.size <= FEW ? count || hasNewNeighbour : count >= places.size / 5)) {
     placedNeighbours = new Set(network.links.map((link) => link.id));
     places.clear();
     placeBrokers(others);
@@ -104,19 +107,21 @@ function belowWidth() {
   // Two neighbours that shared the whole circle would be opposite each other, and a triangle would look like a line.
   const isFew = network.brokers.size <= FEW;
   const near = isFew ? [...network.brokers.keys()].filter((id) => id !== network.id && standsBehind(id) === network.id) : [];
+  if (isFew && network.sites.size > FEW) return (near.length ? 1.3 : 2) * Math.PI;
   if (near.length === 2) return (2 * Math.PI) / 3;
-  return network.leaves.size ? clamp(0.5 + network.leaves.size * 0.12, 0.6, 1.5) : 0;
+  return network.sites.size ? clamp(0.5 + network.sites.size * 0.12, 0.6, 1.5) : 0;
 }
 
 /** In rows, which are shifted so that names have room. */
 function placeLeaves(ids) {
-  const columns = ids.length <= 7 ? ids.length : Math.ceil(Math.sqrt(ids.length * 2.5));
+  const isWide = belowWidth() > Math.PI;
+  const columns = ids.length <= (isWide ? NAMED_SITES : 7) ? ids.length : Math.ceil(Math.sqrt(ids.length * (isWide ? 12 : 2.5)));
   const rows = Math.ceil(ids.length / columns);
   ids.forEach((id, index) => {
     const row = Math.floor(index / columns);
     const inRow = row === rows - 1 ? ids.length - row * columns : columns;
     const shift = inRow > 2 && index % 2 ? 0.22 : 0;
-    const radius = rows > 1 ? 0.4 + (0.6 * row) / (rows - 1) : 0.6 + shift;
+    const radius = rows > 1 ? 0.4 + (0.6 * row) / (rows - 1) : (isWide ? 0.76 : 0.6) + shift;
     const angle = Math.PI / 2 - (((index % columns) + 0.5 - inRow / 2) * belowWidth() * 0.86) / columns;
     places.set(id, { angle, radius });
   });

@@ -295,12 +295,12 @@ async function showDevices() {
 
 function showTables() {
   showDevices();
-  tables.clients.show(network.clients);
+  tables.clients.show(network.clients.filter((client) => !isHiddenClient(client)));
   tables.links.show(network.links);
   tables.leaves.show([...network.leaves.values()]);
   tables.brokers.show([...network.brokers.values()]);
   tables.durable.show(network.status.extension?.durable ?? network.broker.durable.subscriptions);
   durablePanel.update(tables.durable.rows);
-  tables.groups.show(network.broker.groups);
+  tables.groups.show(network.broker.groups.filter((group) => !isHiddenGroup(group)));
   tables.refused.show(network.status.refused);
 }

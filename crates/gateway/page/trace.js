@@ -26,6 +26,11 @@ async function traceEvent() {
     return drawWays([]);
   }
   const brokers = [...answer.brokers, ...answer.leaves, ...(answer.parent ? [answer.parent] : [])];
+  answer.subscriptions = answer.subscriptions.filter((one) => {
+    const client = network.clients.find(({ client }) => client === one.client);
+    return client ? !isHiddenClient(client) : !isHiddenFilter(one.filter);
+  });
+  for (const one of brokers) if (isHiddenFilter(one.filter)) one.filter = one.wants ? "(internal)" : null;
   const all = [...answer.subscriptions, ...brokers];
   const [wanting, others] = [all.filter((one) => one.wants), all.filter((one) => !one.wants)];
   drawWays(brokers.filter((one) => one.wants && one.path.length).map((one) => [network.id, ...one.path]));
@@ -77,7 +82,7 @@ function whyNot({ filter, fails, path }) {
   return html(
     "span",
     { class: "small soft" },
-    "subscribes to ",
+    "accepts ",
     html("code", {}, filter),
     ", but the event fails ",
     html("code", {}, fails.join(", ")),

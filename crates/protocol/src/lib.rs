@@ -11,6 +11,8 @@ mod compat;
 mod control_batch;
 mod dead_letter;
 mod denial;
+#[doc(hidden)]
+pub mod diagnostics;
 mod extension;
 mod handles;
 mod leaf_message;

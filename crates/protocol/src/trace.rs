@@ -11,7 +11,7 @@ pub struct Trace {
     pub complete: bool,
     /// The subscriptions of the broker's clients: all that match, followed by some near misses.
     pub subscriptions: Vec<SubscriptionTrace>,
-    /// The names of this broker's durable subscriptions that would store it.
+    /// The names of this broker's durable subscriptions that would store it, and of up to 1,000 stored MQTT sessions.
     pub durable: Vec<String>,
     /// The names of the queue groups in which one member would receive it.
     pub groups: Vec<String>,

@@ -60,6 +60,7 @@ fn a_trace_names_the_closest_failing_filter() {
         (["x > 900 AND a IS NULL", "x > 60 AND b IS NULL"], "x > 60"),
         (["x > 60 AND b = 1", "x > 900"], "x > 900"),
         (["a = 1", "x > 900"], "x > 900"),
+        (["enroute.revocation IS NOT NULL", "z = 1"], "z = 1"),
     ] {
         let mut world = World::new();
         let line = world.line(2);

@@ -62,7 +62,7 @@ fn check(options: &CheckOptions) -> Result<(), Failure> {
     let events = options.publish.iter().map(|text| options.reading.read(text)).collect::<Result<Vec<_>, _>>()?;
     let filters = options.subscribe.iter().map(|text| filter_text::parse(text)).collect::<Result<Vec<_>, _>>()?;
     let mut output = Output::new();
-    output.line(format_args!("rule: {}", permit.rule().unwrap_or("none")))?;
+    output.text(format_args!("rule: {}", permit.rule().unwrap_or("none")))?;
     if events.is_empty() && filters.is_empty() && options.names.is_empty() {
         show(&permit, &mut output)?;
         return output.flush();
@@ -71,8 +71,8 @@ fn check(options: &CheckOptions) -> Result<(), Failure> {
     let mut answer = |answer: Result<String, String>| {
         is_refused |= answer.is_err();
         match answer {
-            Ok(yes) => output.line(yes),
-            Err(denial) => output.line(format_args!("no: {denial}")),
+            Ok(yes) => output.text(yes),
+            Err(denial) => output.text(format_args!("no: {denial}")),
         }
     };
     for (event, text) in events.iter().zip(&options.publish) {
@@ -94,8 +94,8 @@ fn check(options: &CheckOptions) -> Result<(), Failure> {
 }
 
 fn show(permit: &Permit, output: &mut Output) -> Result<(), Failure> {
-    output.line(format_args!("publish: {}", permit.may(Right::Publish)))?;
-    output.line(format_args!("subscribe: {}", permit.may(Right::Subscribe)))?;
+    output.text(format_args!("publish: {}", permit.may(Right::Publish)))?;
+    output.text(format_args!("subscribe: {}", permit.may(Right::Subscribe)))?;
     let owned: Vec<&str> = permit.owned_names().collect();
     if !owned.is_empty() {
         output.line(format_args!("owns: {owned:?}"))?;

@@ -4,6 +4,7 @@ use crate::connection::{BrokerOption, close_session};
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, current_thread};
+use crate::table::printable;
 use crate::values;
 use clap::{Args, Subcommand};
 use enroute_broker::Refusal;
@@ -78,7 +79,7 @@ async fn run_at(client: &Client, command: &ProducerCommand, id: &str) -> Result<
             output.json(&json!({ "id": id, "broker": broker, "events": events, "digest": digest }))?;
         }
         ProducerCommand::Show { json: false, .. } => {
-            let digest = digest.as_deref().unwrap_or("unknown");
+            let (id, digest) = (printable(id), digest.as_deref().unwrap_or("unknown"));
             output.line(format_args!("id      {id}\nbroker  {broker}\nevents  {events}\ndigest  {digest}"))?;
         }
         ProducerCommand::Delete { .. } => {

@@ -1,7 +1,7 @@
 //! `enroute top`: a live view of a broker's problems and its slowest and busiest clients and links.
 
 use super::status::{
-    Names, client_address, devices_summary, durable_table, health, no_status, replicas_table, resource_usage,
+    Names, client_address, devices_summary, durable_table, health, is_hidden, no_status, replicas_table, resource_usage,
 };
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
@@ -10,6 +10,7 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::table::{Table, count};
 use clap::Args;
 use enroute_broker::GroupStatus;
+use enroute_broker::diagnostics::is_internal_group;
 use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus, Resources, StatusReport};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -27,6 +28,9 @@ pub(crate) struct Options {
     /// Measure for one second, print every row and exit. This is the default if the output is not a terminal
     #[arg(long)]
     once: bool,
+    /// Also show internal clients and groups
+    #[arg(long)]
+    details: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
@@ -34,16 +38,16 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         let mut interrupts = Interrupts::new()?;
         let client = interrupts.interruptible(options.broker.connect()).await?;
         tokio::select! {
-            result = watch(&client, options.once) => result,
+            result = watch(&client, options) => result,
             () = interrupts.next() => Ok(()),
             () = reader_gone() => Err(Failure::BrokenPipe),
         }
     })
 }
 
-async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
+async fn watch(client: &Client, options: &Options) -> Result<(), Failure> {
     let mut output = Output::new();
-    let once = once || !output.is_terminal();
+    let once = options.once || !output.is_terminal();
     let mut pause = interval(REFRESH_INTERVAL);
     pause.tick().await;
     let (mut before, mut then) = (client.status_report().await.map_err(no_status)?, Instant::now());
@@ -51,7 +55,8 @@ async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
         pause.tick().await;
         let (report, now) = (client.status_report().await.map_err(no_status)?, Instant::now());
         let seconds = now.duration_since(then).as_secs_f64();
-        let rates = Rates { before: &before.status, resources_before: before.resources, seconds };
+        let rates =
+            Rates { before: &before.status, resources_before: before.resources, seconds, details: options.details };
         if once {
             output.line(rates.render(&report, usize::MAX))?;
             return output.flush();
@@ -67,6 +72,8 @@ struct Rates<'a> {
     resources_before: Option<Resources>,
     /// The time since `before` was sampled.
     seconds: f64,
+    /// Whether internal clients and groups are listed.
+    details: bool,
 }
 
 /// A row's sort key (drop rate, queue length, throughput; largest first) and its cells.
@@ -134,7 +141,7 @@ impl Rates<'_> {
             let address = client_address(report, client);
             (rank, vec![number, format_rate(busy), format_rate(slow), count(client.waiting), name, address])
         };
-        report.status.clients.iter().map(row).collect()
+        report.status.clients.iter().filter(|client| self.details || !is_hidden(client)).map(row).collect()
     }
 
     /// Returns the rows of the groups that have members at this broker.
@@ -146,7 +153,7 @@ impl Rates<'_> {
             let row = [group.name.clone(), format_rate(done)].into_iter().chain(numbers).collect();
             ([0.0, group.waiting as f64, done], row)
         };
-        groups.iter().map(row).collect()
+        groups.iter().filter(|group| self.details || !is_internal_group(&group.name)).map(row).collect()
     }
 
     fn links(&self, links: &[LinkQueueStatus], names: &Names<'_>) -> Vec<Ranked> {
@@ -206,7 +213,8 @@ mod tests {
         let status = |clients| NodeStatus { clients, ..NodeStatus::default() };
         let before = status(vec![client(1, 10, 5, 0), client(2, 10, 0, 0), client(3, 0, 0, 0), client(4, 0, 0, 0)]);
         let now = status(vec![client(1, 10, 5, 0), client(2, 2_010, 0, 0), client(3, 5, 50, 0), client(4, 0, 0, 64)]);
-        let text = Rates { before: &before, resources_before: None, seconds: 2.0 }.render(&now.into(), 3);
+        let text =
+            Rates { before: &before, resources_before: None, seconds: 2.0, details: false }.render(&now.into(), 3);
         let expected = "
 clients, 1 more
   client  delivered/s  dropped/s  queued  name  address

@@ -6,12 +6,13 @@ use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use crate::input::json_argument;
 use crate::output::Output;
-use crate::table::{Table, count, counted};
+use crate::table::{Table, count, counted, printable};
 use clap::Args;
+use enroute_broker::diagnostics::{is_internal_client, is_internal_filter};
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A trace can list thousands of filters, and those with the same mistake would bury the tables under hints.
 const MAX_HINTS: usize = 20;
@@ -30,6 +31,9 @@ pub(crate) struct Options {
     document: bool,
     #[command(flatten)]
     broker: BrokerOption,
+    /// Also show internal subscriptions and filters
+    #[arg(long, conflicts_with = "json")]
+    details: bool,
     /// Print the full result as one JSON object
     #[arg(long)]
     json: bool,
@@ -45,12 +49,12 @@ struct Answer<'a> {
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let event = options.reading.read_as(&json_argument(&options.event, "event")?, options.document)?;
-    options.broker.with_client(async |client| print(client, event, options.json).await)
+    options.broker.with_client(async |client| print(client, event, options.json, options.details).await)
 }
 
-async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure> {
+async fn print(client: &Client, event: Event, json: bool, details: bool) -> Result<(), Failure> {
     let failed = |error| Failure::new("cannot trace the event").because(&error);
-    let trace = client.trace(event.clone()).await.map_err(failed)?;
+    let mut trace = client.trace(event.clone()).await.map_err(failed)?;
     for text in conditions(&trace) {
         if Filter::parse(text).is_ok_and(|filter| warn_of_timestamp_arithmetic(&filter, &event)) {
             break;
@@ -62,12 +66,36 @@ async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure>
         output.json(&Answer { trace: &trace, hints })?;
     } else {
         let status = client.status().await.map_err(failed)?;
+        if !details {
+            hide_internals(&mut trace, &status);
+        }
         output.line(render(&trace, &status))?;
         for (index, hint) in hints.iter().enumerate() {
-            output.line(format_args!("{}hint: {hint}", if index == 0 { "\n" } else { "" }))?;
+            output.line(format_args!(
+                "{}hint: {}",
+                if index == 0 { "\n" } else { "" },
+                printable(&hint.to_string())
+            ))?;
         }
     }
     output.flush()
+}
+
+/// Removes Enroute's own subscriptions and filters. Every broker keeps its verdict.
+fn hide_internals(trace: &mut Trace, status: &NodeStatus) {
+    let has_internal_filter = |verdict: &Verdict| verdict.filter.as_deref().is_some_and(is_internal_filter);
+    let clients: BTreeMap<_, _> = status.clients.iter().map(|client| (client.client, client)).collect();
+    trace.subscriptions.retain(|subscription| match clients.get(&subscription.client) {
+        Some(client) => !is_internal_client(&client.peer_id, &client.software),
+        // A leaf subscribes to retained messages without a client.
+        None => !has_internal_filter(&subscription.verdict),
+    });
+    for BrokerTrace { verdict, .. } in trace.brokers.iter_mut().chain(&mut trace.leaves).chain(&mut trace.parent) {
+        if has_internal_filter(verdict) {
+            verdict.filter = verdict.wants.then(|| "(internal)".to_owned());
+            verdict.fails.clear();
+        }
+    }
 }
 
 /// Returns the distinct filters of a trace, those that do not match first. The broker truncates long filters, so these
@@ -133,7 +161,7 @@ fn summary(trace: &Trace) -> String {
             &format!("\n{} unreachable", counted(unreached.len() as u64, "matching broker is", "matching brokers are"));
     }
     for (what, names) in [("durable subscription", &trace.durable), ("group", &trace.groups)] {
-        text.extend(names.iter().map(|name| format!("\nthe {what} {name} would also get it")));
+        text.extend(names.iter().map(|name| format!("\nthe {what} {} would also get it", printable(name))));
     }
     if !trace.complete {
         text += "\nthis list may be incomplete: subscriptions from some brokers are not synchronised yet";
@@ -166,6 +194,7 @@ fn fails(verdict: &Verdict) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_client::ClientStatus;
 
     #[test]
     fn matching_recipients_come_first() {
@@ -207,5 +236,19 @@ mod tests {
   aa              direct  n > 9                     n > 9 AND x = 1
   cc              none    no matching subscription  -";
         assert_eq!(render(&trace, &NodeStatus::default()), expected);
+    }
+
+    #[test]
+    fn internal_filters_are_hidden_unless_a_user_has_subscribed() {
+        let filter = "enroute.revocation IS NOT NULL";
+        let verdict = Verdict { wants: false, filter: Some(filter.into()), fails: vec![filter.into()] };
+        let subscription = |client| SubscriptionTrace { client, name: "s".into(), verdict: verdict.clone() };
+        let leaves = vec![BrokerTrace { id: "aa".into(), path: Vec::new(), verdict: verdict.clone() }];
+        let mut trace = Trace { subscriptions: (1..=3).map(subscription).collect(), leaves, ..Trace::default() };
+        let client = |client, name: &str| ClientStatus { client, software: name.into(), ..ClientStatus::default() };
+        let clients = vec![client(1, "follows revocations"), client(2, "audit")];
+        hide_internals(&mut trace, &NodeStatus { clients, ..NodeStatus::default() });
+        assert_eq!(trace.subscriptions.iter().map(|it| it.client).collect::<Vec<_>>(), [2]);
+        assert_eq!(trace.leaves[0].verdict, Verdict::default());
     }
 }

@@ -15,6 +15,7 @@ pub(crate) use printer::Printer;
 pub(crate) use progress::Progress;
 
 use crate::failure::Failure;
+use crate::table::printable;
 use blocking::BlockingWriter;
 use escape::escape_controls;
 use serde::Serialize;
@@ -41,6 +42,11 @@ impl Output {
             writeln!(self.writer, "{line}")
         };
         written.map_err(|error| Failure::output(&error))
+    }
+
+    /// Writes one line of a report. Unlike data, it has its control characters escaped in a pipe too.
+    pub(crate) fn text(&mut self, line: impl Display) -> Result<(), Failure> {
+        self.line(printable(&line.to_string()))
     }
 
     /// Writes a value as one line of JSON; it may stay in the buffer.

@@ -1,6 +1,6 @@
 //! Durable events across killed processes.
 
-use crate::support::{Broker, TempDir, lines};
+use crate::support::{Broker, TempDir, lines, run};
 
 #[test]
 fn durable_subscription_survives_killing_both_brokers() {
@@ -118,5 +118,20 @@ fn durable_operations_need_a_data_directory() {
         let refused = broker.run(arguments, lines(1..=3));
         assert_eq!(refused.code, Some(1));
         assert_eq!(refused.stderr.matches("start it with --data-dir").count(), 1, "{}", refused.stderr);
+    }
+}
+
+#[test]
+fn reports_escape_control_characters_in_a_pipe() {
+    let scratch = TempDir::new("durable-escape");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let filter = "note = 'a\u{1b}[2J\u{9b}\nforged'";
+    broker.run(&["durable", "create", "notes", filter], "").succeeds();
+    for report in [broker.run(&["durable", "show", "notes"], ""), run(&["filter", "explain", filter], "")] {
+        let text = report.succeeds().stdout;
+        assert!(
+            text.contains("forged") && !text.contains(['\u{1b}', '\u{9b}']) && !text.contains("\nforged"),
+            "{text}"
+        );
     }
 }

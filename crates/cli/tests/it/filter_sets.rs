@@ -121,3 +121,18 @@ fn a_prefix_is_replaced_only_by_a_complete_and_valid_list() {
     replace("a/", &[], "[]").succeeds();
     assert_eq!(list(), "{\"name\":\"ab/1\",\"filter\":\"n = 1\"}\n");
 }
+
+#[test]
+fn put_and_replace_read_the_same_files() {
+    let scratch = TempDir::new("set-formats");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let put = |input: &str| broker.run(&["set", "put", "alerts", "--file", "-"], input);
+    let entry = r#"{"name":"a","filter":"n = 1"}"#;
+    put(&format!("[7,{entry}]")).fails("entry 1: ").fails("stored 1 filter");
+    put(&format!("[7]\n{entry}")).fails("line 1: ").fails("stored 1 filter");
+    put(&format!("[{entry}")).fails("not one complete JSON array");
+    for input in [entry, r#"["a","n = 1"]"#, format!("\u{feff}\n[{entry}{}]", "\n".repeat(5_000)).as_str()] {
+        assert!(put(input).succeeds().stderr.contains("stored 1 filter"));
+        broker.run(&["set", "replace", "alerts", "", "--file", "-", "--count", "1"], input).succeeds();
+    }
+}

@@ -16,6 +16,7 @@ const SOURCES: &str = concat!(
     include_str!("../../page/words.js"),
     include_str!("../../page/meters.js"),
     include_str!("../../page/ask.js"),
+    include_str!("../../page/internal.js"),
     include_str!("../../page/network.js"),
     include_str!("../../page/trouble.js"),
     include_str!("../../page/rates.js"),
@@ -36,13 +37,13 @@ const SOURCES: &str = concat!(
     include_str!("../../page/main.js"),
 );
 
-/// The sources without their indentation and their blocks of type annotations.
+/// The sources without their indentation and their lines of comments.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     let (mut script, mut lines) = (String::new(), SOURCES.lines().map(str::trim));
     while let Some(line) = lines.next() {
         if line == "/**" {
             lines.find(|line| line.ends_with("*/"));
-        } else {
+        } else if !(line.starts_with("//") || (line.starts_with("/** ") && line.ends_with("*/"))) {
             script.extend([line, "\n"]);
         }
     }

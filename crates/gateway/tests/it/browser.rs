@@ -196,6 +196,9 @@ async fn a_triangle_is_drawn_as_one_and_the_filters_add_up() {
     browser.shows("#covering-counts", "1subscription→2filters announced").await;
     assert_eq!(browser.get("document.querySelectorAll('#covering li').length").await, 2);
     browser.shows("#tables", "in-process").await;
+    browser.shows("#tables", "Clients (1)").await;
+    browser.click("#internals").await;
+    browser.shows("#tables", "http gateway").await;
     let area = "(([a, b, c]) => Math.abs((b.x - a.x) * (c.y - a.y) - (c.x - a.x) * (b.y - a.y)) / 2)(
         [...document.querySelectorAll('#map circle.broker')].map((dot) => ({ x: dot.cx.baseVal.value, y: dot.cy.baseVal.value })))";
     assert!(browser.get(area).await.as_f64().unwrap() > 2_000.0);
@@ -294,5 +297,26 @@ async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
     browser.shows("#durable-events", r#"{"n":1,"note":"<img src=x>"}"#).await;
     let after = site.call(&format!("GET {path}"), ann, "").await.json();
     assert_eq!((&after["waiting"], &after["dead_letters"]), (&json!(2), &json!(0)));
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn the_fleet_is_sorted_and_an_absent_site_stays_on_the_map() {
+    let node = |name: &str| Node::builder().name(name).data_dir(TempDir::for_test(&format!("dashboard-{name}")));
+    let site = Site::of(node("hub").listen("/memory/0".parse().unwrap()), "").await;
+    let mut vans = Vec::new();
+    for name in ["van-3", "van-10", "van-2"] {
+        vans.push(node(name).leaf([site.node.addresses()[0].clone()]).start().await.unwrap());
+    }
+    let Some(mut browser) = Browser::open(&site, "fleet").await else { return };
+    browser.shows("#troubles + #fleet", "4 online").await;
+    vans[0].shutdown().await;
+    browser.shows("#fleet", "3 online").await;
+    browser.reload().await;
+    browser.shows("#map", "van-3").await;
+    let names = "[...document.querySelectorAll('#fleet td:first-child')].map((cell) => cell.textContent)";
+    assert_eq!(browser.get(names).await, json!(["van-3", "hub", "van-2", "van-10"]));
+    browser.write("#find", "van-3").await;
+    browser.shows("#chosen dl", "Absent for").await;
     browser.close().await;
 }

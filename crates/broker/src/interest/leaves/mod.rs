@@ -264,9 +264,20 @@ impl Leaves {
         }
     }
 
-    /// Whether there is a leaf on a link, and its invitation lets it receive an event.
-    pub(crate) fn accepts(&self, link: LinkId, event: &Event) -> bool {
-        self.by_link.get(&link).is_some_and(|leaf| leaf.bound.as_ref().is_none_or(|bound| bound.may_get(event)))
+    /// The limits of the invitation on a link, if it has any.
+    pub(crate) fn bound_on(&self, link: LinkId) -> Option<&Bound> {
+        self.by_link.get(&link)?.bound.as_deref()
+    }
+
+    /// The links of the leaves that want an event and may receive it.
+    #[inline]
+    pub(crate) fn recipients(&mut self, event: &Event) -> Vec<LinkId> {
+        let mut links = self.matcher.links(event);
+        // The filters of a departed leaf may still be in the matcher.
+        links.retain(|link| {
+            self.by_link.get(link).is_some_and(|leaf| leaf.bound.as_ref().is_none_or(|bound| bound.may_get(event)))
+        });
+        links
     }
 
     /// Whether the invitation on the link towards a leaf excludes an event.

@@ -17,6 +17,16 @@ use enroute_filter::Event;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
+/// A leaf's decision about an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Upstream {
+    /// It must not leave this site.
+    Forbidden,
+    /// The leaf has a lease, and no remote filter matches.
+    Unwanted,
+    Wanted,
+}
+
 impl Interests {
     pub(crate) fn keep_forbidden_local(&mut self, bound: Option<Arc<Bound>>) {
         if let Some(uplink) = &mut self.uplink {
@@ -39,10 +49,26 @@ impl Interests {
         self.confinement().is_some() && event_of(body, &cx.config.limits).is_some_and(|event| self.is_local(&event))
     }
 
+    fn decide_upstream(&mut self, event: &Event, cx: &Context) -> Upstream {
+        if self.is_local(event) {
+            Upstream::Forbidden
+        } else if self.is_leased(cx) && self.interested(event).is_empty() {
+            Upstream::Unwanted
+        } else {
+            Upstream::Wanted
+        }
+    }
+
+    /// Whether an attached leaf would send an event to its parent.
+    pub(crate) fn would_send_up(&mut self, event: &Event, cx: &Context) -> bool {
+        self.decide_upstream(event, cx) == Upstream::Wanted
+    }
+
     /// Sends an event to the parent unless it is quenched, or buffers it if there is no uplink.
     pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> SentCopies {
         let mut sent = SentCopies::default();
-        if self.is_local(event) {
+        let decision = self.decide_upstream(event, cx);
+        if decision == Upstream::Forbidden {
             cx.counters.quenched += 1;
             return sent;
         }
@@ -61,7 +87,7 @@ impl Interests {
             cx.counters.lost_hop_limit += 1;
             return sent;
         };
-        if uplink.lease.until > cx.now && self.remote.interested(event, &self.bounds).is_empty() {
+        if decision == Upstream::Unwanted {
             cx.counters.quenched += 1;
             return sent;
         }

@@ -10,6 +10,7 @@ use crate::streams::readers::{GivenUp, Supply};
 use crate::streams::roster::{Listing, release_sessions};
 use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
 use enroute_filter::Filter;
+use enroute_protocol::diagnostics::name_brokers;
 use std::sync::Arc;
 
 impl Streams {
@@ -20,6 +21,14 @@ impl Streams {
 
     pub(crate) fn is_retired(&self, broker: BrokerId) -> bool {
         self.journal.is_retired(broker)
+    }
+
+    /// The subsystems know brokers only by id, so their problems get the roster's names here.
+    pub(crate) fn name_brokers_in_problems(&self, status: &mut StatusExt, net: &Network) {
+        let listing = self.listing(net);
+        for problem in &mut status.problems {
+            problem.cause = name_brokers(&problem.cause, |id| Some(listing.name(id)));
+        }
     }
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {

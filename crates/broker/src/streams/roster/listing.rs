@@ -39,7 +39,7 @@ impl Listing<'_> {
     }
 
     /// The name of a broker, or an empty string.
-    pub(super) fn name(&self, id: BrokerId) -> &str {
+    pub(crate) fn name(&self, id: BrokerId) -> &str {
         let listed = self.journal.roster_record(id).map(|it| &it.entry.name).filter(|it| !it.is_empty());
         listed.or_else(|| Some(&self.journal.profile(id)?.refusal.as_ref()?.value.name)).map_or("", |it| it)
     }

@@ -158,3 +158,16 @@ fn a_local_reply_does_not_reach_a_remote_requester() {
     let answers = world.inboxes[&(core[0], ClientId(7))].answers.iter().filter_map(|(_, answer)| answer.clone());
     assert_eq!(answers.collect::<Vec<_>>(), [event("x", 200)]);
 }
+
+#[test]
+fn a_trace_agrees_with_forwarding_in_both_directions() {
+    let mut site = Site::new();
+    let (hub, leaf) = (site.core[0], site.leaf);
+    for (from, to, value) in [(hub, leaf, 1), (hub, leaf, 101), (leaf, hub, 2), (leaf, hub, 102)] {
+        site.publish(Mode::BestEffort, from, [value]);
+        let trace = site.world.trace(from, value);
+        let verdict = &trace.leaves.first().or(trace.parent.as_ref()).expect("a neighbour").verdict;
+        assert_eq!(verdict.wants, site.world.values(to, 2).contains(&value), "{value}");
+        assert_eq!(verdict.fails.concat(), if value < 100 { "x >= 100" } else { "" });
+    }
+}

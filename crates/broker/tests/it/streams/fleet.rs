@@ -485,3 +485,14 @@ fn only_a_departed_broker_without_a_log_leaves_the_checkpoint() {
     fleet.world.advance(NAP);
     assert_eq!(fleet.world.consumed(id("far"), CONSUMER), [1, 2]);
 }
+
+#[test]
+fn a_gap_names_its_source_at_every_core_broker() {
+    let mut fleet = Fleet::new(Place::Core);
+    fleet.cut("van");
+    fleet.world.advance(NAP);
+    for broker in ["hub", "far"] {
+        let problems = fleet.world.broker(id(broker)).status_ext().problems;
+        assert!(problems.iter().any(|it| it.kind == "gap" && it.cause.contains("broker van-1 (")), "{problems:?}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
-use crate::table::{Table, count, counted, span};
+use crate::table::{Table, count, counted, printable, span};
 use enroute_client::{Client, DurableInfo, DurableListing};
 use serde::Serialize;
 use std::time::Duration;
@@ -32,7 +32,7 @@ struct BrokerError {
 impl Entry<'_> {
     fn home(&self) -> String {
         match self.broker_name {
-            Some(name) => format!("{} ({})", one_line(name), self.info.broker),
+            Some(name) => format!("{} ({})", printable(name), self.info.broker),
             None => self.info.broker.clone(),
         }
     }
@@ -57,7 +57,7 @@ pub(super) async fn list(client: &Client, local: bool, json: bool) -> Result<(),
     }
     output.flush()?;
     for homes in entries.chunk_by(|one, next| one.info.name == next.info.name).filter(|homes| homes.len() > 1) {
-        let (name, brokers) = (one_line(&homes[0].info.name), homes.iter().map(Entry::home).collect::<Vec<_>>());
+        let (name, brokers) = (printable(&homes[0].info.name), homes.iter().map(Entry::home).collect::<Vec<_>>());
         tell(format_args!(
             "warning: '{name}' has {} homes, and each stores its events: {}. Drain one, and remove it there with \
              `enroute durable delete --here`",
@@ -91,7 +91,8 @@ fn table(entries: &[Entry<'_>], own: &str) -> Table {
     let mut table = Table::new(&columns);
     for entry in entries {
         let info = entry.info;
-        let mut row = vec![one_line(&info.name), count(info.waiting), info.oldest_seconds.map_or("-".to_owned(), span)];
+        let mut row =
+            vec![printable(&info.name), count(info.waiting), info.oldest_seconds.map_or("-".to_owned(), span)];
         row.extend(
             [info.consumers, info.in_flight, info.retrying, info.acked_per_minute, info.dead_letters].map(count),
         );
@@ -111,10 +112,10 @@ pub(super) fn show(info: &DurableInfo, broker_name: Option<&str>, json: bool) ->
     let (backoff, max_backoff) = (Duration::from_millis(info.backoff_ms), Duration::from_millis(info.max_backoff_ms));
     let unless_zero = |number: u64| (number > 0).then(|| count(number));
     let rows = [
-        ("name", Some(one_line(&info.name))),
+        ("name", Some(printable(&info.name))),
         ("home", Some(entry.home())),
         ("filter", Some(describe_filter(info))),
-        ("key", info.key.as_deref().map(one_line)),
+        ("key", info.key.as_deref().map(printable)),
         ("max attempts", Some(info.max_attempts.to_string())),
         ("backoff", Some(format!("{backoff:?}, doubling up to {max_backoff:?}"))),
         ("waiting", Some(count(info.waiting))),
@@ -139,10 +140,5 @@ pub(super) fn show(info: &DurableInfo, broker_name: Option<&str>, json: bool) ->
 
 fn describe_filter(info: &DurableInfo) -> String {
     let set = info.filters.map(|filters| format!("a set of {} within ", counted(filters, "filter", "filters")));
-    set.unwrap_or_default() + &one_line(&info.filter)
-}
-
-/// Keeps a name or a filter from forging further rows.
-fn one_line(text: &str) -> String {
-    text.replace('\n', "\\n").replace('\r', "\\r")
+    set.unwrap_or_default() + &printable(&info.filter)
 }

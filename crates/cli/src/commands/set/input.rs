@@ -6,8 +6,13 @@ use crate::input::{Lines, open_source};
 use crate::output::tell;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::collections::HashMap;
+use std::io::{Cursor, Read};
 use std::path::Path;
+
+/// The bytes that are searched for the start of an array.
+const HEAD_BYTES: u64 = 4_096;
 
 /// An entry of a file, and a line of `list`.
 #[derive(Serialize, Deserialize)]
@@ -28,8 +33,28 @@ pub(super) struct FilterList {
 }
 
 impl FilterList {
-    pub(super) fn from_lines(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
-        let (mut lines, mut list) = (Lines::of(open_source(Some(file))?.text()?), FilterList::default());
+    /// Reads a JSON array or lines of JSON.
+    pub(super) fn read(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
+        let (mut reader, mut bytes) = (open_source(Some(file))?.text()?, Vec::new());
+        reader.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes).context("cannot read the filters")?;
+        if matches!(without_mark(&bytes).trim_ascii_start(), [] | [b'[', ..]) {
+            reader.read_to_end(&mut bytes).context("cannot read the filters")?;
+            // A line can be an array too: a name and a filter.
+            if let Ok(entries) = parse_array(&bytes)
+                && entries.first().is_none_or(|first| !first.get().starts_with('"'))
+            {
+                return Ok(FilterList::from_entries(&entries, parameters));
+            }
+        }
+        // A terminal reports its end only once.
+        if (bytes.len() as u64) < HEAD_BYTES {
+            reader = Box::new(std::io::empty());
+        }
+        FilterList::from_lines(Lines::of(Box::new(Cursor::new(bytes).chain(reader))), parameters)
+    }
+
+    fn from_lines(mut lines: Lines, parameters: &Parameters) -> Result<FilterList, Failure> {
+        let mut list = FilterList::default();
         while let Some(line) = lines.next().context("cannot read the filters")? {
             if line.text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
                 continue;
@@ -38,7 +63,7 @@ impl FilterList {
             let entry = line.text.and_then(|text| serde_json::from_str(text).map_err(|error| error.to_string()));
             list.add("line", line.number, entry, parameters);
             if starts_array && (list.valid, list.invalid) == (0, 1) {
-                tell(format_args!("hint: write one object on each line; `jq -c '.[]'` converts a JSON array"));
+                tell("hint: the input is not one complete JSON array of filters, so it is read as lines");
             }
         }
         Ok(list)
@@ -46,20 +71,22 @@ impl FilterList {
 
     /// Unlike lines, an array shows whether it is complete.
     pub(super) fn from_array(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
-        let text = std::io::read_to_string(open_source(Some(file))?.text()?).context("cannot read the filters")?;
-        let entries: Vec<FilterLine> = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-            if error.is_data() && text.trim_start_matches('\u{feff}').trim_start().starts_with('[') {
-                return Failure::new(format!("the array has an invalid entry: {error}"))
-                    .hint(r#"each entry has only the strings "name" and "filter""#);
-            }
+        let mut bytes = Vec::new();
+        open_source(Some(file))?.text()?.read_to_end(&mut bytes).context("cannot read the filters")?;
+        let entries = parse_array(&bytes).map_err(|error| {
             Failure::new(format!("the input is not a complete JSON array of filters: {error}"))
                 .hint("an empty list is []; lines of JSON need --count, which shows that none is missing")
         })?;
+        Ok(FilterList::from_entries(&entries, parameters))
+    }
+
+    fn from_entries(entries: &[&RawValue], parameters: &Parameters) -> FilterList {
         let mut list = FilterList::default();
         for (number, entry) in (1..).zip(entries) {
-            list.add("entry", number, Ok(entry), parameters);
+            let entry = serde_json::from_str(entry.get()).map_err(|error| format!("an invalid entry: {error}"));
+            list.add("entry", number, entry, parameters);
         }
-        Ok(list)
+        list
     }
 
     /// Messages call the entry a `unit`.
@@ -84,4 +111,13 @@ impl FilterList {
         }
         if is_repeated { self.filters[place].1 = filter } else { self.filters.push((name, filter)) }
     }
+}
+
+fn parse_array(bytes: &[u8]) -> serde_json::Result<Vec<&RawValue>> {
+    serde_json::from_slice(without_mark(bytes))
+}
+
+/// Removes a byte order mark.
+fn without_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }

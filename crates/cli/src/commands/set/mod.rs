@@ -82,7 +82,8 @@ pub(crate) struct Put {
     name: Option<String>,
     /// The filter
     filter: Option<String>,
-    /// Read lines of {"name":…,"filter":…}; - is standard input. Bad lines are named and skipped, with exit code 1
+    /// Read lines or a JSON array of {"name":…,"filter":…}; - is standard input. Bad entries are named and skipped, with
+    /// exit code 1
     #[arg(long, conflicts_with = "name")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -98,7 +99,7 @@ pub(crate) struct Replace {
     /// Read a JSON array of {"name":…,"filter":…}; - is standard input. A bad or truncated input removes nothing
     #[arg(long)]
     file: PathBuf,
-    /// Read exactly this many lines, as `set list` prints them, instead of an array. Take N from the database
+    /// Require exactly this many filters, and also accept lines, as `set list` prints them. Take N from the database
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     #[command(flatten)]
@@ -139,7 +140,7 @@ pub(crate) fn run(command: SetCommand) -> Result<(), Failure> {
 
 fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failure> {
     let mut filters: Vec<_> = name.into_iter().zip(parameters.parse_all(filter.as_slice())?).collect();
-    let list = file.map(|file| FilterList::from_lines(&file, &parameters)).transpose()?.unwrap_or_default();
+    let list = file.map(|file| FilterList::read(&file, &parameters)).transpose()?.unwrap_or_default();
     filters.extend(list.filters);
     target.run(async |set| {
         let report = set.put_many(filters).await.map_err(target.failed("edit"))?;
@@ -161,7 +162,7 @@ fn replace(Replace { target, prefix, file, count, parameters }: Replace) -> Resu
             return Err(Failure::new("a failed export has 0 lines too, so the set is unchanged")
                 .hint("to remove all filters below the prefix, give the array [] without --count"));
         }
-        Some(_) => FilterList::from_lines(&file, &parameters)?,
+        Some(_) => FilterList::read(&file, &parameters)?,
         None => FilterList::from_array(&file, &parameters)?,
     };
     if list.invalid > 0 {

@@ -7,7 +7,7 @@ use enroute_client::Health;
 
 /// Returns the broker's state, followed by two lines for each problem.
 pub(crate) fn health(health: &Health, names: &Names<'_>) -> String {
-    format!("{} is {}{}", names.own(), health.state, problems(&health.problems))
+    format!("{} is {}{}", printable(&names.own()), health.state, problems(&health.problems))
 }
 
 /// Returns two lines for each problem, each with a line break before it.

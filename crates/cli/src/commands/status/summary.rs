@@ -1,6 +1,7 @@
 //! The labelled lines below the health.
 
 use super::names::Names;
+use super::tables::is_hidden;
 use crate::table::{count, counted, printable};
 use enroute_broker::software::Software;
 use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
@@ -50,7 +51,10 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
     if let Some(own) = report.extension.iter().flat_map(|extension| &extension.regions).find(|region| region.is_own) {
         lines.add("region", &own.name);
     }
-    lines.add("clients", count(broker.clients));
+    let hidden = status.clients.iter().filter(|client| !details && is_hidden(client)).count() as u64;
+    let note =
+        if hidden > 0 { format!(" (and {} internal, which --details shows)", count(hidden)) } else { String::new() };
+    lines.add("clients", count(broker.clients.saturating_sub(hidden)) + &note);
     let announced = counted(broker.announced, "filter", "filters");
     lines.add("subscriptions", format!("{} ({announced} announced to other brokers)", count(broker.subscriptions)));
     if let Some(extension) = &report.extension {

@@ -3,6 +3,7 @@
 use super::names::Names;
 use super::summary::scope;
 use crate::table::{Table, count, span};
+use enroute_broker::diagnostics::{is_internal_client, is_internal_group};
 use enroute_broker::{BrokerStatus, GroupStatus, PredicateStatus};
 use enroute_client::{ClientStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus, StatusReport};
 use std::cmp::Reverse;
@@ -21,7 +22,7 @@ pub(super) fn all(report: &StatusReport, names: &Names<'_>, details: bool) -> Ve
         ("link traffic", link_traffic(report, names)),
         ("clients", clients(report, details)),
         ("durable subscriptions", durable_table(report)),
-        ("groups", groups(&broker.groups)),
+        ("groups", groups(&broker.groups, details)),
         ("refused connections", refused(&status.refused)),
     ];
     if details {
@@ -156,7 +157,8 @@ fn clients(report: &StatusReport, details: bool) -> Table {
         heading.extend(["when slow", "software", "peer id"]);
     }
     let mut table = Table::new(&heading);
-    let mut clients: Vec<&ClientStatus> = report.status.clients.iter().collect();
+    let mut clients: Vec<&ClientStatus> =
+        report.status.clients.iter().filter(|client| details || !is_hidden(client)).collect();
     clients.sort_by_key(|client| Reverse((client.dropped, client.waiting, client.delivered)));
     for client in clients {
         let cells = [
@@ -173,6 +175,11 @@ fn clients(report: &StatusReport, details: bool) -> Table {
         table.row(cells.into_iter().take(heading.len()));
     }
     table
+}
+
+/// Whether only `--details` lists a client. An internal one that drops events is listed, because a problem names it.
+pub(crate) fn is_hidden(client: &ClientStatus) -> bool {
+    client.dropped == 0 && is_internal_client(&client.peer_id, &client.software)
 }
 
 /// Returns a client's address for a table. Gateway clients and embedded clients run inside the broker's process.
@@ -201,9 +208,10 @@ pub(crate) fn durable_table(report: &StatusReport) -> Table {
 }
 
 /// Lists the groups that have members at this broker.
-fn groups(groups: &[GroupStatus]) -> Table {
+fn groups(groups: &[GroupStatus], details: bool) -> Table {
     let mut table = Table::new(&["group", "members", "in flight", "queued", "acked"]);
-    for GroupStatus { name, members, in_hand, waiting, done } in groups {
+    let shown = groups.iter().filter(|group| details || !is_internal_group(&group.name));
+    for GroupStatus { name, members, in_hand, waiting, done } in shown {
         table.row([name.clone(), count(*members), count(*in_hand), count(*waiting), count(*done)]);
     }
     table

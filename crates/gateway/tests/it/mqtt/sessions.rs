@@ -364,3 +364,13 @@ async fn the_session_of_an_application_has_no_will() {
     }
     assert_eq!(watcher.message().await.payload, "b");
 }
+
+#[tokio::test]
+async fn a_trace_names_a_stored_session() {
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("traced-session")), "mqtt = '127.0.0.1:0'").await;
+    let (mut lock, _) = Client::connect(&site, connect("lock", true, 100)).await;
+    lock.subscribe("open", with_qos(QoS::AtLeastOnce)).await;
+    let event = enroute_filter::Event::builder().attribute("topic", "open").attribute("topic.l1", "open");
+    let trace = site.node.client().await.unwrap().trace(event.attribute("mqtt.qos", 1).build().unwrap()).await.unwrap();
+    assert_eq!(trace.durable, [r#"mqtt "" "lock""#]);
+}

@@ -2,8 +2,8 @@
 
 use super::{MAX_NAMED, counted, list};
 use crate::NodeStatus;
-use enroute_protocol::Problem;
 use enroute_protocol::software::Software;
+use enroute_protocol::{Problem, StatusExt};
 
 /// Returns the current conditions. `full_peers` are the addresses of peers that need no link.
 pub(super) fn find(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem> {
@@ -38,7 +38,7 @@ pub(super) fn find(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem> {
     }
     problems.extend(unreachable_peers(status, full_peers));
     let unreachable = broker.brokers.iter().filter(|other| !other.reachable);
-    let unreachable: Vec<String> = unreachable.map(|other| broker_name(status, &other.id)).collect();
+    let unreachable: Vec<String> = unreachable.map(|other| other.id.clone()).collect();
     if !unreachable.is_empty() {
         problems.push(Problem::new(
             "broker_unreachable",
@@ -82,12 +82,11 @@ fn unreachable_peers(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem>
     problems
 }
 
-/// Returns a broker's name and id. Only current and former neighbours have a known name.
-pub(super) fn broker_name(status: &NodeStatus, id: &str) -> String {
+/// Returns the name of this broker, of a current or former neighbour, or of a broker in the fleet's list.
+pub(super) fn broker_name<'a>(status: &'a NodeStatus, extension: &'a StatusExt, id: &str) -> Option<&'a str> {
     let link = status.link_queues.iter().find(|link| link.neighbour == id);
-    let software = link.map(|link| &link.software).or_else(|| status.past_neighbours.get(id));
-    match software.and_then(|software| Software::parse_broker(software).name) {
-        Some(name) => format!("{name} ({id})"),
-        None => id.to_owned(),
-    }
+    let own = (status.broker.id == id).then_some(&status.software);
+    let software = link.map(|link| &link.software).or(own).or_else(|| status.past_neighbours.get(id));
+    let listed = || extension.fleet.brokers.iter().find(|broker| broker.id == id).map(|broker| broker.name.as_str());
+    software.and_then(|software| Software::parse_broker(software).name).or_else(listed)
 }

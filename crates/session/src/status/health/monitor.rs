@@ -2,6 +2,7 @@
 
 use super::{Health, conditions, counted, list};
 use crate::{ClientStatus, DroppedEvents, NodeStatus};
+use enroute_protocol::diagnostics::name_brokers;
 use enroute_protocol::{Counters, CountersExt, Problem, StatusExt};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -163,8 +164,7 @@ impl HealthMonitor {
             monitor.record_drops(QueueKind::Client, &HealthMonitor::client_label(client), client.dropped, now);
         }
         for link in &status.link_queues {
-            let name = conditions::broker_name(status, &link.neighbour);
-            monitor.record_drops(QueueKind::Link, &name, link.events_dropped, now);
+            monitor.record_drops(QueueKind::Link, &link.neighbour, link.events_dropped, now);
         }
         (monitor.assess(status, &StatusExt::default(), &[], now), monitor.dropped())
     }
@@ -254,6 +254,10 @@ impl HealthMonitor {
         problems.extend(self.drops(&self.links, now).map(|cause| Problem::new("slow_link", cause, remedy)));
         let remedy = "speed up the subscriber, narrow its filter, or use a durable subscription";
         problems.extend(self.drops(&self.clients, now).map(|cause| Problem::new("slow_client", cause, remedy)));
+        for problem in &mut problems {
+            problem.cause =
+                name_brokers(&problem.cause, |id| conditions::broker_name(status, extension, &id.to_string()));
+        }
         Health::new(problems)
     }
 

@@ -105,17 +105,18 @@ fn a_full_peer_and_a_spare_uplink_are_not_problems() {
     let peers = vec![PeerStatus { address: "there".into(), ..PeerStatus::default() }];
     let (mut monitor, mut status) = (HealthMonitor::default(), NodeStatus { peers, ..NodeStatus::default() });
     assert!(monitor.assess(&status, &StatusExt::default(), &["there".into()], SECOND).is_healthy());
-    status.broker.uplink = Some(UplinkStatus { link: Some(1), path: vec!["00aa".into()], ..UplinkStatus::default() });
+    status.broker.uplink =
+        Some(UplinkStatus { link: Some(1), path: vec!["00000000000000aa".into()], ..UplinkStatus::default() });
     assert!(assess(&mut monitor, &status, SECOND).is_healthy());
 }
 
 #[test]
 fn an_unreachable_broker_keeps_its_name() {
     let mut status = NodeStatus::default();
-    status.broker.brokers = vec![BrokerStatus { id: "00aa".into(), ..BrokerStatus::default() }];
-    status.past_neighbours.insert("00aa".into(), "enroute-node 0.1.0 on mill".into());
+    status.broker.brokers = vec![BrokerStatus { id: "00000000000000aa".into(), ..BrokerStatus::default() }];
+    status.past_neighbours.insert("00000000000000aa".into(), "enroute-node 0.1.0 on mill".into());
     let health = assess(&mut HealthMonitor::default(), &status, SECOND);
-    assert_eq!(health.problems[0].cause, "there is no route to mill (00aa)");
+    assert_eq!(health.problems[0].cause, "there is no route to mill (00000000000000aa)");
 }
 
 #[test]
@@ -125,4 +126,13 @@ fn problems_and_log_gaps_of_the_extension_count() {
     extension.counters.log_gaps = 1;
     let health = HealthMonitor::default().assess(&NodeStatus::default(), &extension, &[], SECOND);
     assert_eq!((health.state, kinds(&health)), (HealthState::Degraded, vec!["two_homes", "log_gap"]));
+}
+
+#[test]
+fn a_leaf_without_a_roster_names_its_former_hub() {
+    let (mut status, mut extension) = (NodeStatus::default(), StatusExt::default());
+    status.past_neighbours.insert("00000000000000ab".into(), "enroute-node 0.1.4 on hub".into());
+    extension.problems.push(Problem::new("gap", "broker 00000000000000ab, which is unreachable", ""));
+    let health = HealthMonitor::default().assess(&status, &extension, &[], SECOND);
+    assert_eq!(health.problems[0].cause, "broker hub (00000000000000ab), which is unreachable");
 }

@@ -14,6 +14,9 @@ use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The most stored sessions that a trace names.
+const MAX_TRACED_SESSIONS: usize = 1_000;
+
 /// An event that is offered to the durable subscriptions and the stored sessions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival<'a> {
@@ -116,6 +119,15 @@ impl Durables {
         for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
             self.record_gap_for_all(gap, journal, cx);
         }
+    }
+
+    /// The names of the durable subscriptions and stored sessions that would get a best-effort event.
+    pub(crate) fn trace(&mut self, event: &Event, journal: &Journal, cx: &Context) -> Vec<String> {
+        let mut names = self.matching_durable_names(event);
+        let audience = self.sessions.audience(event, false, ANY_TIME, journal, cx);
+        let sessions = audience.queued.iter().chain(&audience.passing);
+        names.extend(sessions.take(MAX_TRACED_SESSIONS).map(ToString::to_string));
+        names
     }
 
     /// The names of the durable subscriptions that match an event.
