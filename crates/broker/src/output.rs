@@ -61,6 +61,18 @@ pub enum Output {
         /// Each client occurs once.
         recipients: Vec<(ClientId, MatchedSubscriptions)>,
     },
+    /// As [`Output::FanOut`], for a durable event whose age is known. It may have a single recipient.
+    #[doc(hidden)]
+    FanOutWithAge {
+        /// The event's id.
+        id: EventId,
+        /// The event.
+        event: Event,
+        /// Each client occurs once.
+        recipients: Vec<(ClientId, MatchedSubscriptions)>,
+        /// The time since its publication, as far as this broker knows.
+        age: Duration,
+    },
     /// Deliver an event that the client acknowledges, such as one of a durable subscription. The driver must not drop
     /// it. The core limits the number of unacknowledged deliveries.
     DeliverDurably {
@@ -72,7 +84,7 @@ pub enum Output {
         delivery: Delivery,
         /// Whether the event is durable, so that a replay can resume after it.
         durable: bool,
-        /// The time since its publication, as far as this broker knows.
+        /// The time since its publication, as far as this broker knows. Without `durable`, zero means unknown.
         age: Duration,
         /// The number of earlier deliveries to any consumer of the subscription. After a restart, this includes
         /// deliveries that may not have happened.

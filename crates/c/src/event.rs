@@ -2,8 +2,8 @@
 
 use crate::failure::{self, ffi_call};
 use crate::pointers::{self, handle, take_handle};
-use ::enroute_client::consumer::AckHandle;
-use ::enroute_client::{Delivery, Event, EventId, ValueRef};
+use ::enroute_client::consumer::{AckHandle, Message, PublishTime};
+use ::enroute_client::{Event, EventId, ValueRef};
 use std::ffi::{CString, c_char};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -16,6 +16,7 @@ pub struct enroute_event {
     pub(crate) redeliveries: u8,
     /// Set for an event of a consumer, until it is acknowledged or rejected.
     pub(crate) unsettled: Mutex<Option<AckHandle>>,
+    published: Option<PublishTime>,
     id_text: CString,
     json: CString,
     /// Created on first use.
@@ -32,6 +33,7 @@ impl enroute_event {
             id: None,
             redeliveries: 0,
             unsettled: Mutex::default(),
+            published: None,
             id_text: CString::default(),
             json: failure::c_text(&event.to_json()),
             document: OnceLock::new(),
@@ -41,9 +43,10 @@ impl enroute_event {
         }
     }
 
-    pub(crate) fn delivered(delivery: &Delivery) -> enroute_event {
+    pub(crate) fn delivered(delivery: &Message) -> enroute_event {
         enroute_event {
             id: Some(delivery.id),
+            published: delivery.publish_time(),
             id_text: failure::c_text(&delivery.id.to_string()),
             subscription: failure::c_text(delivery.subscriptions.first().map_or("", |name| name)),
             ..enroute_event::new(&delivery.event)
@@ -127,6 +130,18 @@ pub unsafe extern "C" fn enroute_event_traceparent(event: *const enroute_event) 
 pub unsafe extern "C" fn enroute_event_redeliveries(event: *const enroute_event) -> u32 {
     // SAFETY: as the caller promises.
     unsafe { handle(event) }.map_or(0, |event| event.redeliveries.into())
+}
+
+/// Returns the milliseconds since a durable event was published, including any wait at a broker that was offline. It
+/// returns -1 if the age is unknown.
+///
+/// # Safety
+/// `event` is an event that has not been freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_event_age_ms(event: *const enroute_event) -> i64 {
+    // SAFETY: as the caller promises.
+    let published = unsafe { handle(event) }.ok().and_then(|event| event.published);
+    published.map_or(-1, |published| published.age_ms().cast_signed())
 }
 
 /// Frees an event. If you have not called enroute_ack() or enroute_nack(), this rejects an event of a shared durable

@@ -14,6 +14,7 @@ mod poll;
 mod publish;
 mod request;
 mod runtime;
+mod topic;
 
 pub use consumer::*;
 pub use event::*;
@@ -22,6 +23,7 @@ pub use log::*;
 pub use node::*;
 pub use publish::*;
 pub use request::*;
+pub use topic::*;
 
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
@@ -277,7 +279,7 @@ pub unsafe extern "C" fn enroute_next(
 }
 
 async fn next_of(client: &Client) -> Result<enroute_event, Failure> {
-    Ok(enroute_event::delivered(&client.next().await.ok_or_else(Failure::closed)?))
+    Ok(enroute_event::delivered(&client.next_message().await.ok_or_else(Failure::closed)?))
 }
 
 /// Returns a descriptor for poll(), which is readable while enroute_next() has an event or a failure to return. Call

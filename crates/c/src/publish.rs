@@ -3,6 +3,7 @@
 use crate::failure::{Failure, ffi_call, set_warning};
 use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
 use crate::{enroute_client, enroute_code};
+use ::enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use ::enroute_client::{Client, Event, Limits, Mode, Publisher};
 use std::ffi::c_char;
 use std::sync::Arc;
@@ -52,9 +53,10 @@ pub(crate) unsafe fn read_event(
     event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)
 }
 
-/// Records the warning about the values of an event, and the one for an event that can never leave an embedded node.
+/// Records the warnings about the values and the topic of an event, and the one if it can never leave an embedded node.
 pub(crate) fn warn(about_values: Option<String>, client: &Client, event: &Event) {
-    let warnings = about_values.into_iter().chain(client.confinement_warning(event));
+    let about_topic = lacks_levels(event).then(|| format!("{NO_LEVELS}; use enroute_publish_topic()"));
+    let warnings = about_values.into_iter().chain(about_topic).chain(client.confinement_warning(event));
     set_warning(warnings.reduce(|first, second| format!("{first}; {second}")).as_deref());
 }
 

@@ -1,8 +1,11 @@
 //! Reads JSON events the way `pub` does, so that every command sees the same attributes in the same text.
 
 use crate::failure::Failure;
+use crate::input::json_argument;
 use crate::output::tell;
 use clap::Args;
+use enroute_client::Mode;
+use enroute_client::conversion::topics;
 use enroute_filter::{Class, Event, Filter, JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning, Test, ValueSet};
 
 /// The options that control how JSON values become attributes.
@@ -43,6 +46,20 @@ impl EventOptions {
 /// Reads one event, as a whole document if `document` is set.
 pub(crate) fn read_event(reader: &mut JsonEvents, text: &str, document: bool) -> Result<JsonEvent, JsonError> {
     if document { reader.read_document(text) } else { reader.read(text) }
+}
+
+/// Reads a message to a topic. The argument is its payload, unless it is `-` or names a file.
+pub(crate) fn read_message(topic: &str, argument: &str) -> Result<Event, Failure> {
+    let text = match argument == "-" || std::path::Path::new(argument).is_file() {
+        true => json_argument(argument, "payload")?,
+        false => argument.to_owned(),
+    };
+    let message =
+        topics::message(topic, text.into(), Mode::BestEffort).map_err(|error| Failure::usage(error.to_string()))?;
+    if let Some(warning) = message.warning {
+        tell(format_args!("warning: {warning}"));
+    }
+    Ok(message.event)
 }
 
 /// Prints a reader's warnings to standard error.

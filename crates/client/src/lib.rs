@@ -46,6 +46,8 @@ pub use enroute_filter::{
     ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
+#[doc(hidden)]
+pub use enroute_session::conversion;
 pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
     ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,
@@ -58,7 +60,7 @@ pub use enroute_session::{
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
 pub use enroute_session::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
-pub use enroute_session::{consumer, filter_set, live};
+pub use enroute_session::{consumer, filter_set, live, topic};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;

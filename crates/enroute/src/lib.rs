@@ -131,7 +131,7 @@ pub use enroute_client::*;
 #[doc(inline)]
 pub use enroute_client::{
     BrokerId, Builder, Client, ClientError, Event, EventBuilder, EventId, Filter, Mode, Multiaddr, Timestamp, Value,
-    ValueRef, connect, consumer, filter, filter_set, live, parse_address,
+    ValueRef, connect, consumer, filter, filter_set, live, parse_address, topic,
 };
 
 /// Publishing: receipts, idempotent producers, and the replies to requests.

@@ -12,11 +12,12 @@ from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
-from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all, warnings_of
 from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._options import (
+    Body,
     ConnectOptions,
     Data,
     Duration,
@@ -30,6 +31,7 @@ from ._options import (
     count,
     durable_options,
     optional_filter,
+    outgoing,
     parse_filter,
     route,
     seconds,
@@ -240,19 +242,24 @@ class Publisher(BasePublisher):
 
     def publish(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
         """Publishes a durable event, and waits until the broker has stored it."""
-        operation = self._native.publish(Route.PRODUCER, traced(data, traceparent), payload)
+        event = outgoing(data, payload, topic, traceparent, durable=True)
+        operation = self._native.publish(Route.PRODUCER, event, payload)
         return Receipt(*block(operation, Deadline(timeout)))
 
-    def publish_nowait(self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None) -> None:
+    def publish_nowait(
+        self, data: Body, *, topic: str | None = None, payload: Payload | None = None, traceparent: str | None = None
+    ) -> None:
         """Queues a durable event, as `Client.publish_nowait` does. It is sent again after a lost connection."""
-        if (full := self._native.queue(Route.PRODUCER, traced(data, traceparent), payload)) is not None:
+        event = outgoing(data, payload, topic, traceparent, durable=True)
+        if (full := self._native.queue(Route.PRODUCER, event, payload)) is not None:
             block(full)
 
     def flush(self, timeout: Duration | None = None) -> None:
@@ -303,7 +310,8 @@ class FilterSet(BaseFilterSet):
         The names include the prefix. If the iteration raises or a filter is invalid, the call raises and removes
         nothing. Without filters, it removes all names below the prefix.
         """
-        return ReplaceReport(*block(self._native.replace(prefix, list(parse_all(filters)))))
+        parsed = list(parse_all(filters))
+        return ReplaceReport(*block(self._native.replace(prefix, parsed)), warnings_of(parsed))
 
     def remove(self, name: str) -> bool:
         """Removes a filter, and returns whether it existed."""
@@ -338,8 +346,9 @@ class Client(BaseClient):
 
     def publish(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
@@ -352,6 +361,8 @@ class Client(BaseClient):
         Args:
             data: A dict, which may contain dicts, lists, strings, numbers, booleans, None and aware datetimes.
                 Decimals, UUIDs, dates and NumPy values are converted.
+            topic: Publishes a message to this MQTT topic. The data is its payload: text and bytes as they are, and
+                anything else as JSON. A durable message has QoS 1.
             payload: Bytes that travel with the event. Filters do not see them.
             reliable: Whether the event survives failed links and failed brokers along its route.
             durable: Whether the broker stores the event on disk before it confirms. This implies `reliable`.
@@ -360,15 +371,19 @@ class Client(BaseClient):
             timeout: The longest time to wait. After it, the event may or may not have been published.
         """
         if idempotency_key is None:
-            operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+            event = outgoing(data, payload, topic, traceparent, durable)
+            operation = self._native.publish(route(reliable, durable), event, payload)
         else:
-            operation = self._native.publish_once(idempotency_key, traced(data, traceparent), data, payload)
+            event = outgoing(data, payload, topic, traceparent, durable=True)
+            untraced = event if traceparent is None else outgoing(data, payload, topic, None, durable=True)
+            operation = self._native.publish_once(idempotency_key, event, untraced, payload)
         return Receipt(*block(operation, Deadline(timeout)))
 
     def publish_nowait(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
@@ -379,7 +394,8 @@ class Client(BaseClient):
         If a queued event fails, a later `publish`, `publish_nowait`, `flush` or `close` raises the error, once. A call
         that raises has not published its own event.
         """
-        if (full := self._native.queue(route(reliable, durable), traced(data, traceparent), payload)) is not None:
+        event = outgoing(data, payload, topic, traceparent, durable)
+        if (full := self._native.queue(route(reliable, durable), event, payload)) is not None:
             block(full)
 
     def flush(self, timeout: Duration | None = None) -> None:
@@ -568,20 +584,34 @@ class Client(BaseClient):
         block(self._native.delete_durable(name))
 
     def request(
-        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self,
+        data: Body,
+        *,
+        topic: str | None = None,
+        payload: Payload | None = None,
+        traceparent: str | None = None,
+        timeout: Duration = 5.0,
     ) -> Event:
         """Sends a request and returns the first reply. Raises NoRespondersError or TimedOutError."""
-        return Event(block(self._native.request(traced(data, traceparent), payload, seconds("timeout", timeout))))
+        event = outgoing(data, payload, topic, traceparent)
+        return Event(block(self._native.request(event, payload, seconds("timeout", timeout))))
 
     def request_all(
-        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self,
+        data: Body,
+        *,
+        topic: str | None = None,
+        payload: Payload | None = None,
+        traceparent: str | None = None,
+        timeout: Duration = 5.0,
     ) -> Iterator[Event]:
         """Sends a request when the iteration starts, and yields the replies until every recipient has replied.
 
         Raises NoRespondersError if there are none, and TimedOutError if one is still missing after the timeout.
         """
         deadline = Deadline(timeout)
-        replies = block(self._native.request_all(traced(data, traceparent), payload), deadline)
+        event = outgoing(data, payload, topic, traceparent)
+        replies = block(self._native.request_all(event, payload), deadline)
         if (reply := block(replies.next(), deadline)) is None:
             raise error("no_responders", "no subscription matches the request")
         while reply is not None:

@@ -31,6 +31,14 @@ class Filter:
             raise error("invalid_filter", "the text has an unpaired surrogate") from None
 
     @classmethod
+    def topic(cls, pattern: str) -> Filter:
+        """Returns the filter for an MQTT topic filter, as in `Filter.topic("home/+/celsius") & "value > 20"`."""
+        try:
+            return cls._of(_native.Filter.topic(pattern))
+        except UnicodeEncodeError:
+            raise error("invalid_filter", "the topic has an unpaired surrogate") from None
+
+    @classmethod
     def _of(cls, parsed: _native.Filter) -> Filter:
         filter = cls.__new__(cls)
         filter._parsed = parsed

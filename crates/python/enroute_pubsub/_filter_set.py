@@ -43,11 +43,17 @@ class ReplaceReport:
         stored: The number of filters that were new or different.
         unchanged: The number of filters that the set already had.
         removed: The number of filters that were removed.
+        warnings: The likely mistakes of each filter that has some, by its name.
     """
 
     stored: int
     unchanged: int
     removed: int
+    warnings: dict[str, list[str]] = field(default_factory=dict, compare=False, repr=False)
+
+
+def warnings_of(filters: Iterable[tuple[str, _native.Filter]]) -> dict[str, list[str]]:
+    return {name: warnings for name, filter in filters if (warnings := filter.warnings)}
 
 
 def parse_all(filters: NamedFilters) -> Iterator[tuple[str, _native.Filter]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Literal
 
 from . import _native
@@ -113,6 +114,17 @@ class Message(Event):
     def id(self) -> str:
         """The event's id, which a redelivery keeps."""
         return self._message.id()
+
+    @property
+    def age(self) -> timedelta | None:
+        """The time since a durable event was published, including any wait at an offline broker. None if unknown."""
+        milliseconds = self._message.age_ms()
+        return None if milliseconds is None else timedelta(milliseconds=milliseconds)
+
+    @property
+    def topic(self) -> str | None:
+        """The MQTT topic, if the event has one that agrees with its levels."""
+        return self._message.topic()
 
     @property
     def is_request(self) -> bool:

@@ -22,6 +22,9 @@ from ._filter import Filter
 Data: TypeAlias = Mapping[str, object]
 Params: TypeAlias = Mapping[str, object]
 Payload: TypeAlias = bytes | bytearray | memoryview
+#: Only a message to a topic may be anything but a dict.
+Body: TypeAlias = Data | str | float | Payload
+Outgoing: TypeAlias = Body | _native.TopicMessage
 Duration: TypeAlias = float | timedelta
 Position: TypeAlias = str | float | timedelta | datetime
 FilePath: TypeAlias = str | os.PathLike[str]
@@ -134,6 +137,21 @@ def traced(data: Data, traceparent: str | None) -> Data:
     if traceparent is None or not isinstance(data, Mapping) or "traceparent" in data:
         return data
     return {**data, "traceparent": traceparent} if _native.is_traceparent(traceparent) else data
+
+
+def outgoing(
+    data: Body, payload: Payload | None, topic: str | None, traceparent: str | None, durable: bool = False
+) -> Outgoing:
+    """Returns the event to publish, which is a message if it has a topic."""
+    if topic is None:
+        return traced(data, traceparent) if traceparent is not None and isinstance(data, Mapping) else data
+    if payload is not None:
+        raise error("invalid_argument", "topic excludes payload, because the first argument is the message's payload")
+    has_own = isinstance(data, Mapping) and "traceparent" in data
+    if traceparent is not None and (has_own or not _native.is_traceparent(traceparent)):
+        traceparent = None
+    body = bytes(data) if isinstance(data, bytearray | memoryview) else data
+    return _native.TopicMessage(topic, body, durable, traceparent)
 
 
 def client_name() -> str:

@@ -22,12 +22,13 @@ from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
-from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all, warnings_of
 from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._opening import opening
 from ._options import (
+    Body,
     ConnectOptions,
     Data,
     Duration,
@@ -41,6 +42,7 @@ from ._options import (
     count,
     durable_options,
     optional_filter,
+    outgoing,
     parse_filter,
     route,
     seconds,
@@ -233,21 +235,24 @@ class Publisher(BasePublisher):
 
     async def publish(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
         """Publishes a durable event, and waits until the broker has stored it."""
-        operation = self._native.publish(Route.PRODUCER, traced(data, traceparent), payload)
+        event = outgoing(data, payload, topic, traceparent, durable=True)
+        operation = self._native.publish(Route.PRODUCER, event, payload)
         return Receipt(*await suspend(operation, Deadline(timeout)))
 
     async def publish_nowait(
-        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None
+        self, data: Body, *, topic: str | None = None, payload: Payload | None = None, traceparent: str | None = None
     ) -> None:
         """Queues a durable event, as `Client.publish_nowait` does. It is sent again after a lost connection."""
-        if (full := self._native.queue(Route.PRODUCER, traced(data, traceparent), payload)) is not None:
+        event = outgoing(data, payload, topic, traceparent, durable=True)
+        if (full := self._native.queue(Route.PRODUCER, event, payload)) is not None:
             await suspend(full)
         elif must_yield():
             await yield_now()
@@ -291,7 +296,7 @@ class FilterSet(BaseFilterSet):
             parsed.append(named)
             if must_yield():
                 await yield_now()
-        return ReplaceReport(*await suspend(self._native.replace(prefix, parsed)))
+        return ReplaceReport(*await suspend(self._native.replace(prefix, parsed)), warnings_of(parsed))
 
     async def remove(self, name: str) -> bool:
         """Removes a filter, and returns whether it existed."""
@@ -324,8 +329,9 @@ class Client(BaseClient):
 
     async def publish(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
@@ -335,22 +341,27 @@ class Client(BaseClient):
     ) -> Receipt:
         """Publishes an event, and waits for the broker's receipt. By default, delivery is at-most-once."""
         if idempotency_key is None:
-            operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+            event = outgoing(data, payload, topic, traceparent, durable)
+            operation = self._native.publish(route(reliable, durable), event, payload)
         else:
-            operation = self._native.publish_once(idempotency_key, traced(data, traceparent), data, payload)
+            event = outgoing(data, payload, topic, traceparent, durable=True)
+            untraced = event if traceparent is None else outgoing(data, payload, topic, None, durable=True)
+            operation = self._native.publish_once(idempotency_key, event, untraced, payload)
         return Receipt(*await suspend(operation, Deadline(timeout)))
 
     async def publish_nowait(
         self,
-        data: Data,
+        data: Body,
         *,
+        topic: str | None = None,
         payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
         traceparent: str | None = None,
     ) -> None:
         """Queues an event, which is much faster than `publish`. The call waits only while the queue is full."""
-        if (full := self._native.queue(route(reliable, durable), traced(data, traceparent), payload)) is not None:
+        event = outgoing(data, payload, topic, traceparent, durable)
+        if (full := self._native.queue(route(reliable, durable), event, payload)) is not None:
             await suspend(full)
         elif must_yield():
             await yield_now()
@@ -475,19 +486,31 @@ class Client(BaseClient):
         await suspend(self._native.delete_durable(name))
 
     async def request(
-        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self,
+        data: Body,
+        *,
+        topic: str | None = None,
+        payload: Payload | None = None,
+        traceparent: str | None = None,
+        timeout: Duration = 5.0,
     ) -> Event:
         """Sends a request and returns the first reply. Raises NoRespondersError or TimedOutError."""
-        return Event(
-            await suspend(self._native.request(traced(data, traceparent), payload, seconds("timeout", timeout)))
-        )
+        event = outgoing(data, payload, topic, traceparent)
+        return Event(await suspend(self._native.request(event, payload, seconds("timeout", timeout))))
 
     async def request_all(
-        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self,
+        data: Body,
+        *,
+        topic: str | None = None,
+        payload: Payload | None = None,
+        traceparent: str | None = None,
+        timeout: Duration = 5.0,
     ) -> AsyncIterator[Event]:
         """Sends a request when the iteration starts, and yields the replies until every recipient has replied."""
         deadline = Deadline(timeout)
-        replies = await suspend(self._native.request_all(traced(data, traceparent), payload), deadline)
+        event = outgoing(data, payload, topic, traceparent)
+        replies = await suspend(self._native.request_all(event, payload), deadline)
         if (reply := await suspend(replies.next(), deadline)) is None:
             raise error("no_responders", "no subscription matches the request")
         while reply is not None:

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::operation::{Operation, spawn};
 use crate::runtime::{ProcessBound, runtime};
 use crate::waker::Waiters;
-use enroute_client::consumer::{self, AckHandle};
+use enroute_client::consumer::{self, AckHandle, PublishTime};
 use enroute_client::{Client, ClientError, Delivery, Gap, Subscribed};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, StreamExt};
@@ -27,6 +27,9 @@ type Confirmation = Shared<BoxFuture<'static, Result<(), ClientError>>>;
 
 /// The result of sending an outcome, with its confirmation if the broker gives one.
 type Sent = Result<Option<BoxFuture<'static, Result<(), ClientError>>>, ClientError>;
+
+/// An event, its number of earlier deliveries, and its time of publication if that is known.
+type Received = (Delivery, u8, Option<PublishTime>);
 
 /// The state that a consumer shares with its messages and its client.
 pub(crate) struct ConsumerState {
@@ -63,8 +66,8 @@ impl Inner {
         }
     }
 
-    /// Returns the next event with its number of earlier deliveries, or `None` after a close or the end of the history.
-    fn poll(&mut self, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<(Delivery, u8)>, Failure>> {
+    /// Returns the next event, or `None` after a close or the end of the history.
+    fn poll(&mut self, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<Received>, Failure>> {
         let Some(source) = &mut self.source else { return Poll::Ready(Ok(None)) };
         if history && source.resume_token().is_none() {
             return Poll::Ready(Err(Failure::invalid("only a subscription with since= has a history")));
@@ -76,12 +79,13 @@ impl Inner {
             }
             return Poll::Ready(source.ended().map_or(Ok(None), |error| Err(error.into())));
         };
-        let (redeliveries, (delivery, handle)) = (message.redeliveries(), message.split());
+        let (redeliveries, published) = (message.redeliveries(), message.publish_time());
+        let (delivery, handle) = message.split();
         self.received += 1;
         if let Some(handle) = handle {
             self.unsettled.insert(self.received, handle);
         }
-        Poll::Ready(Ok(Some((delivery, redeliveries))))
+        Poll::Ready(Ok(Some((delivery, redeliveries, published))))
     }
 }
 
@@ -99,7 +103,7 @@ impl ConsumerState {
 
     fn poll_next(self: &Arc<Self>, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<Next>, Failure>> {
         let mut inner = self.inner.lock();
-        let Some((delivery, redeliveries)) = ready!(inner.poll(context, history))? else {
+        let Some((delivery, redeliveries, published)) = ready!(inner.poll(context, history))? else {
             return Poll::Ready(Ok(None));
         };
         let (number, dropped) = (inner.received, inner.dropped());
@@ -108,6 +112,7 @@ impl ConsumerState {
             // An application that keeps the message should not keep the connection's read buffer too.
             delivery: Delivery { event: delivery.event.unshared(), ..delivery },
             redeliveries,
+            published,
             dropped: dropped + *self.client.lost().borrow(),
             ticket: ProcessBound::new(Ticket { consumer: self.clone(), number, confirmation: Mutex::default() }),
         }))))
@@ -204,6 +209,7 @@ pub(crate) struct Message {
     pub(crate) delivery: Delivery,
     #[pyo3(get)]
     redeliveries: u8,
+    published: Option<PublishTime>,
     /// The events that the subscription's buffer and the client's broker have dropped so far.
     #[pyo3(get)]
     dropped: u64,
@@ -230,6 +236,14 @@ impl Drop for Ticket {
 
 #[pymethods]
 impl Message {
+    fn age_ms(&self) -> Option<u64> {
+        self.published.map(PublishTime::age_ms)
+    }
+
+    fn topic(&self) -> Option<&str> {
+        enroute_client::topic::of(&self.delivery.event)
+    }
+
     fn id(&self) -> String {
         self.delivery.id.to_string()
     }

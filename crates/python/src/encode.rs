@@ -2,12 +2,43 @@
 
 use crate::failure::Failure;
 use crate::flat;
+use enroute_client::conversion::payload::{self, Converted};
+use enroute_client::conversion::topics::{NO_LEVELS, envelope, lacks_levels};
 use enroute_client::filter::{JsonEvents, JsonReader, Limit};
-use enroute_client::{Event, Limits, Timestamp, ValueRef};
+use enroute_client::{Event, Limits, Mode, Timestamp, TraceContext, ValueRef};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyMemoryView, PyString, PyTuple};
 use std::fmt::Display;
+
+/// A message to a topic, which every method accepts in place of a dict.
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct TopicMessage(Converted);
+
+#[pymethods]
+impl TopicMessage {
+    /// Text and bytes are the payload as they are, and any other body becomes JSON.
+    #[new]
+    fn new(topic: &str, body: &Bound<'_, PyAny>, durable: bool, traceparent: Option<&str>) -> PyResult<TopicMessage> {
+        let mode = if durable { Mode::Durable } else { Mode::BestEffort };
+        let mut attributes = envelope(topic, mode).map_err(Failure::invalid)?;
+        attributes.extend(traceparent.map(|text| (TraceContext::TRACEPARENT.to_owned(), text.into())));
+        let bytes = if let Ok(text) = body.cast::<PyString>() {
+            text.to_str().map_err(invalid)?.as_bytes().to_vec()
+        } else if let Ok(bytes) = body.cast::<PyBytes>() {
+            bytes.as_bytes().to_vec()
+        } else {
+            let mut writer = JsonWriter::default();
+            writer.value(body, 0)?;
+            writer.text.into_bytes()
+        };
+        let converted = payload::event(attributes, bytes.into()).map_err(invalid)?;
+        if let Some(warning) = &converted.warning {
+            warn_once(body.py(), warning)?;
+        }
+        Ok(TopicMessage(converted))
+    }
+}
 
 pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<Event> {
     event_and_warnings(data, payload).map(|(event, _)| event)
@@ -21,7 +52,8 @@ pub(crate) fn outgoing(
     payload: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<(Event, Vec<String>)> {
     let (event, mut warnings) = event_and_warnings(data, payload)?;
-    if let Some(warning) = client.confinement_warning(&event) {
+    let about_topic = lacks_levels(&event).then(|| format!("{NO_LEVELS}; pass it as topic= instead"));
+    for warning in about_topic.into_iter().chain(client.confinement_warning(&event)) {
         warn_once(data.py(), &warning)?;
         warnings.push(warning);
     }
@@ -35,6 +67,10 @@ fn warn_once(py: Python<'_>, warning: &str) -> PyResult<()> {
 /// Also logs and returns the warnings about values that filters cannot see exactly.
 fn event_and_warnings(data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<(Event, Vec<String>)> {
     let Some(dict) = as_dict(data)? else {
+        if let Ok(message) = data.cast::<TopicMessage>() {
+            let Converted { event, warning } = &message.get().0;
+            return Ok((event.clone(), warning.iter().cloned().collect()));
+        }
         return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
     };
     let (event, warnings) = match flat::event(&dict) {

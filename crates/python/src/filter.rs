@@ -37,6 +37,11 @@ impl Filter {
         Ok(Filter { filter, warnings })
     }
 
+    #[staticmethod]
+    fn topic(pattern: &str) -> Result<Filter, Failure> {
+        enroute_client::topic::filter(pattern).map(Filter::from).map_err(|error| Failure::new("invalid_filter", error))
+    }
+
     /// Returns the conjunction or the disjunction of two filters.
     fn combine(&self, other: &Filter, needs_both: bool) -> Result<Filter, Failure> {
         let (one, limits) = (&self.filter, Limits::default());

@@ -33,6 +33,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::Replies>()?;
     module.add_class::<consumer::Consumer>()?;
     module.add_class::<consumer::Message>()?;
+    module.add_class::<encode::TopicMessage>()?;
     module.add_class::<event::Event>()?;
     module.add_class::<filter::Filter>()?;
     module.add_class::<filter_set::FilterSet>()?;

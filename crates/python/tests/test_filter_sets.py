@@ -124,6 +124,8 @@ def test_a_prefix_is_replaced_unless_its_input_fails(client: enroute.Client) -> 
             alerts.replace("a/", {name: filter})
     assert alerts.replace("a/", {"a/1": "n = 1", "a/3": "n = 3"}) == enroute.ReplaceReport(1, 1, 1)
     assert alerts.replace("", alerts.list()) == enroute.ReplaceReport(0, 3, 0)
+    assert list(alerts.replace("c/", {"c/1": "n = 1", "c/2": "dest = SFO"}).warnings) == ["c/2"]
+    assert alerts.replace("c/", {}).warnings == {}
     assert alerts.replace("a/", {}).removed == 2
     assert list(dict(alerts.list())) == ["b/1"]
 

@@ -8,7 +8,7 @@ use crate::connection::request_queue::{RequestQueue, session_ended};
 use crate::connection::task::{SessionState, SessionTask};
 use crate::consume::gaps::Gaps;
 use crate::consume::home::{ConsumerSessions, HomeConnector};
-use crate::consume::inbox::Inbox;
+use crate::consume::inbox::{Arrival, Inbox};
 use crate::consume::queue::SubscriptionQueue;
 use crate::in_process::PendingQueue;
 use crate::memory::Account;
@@ -353,7 +353,13 @@ impl Client {
 
     /// Waits for the next event. Returns `None` when the session has ended. This method is cancel safe.
     pub async fn next(&self) -> Option<Delivery> {
-        self.shared.inbox.next().await
+        Some(self.shared.inbox.next().await?.delivery)
+    }
+
+    /// Like [`Client::next`], with the event's age. Only the C library uses it, and it may change.
+    #[doc(hidden)]
+    pub async fn next_message(&self) -> Option<crate::consumer::Message> {
+        self.shared.inbox.next().await.map(crate::consumer::Message::plain)
     }
 
     /// Returns the results of [`Client::next`] as a stream. Like a clone of the client, it keeps the session alive and
@@ -364,10 +370,16 @@ impl Client {
         unfold(self.clone(), async |client| Some((client.next().await?, client))).fuse().boxed()
     }
 
+    /// Like [`Client::event_stream`], with the events' ages.
+    pub(crate) fn arrivals(&self) -> BoxStream<'static, Arrival> {
+        self.shared.inbox.mailbox.allow_streams();
+        unfold(self.clone(), async |client| Some((client.shared.inbox.next().await?, client))).fuse().boxed()
+    }
+
     /// Returns the next event if it has already arrived.
     #[doc(hidden)]
     pub fn try_next(&self) -> Option<Delivery> {
-        self.shared.inbox.try_next()
+        Some(self.shared.inbox.try_next()?.delivery)
     }
 
     /// Waits for the next notice about the connection. Returns `None` when the session has ended. Only the latest 1,024

@@ -1,5 +1,8 @@
-//! The rules by which the gateway and the bridge convert between messages and events. This is internal to Enroute's
-//! crates.
+//! The rules by which the gateway, the bridge and the clients convert between messages and events. This is internal to
+//! Enroute's crates.
+
+pub mod payload;
+pub mod topics;
 
 use crate::TraceContext;
 use enroute_filter::{Event, PayloadFields, Value, ValueRef};

@@ -6,7 +6,8 @@
 use crate::connection::in_flight::InFlight;
 use crate::connection::reader::dispatch_durable;
 use crate::connection::request_queue::RequestQueue;
-use crate::consume::inbox::Inbox;
+use crate::consume::inbox::{Arrival, Inbox};
+use crate::consumer::PublishTime;
 use crate::{ClientError, Delivery};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
@@ -17,8 +18,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
-/// A valid event and its id, which all recipients share.
-pub type SharedEvent = Arc<(EventId, Event)>;
+/// A valid event with its id and any known time of publication, which all recipients share.
+pub type SharedEvent = Arc<(EventId, Event, Option<PublishTime>)>;
 
 /// A delivery that is not encoded.
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl fmt::Debug for DirectInbox {
     }
 }
 
-pub(crate) fn into_delivery(event: SharedEvent, subscriptions: Arc<[Arc<str>]>) -> Delivery {
-    let (id, event) = Arc::unwrap_or_clone(event);
-    Delivery { id, event, subscriptions }
+pub(crate) fn into_delivery(event: SharedEvent, subscriptions: Arc<[Arc<str>]>) -> Arrival {
+    let (id, event, published) = Arc::unwrap_or_clone(event);
+    Arrival { delivery: Delivery { id, event, subscriptions }, published }
 }

@@ -35,6 +35,7 @@ pub mod memory;
 mod options;
 mod publish;
 mod status;
+pub mod topic;
 mod trace_context;
 #[doc(hidden)]
 pub mod units;

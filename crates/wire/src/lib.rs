@@ -36,6 +36,7 @@
 //! before anything is allocated. No transmitted type is recursive and filters travel as flat bytes, so a peer cannot
 //! make a decoder recurse. Every decoder consumes its input in one pass.
 
+mod age;
 mod client;
 mod codec;
 mod compat;
@@ -58,6 +59,7 @@ mod signed;
 mod text;
 mod versions;
 
+pub use age::{decode_age, encode_age};
 pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,
@@ -84,8 +86,8 @@ pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, s
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, supports_extensions, supports_handles, supports_keepalive, supports_loss_reports,
-    supports_narrowing, supports_reliable, supports_signatures, supports_traces,
+    BROKER_VERSIONS, CLIENT_VERSIONS, supports_ages, supports_extensions, supports_handles, supports_keepalive,
+    supports_loss_reports, supports_narrowing, supports_reliable, supports_signatures, supports_traces,
 };
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate

@@ -8,7 +8,7 @@
 //! | 3 | not used | [extension commands](supports_extensions); [filters in encoding 3](crate::filter_for), such as array tests |
 //! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //! | 5 | not used | [filters in encoding 4](crate::check_command), with words or large regular expressions |
-//! | 6 | not used | [filters in encoding 5](crate::check_command), whose ORs are not multiplied out |
+//! | 6 | not used | [ages of plain deliveries](supports_ages); [filters in encoding 5](crate::check_command), whose ORs are not multiplied out |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
@@ -45,6 +45,11 @@ pub const fn supports_extensions(version: u16) -> bool {
 /// protocol.
 pub const fn supports_handles(version: u16) -> bool {
     version >= 4
+}
+
+/// Whether a plain delivery may follow its [age](crate::encode_age) in this version of the client protocol.
+pub const fn supports_ages(version: u16) -> bool {
+    version >= 6
 }
 
 /// Whether this version of the client protocol has [traces](crate::ClientFrame::Trace).

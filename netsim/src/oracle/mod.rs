@@ -16,6 +16,7 @@
 //!
 //! No fault explains the loss of an event that has reached the client's broker.
 
+mod ages;
 mod archive;
 mod attachments;
 pub(crate) mod contract;
@@ -153,6 +154,7 @@ pub(crate) struct Oracle {
     published: usize,
     numbers: BTreeMap<EventId, usize>,
     copies: CopyTracker,
+    ages: Option<Vec<ages::StatedAge>>,
     pub(crate) reliable: ReliableOracle,
     pub(crate) durable: DurableOracle,
     pub(crate) replays: Replays,

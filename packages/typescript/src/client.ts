@@ -67,8 +67,8 @@ export class Client {
     this.#removeAbortCallback = onAbort(options.signal, () => void this.close());
   }
 
-  /** Publishes an object as one event. Concurrent calls can overtake each other. */
-  publish(event: object, options: PublishOptions = {}): Promise<Receipt> {
+  /** Publishes an object as one event, or as JSON to an MQTT `topic`. Concurrent calls can overtake each other. */
+  publish(event: object, options: PublishOptions & { topic?: string } = {}): Promise<Receipt> {
     return this.#publisher.publish(event, options);
   }
 

@@ -23,6 +23,8 @@ export interface Content<T = JsonObject> extends TraceContext {
 export interface Delivery<T = JsonObject> extends Content<T> {
   /** The event's unique id. A redelivered event keeps it. */
   id: string;
+  /** The milliseconds from the publication of a durable event until the gateway sent it. It is absent if unknown. */
+  ageMs?: number;
 }
 
 /** A notification that a receiver may have missed events. */
@@ -54,6 +56,7 @@ export function warnAboutGap(gap: Gap): void {
 /** An event in a response of the HTTP API. */
 export interface WireEvent extends TraceContext {
   id: string;
+  age_ms?: number;
   matched?: string[];
   document: unknown;
   payload?: string;
@@ -79,7 +82,8 @@ export function contentOf<T>(wire: Omit<WireEvent, "id">): Content<T> {
 }
 
 export function deliveryOf<T>(wire: WireEvent): Delivery<T> {
-  return { id: wire.id, ...contentOf<T>(wire), ...(wire.matched && { matched: wire.matched }) };
+  const age = wire.age_ms !== undefined && { ageMs: wire.age_ms };
+  return { id: wire.id, ...age, ...contentOf<T>(wire), ...(wire.matched && { matched: wire.matched }) };
 }
 
 /** A source of events. Leaving a `for await` loop over it closes it. */

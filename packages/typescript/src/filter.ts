@@ -17,9 +17,11 @@ export interface BoundFilter {
   params?: Params | undefined;
 }
 
-/** The result of {@link allOf}. */
+/** The result of {@link allOf} or {@link topic}. */
 export interface CombinedFilter {
   allOf: readonly (string | Filter)[];
+  /** An MQTT topic filter that must match too. */
+  topic?: string;
 }
 
 /** A filter that is accepted wherever a filter's text is. */
@@ -39,7 +41,8 @@ export interface Validation {
 
 type WireScalar = string | number | bigint | boolean | { timestamp: string };
 type WireParams = Record<string, WireScalar | WireScalar[]>;
-type WirePart = { text: string; params: WireParams };
+type WireText = { text: string; params: WireParams };
+type WirePart = WireText | { topic: string };
 
 /** A filter in a body of the HTTP API. */
 export type WireFilter = WirePart | { all_of: WirePart[] };
@@ -56,6 +59,11 @@ const MAX_QUERY_LENGTH = 2_000;
  */
 export function allOf(first: string | Filter, ...others: (string | Filter)[]): Filter {
   return { allOf: [first, ...others] };
+}
+
+/** Returns the filter for an MQTT topic filter, and any further filters: `topic("home/+/celsius", "value > 20")`. */
+export function topic(pattern: string, ...filters: (string | Filter)[]): Filter {
+  return { allOf: filters, topic: pattern };
 }
 
 function wireScalar(name: string, value: ParamValue): WireScalar {
@@ -84,7 +92,11 @@ function partsOf(filter: string | Filter): WirePart[] {
       checkOptions(filter, ["text", "params"]);
       return [{ text: filter.text, params: wireParams(filter.params) }];
     }
-    if ("allOf" in filter && Array.isArray(filter.allOf) && filter.allOf.length > 0) {
+    if ("topic" in filter && typeof filter.topic === "string" && Array.isArray(filter.allOf)) {
+      checkOptions(filter, ["allOf", "topic"]);
+      return [...Array.from(filter.allOf, partsOf).flat(), { topic: filter.topic }];
+    }
+    if ("allOf" in filter && !("topic" in filter) && Array.isArray(filter.allOf) && filter.allOf.length > 0) {
       checkOptions(filter, ["allOf"]);
       return Array.from(filter.allOf, partsOf).flat();
     }
@@ -106,7 +118,9 @@ export function wireFilter(filter: string | Filter, params?: Params): WireFilter
 export function filterFields(filter: string | Filter | undefined, params: Params | undefined): object {
   if (filter == null) return { params: params && wireParams(params) };
   const wire = wireFilter(filter, params);
-  const [first, ...others] = "text" in wire ? [wire] : wire.all_of;
+  const parts = "all_of" in wire ? wire.all_of : [wire];
+  const [first, ...others] = parts;
+  if (first && "topic" in first) return { filter: "TRUE", narrowed_by: parts };
   return { filter: first?.text, params: first?.params, narrowed_by: others.length > 0 ? others : undefined };
 }
 
@@ -124,7 +138,7 @@ function queryOf(filters: [string, WireFilter][]): [string, string][] | undefine
     }
   }
   // All filters of a query share its parameters, so none may mention a parameter that is not its own.
-  const borrows = ({ text, params }: WirePart): boolean =>
+  const borrows = ({ text, params }: WireText): boolean =>
     [...bound.keys()].some((name) => !Object.hasOwn(params, name) && text.includes(`:${name}`));
   return filters.some(([, filter]) => "text" in filter && borrows(filter)) ? undefined : query;
 }

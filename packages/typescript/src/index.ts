@@ -27,7 +27,7 @@ export {
   TimeoutError,
 } from "./errors.js";
 export type { Content, Delivery, Gap, ReceiveOptions, Receiver, TraceContext } from "./event.js";
-export { allOf } from "./filter.js";
+export { allOf, topic } from "./filter.js";
 export type { BoundFilter, CombinedFilter, Filter, ParamValue, Params, Validation } from "./filter.js";
 export type { Json, JsonObject } from "./json.js";
 export type { Change, Key, LiveOptions, LiveQuery, LiveSource } from "./live.js";

@@ -174,9 +174,11 @@ export class Publisher {
     this.#requests = new Semaphore(() => Math.min(MAX_CONCURRENT_REQUESTS, Math.max(1, transport.freeConnections + 1)));
   }
 
-  async publish(event: object, options: PublishOptions): Promise<Receipt> {
-    checkOptions(options, [...DELIVERY_OPTIONS, "times"]);
+  async publish(event: object, options: PublishOptions & { topic?: string }): Promise<Receipt> {
+    checkOptions(options, [...DELIVERY_OPTIONS, "times", "topic"]);
     const { text, times } = stringifyEvent(event);
+    const { topic, ...others } = options;
+    if (topic !== undefined) return this.publishTopic(topic, text, others);
     return receiptOf(await this.#postChunk({ lines: [text], times: new Set(times) }, options));
   }
 

@@ -165,3 +165,19 @@ test("a batch stays below 1 MiB per call, with the keys of a gateway that needs 
   assert.deepEqual((await broker.connect({ fetch: older }).publishBatch(events, { key: "import" })).ids, ids);
   assert.deepEqual([Math.max(...sizes) > 1 << 20, new Set(ids).size], [true, 60]);
 });
+
+test("a topic combines with a filter, and a durable event has an age", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const warm = await client.subscribe(enroute.topic("home/+", "value > 20"));
+  const stored = await client.durable("stored", enroute.topic("home/b"));
+  assert.deepEqual([warm.warnings, stored.warnings], [[], []]);
+  await client.publishTopic("away/a", "30");
+  await client.publishTopic("home/a", "19");
+  await client.publish({ value: 21 }, { topic: "home/a" });
+  const passing = await warm.next();
+  assert.deepEqual([passing.data, "ageMs" in passing], [{ value: 21 }, false]);
+  await client.publish({ value: 22 }, { topic: "home/b", durable: true });
+  for (const receiver of [warm, stored]) assert.ok((await receiver.next()).ageMs > 0);
+  assert.match((await client.publish({ topic: "van/command" })).warnings[0], /without its levels/);
+  await assert.rejects(client.subscribe(enroute.topic("#/a")), { kind: "topic" });
+});

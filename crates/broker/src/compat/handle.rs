@@ -52,7 +52,9 @@ impl OutputAdapter {
                 self.handles.push_back(handles);
                 out.push(Output::Deliver { client, delivery: Delivery { id, event, subscriptions: Arc::default() } });
             }
-            Current::FanOut { .. } => unreachable!("a driver that asks for this output calls `process`"),
+            Current::FanOut { .. } | Current::FanOutWithAge { .. } => {
+                unreachable!("a driver that asks for this output calls `process`")
+            }
             Current::Fetch { read, after, bytes, filter: _ } => out.push(Output::Fetch { read, after, bytes }),
             Current::ReplyExt { client, request, reply } => self.push_ext(OutputExt::Reply { client, request, reply }),
             Current::Release { upto } => self.push_ext(OutputExt::Release { upto }),

@@ -17,10 +17,11 @@
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::group_kind::*;
-use crate::{BrokerId, EventId};
+use crate::{BrokerId, EventId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most brokers that [`Assignment::unwanted_at`] has room for in a frame.
 pub(crate) const MAX_UNWANTED: usize = 64;
@@ -118,6 +119,8 @@ pub(crate) struct Assignment {
     pub(crate) key: Option<u64>,
     /// Set if the sender waits for a confirmation.
     pub(crate) run: Option<Run>,
+    /// The age of a durable event at a time of this broker's clock. It is not sent to other brokers.
+    pub(crate) age: Option<(Duration, Time)>,
 }
 
 impl Assignment {
@@ -178,7 +181,10 @@ impl Assignment {
             None => (None, rest),
         };
         let event = Event::from_bytes(event, limits).ok()?;
-        Some((assignment_kind, Assignment { id, group, chooser, chosen, attempts, unwanted_at, event, key, run }))
+        Some((
+            assignment_kind,
+            Assignment { id, group, chooser, chosen, attempts, unwanted_at, event, key, run, age: None },
+        ))
     }
 }
 
@@ -224,6 +230,7 @@ mod tests {
             event,
             key: None,
             run: None,
+            age: None,
         };
         assert_eq!(Ticket::read(&assignment.ticket().to_bytes()), Some(assignment.ticket()));
         let plain = [AssignmentKind::Deliver, AssignmentKind::Full, AssignmentKind::Gone, AssignmentKind::Unwanted]

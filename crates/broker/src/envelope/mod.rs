@@ -231,6 +231,7 @@ mod tests {
             event,
             key: None,
             run: None,
+            age: None,
         };
         for (assignment_kind, kind) in [
             (AssignmentKind::Deliver, 64),

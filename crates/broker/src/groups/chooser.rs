@@ -124,11 +124,24 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) -> SentCopies {
+        self.assign_with_age(id, event, None, requests, net)
+    }
+
+    /// As [`Groups::assign`], with the age of a durable event.
+    #[inline]
+    pub(crate) fn assign_with_age(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        age: Option<Duration>,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> SentCopies {
         let nobody = self.index.is_empty() && self.remote_members.refcounts.is_empty();
         if nobody || net.interest.uplink.is_some() {
             SentCopies::default()
         } else {
-            self.assign_to_groups(id, event, requests, net)
+            self.assign_to_groups(id, event, age, requests, net)
         }
     }
 
@@ -136,6 +149,7 @@ impl Groups {
         &mut self,
         id: EventId,
         event: &Event,
+        age: Option<Duration>,
         requests: &mut Requests,
         net: &mut Network,
     ) -> SentCopies {
@@ -153,6 +167,7 @@ impl Groups {
                 event: event.unshared(),
                 key: None,
                 run: None,
+                age: age.map(|age| (age, net.cx.now)),
             };
             match event.as_bytes().len() <= max_group_event_bytes() {
                 true => self.dispatch(assignment, &candidates, requests, net),

@@ -440,16 +440,13 @@ impl Groups {
                 let (id, group, event) =
                     (assignment.id, hash_group(&assignment.group), assignment.event.as_bytes().clone());
                 let delivery = Delivery { id, event, subscriptions: [assignment.group.clone()].into() };
+                // Zero stands for an unknown age.
+                let age = assignment.age.map_or(Duration::ZERO, |(age, then)| {
+                    age.saturating_add(net.cx.now.since(then)).max(Duration::from_micros(1))
+                });
                 member.in_flight.push_back((at, assignment));
                 net.cx.counters.delivered += 1;
-                net.cx.out.push(Output::DeliverDurably {
-                    client,
-                    at,
-                    delivery,
-                    durable: false,
-                    age: Duration::ZERO,
-                    tries: 0,
-                });
+                net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: false, age, tries: 0 });
                 if id.is_request() {
                     requests.report_group_responders(id, group, 1, net);
                 }

@@ -7,10 +7,11 @@ use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::routing::SentCopies;
-use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, Position, Time};
+use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, MatchedSubscriptions, Position, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The way by which an event has reached this broker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,6 +74,38 @@ impl Clients {
         let leaves = net.interest.leaves.matcher.links(event);
         if !leaves.is_empty() {
             send_to_leaves(leaves, id, event, passage, &mut reached, net);
+        }
+        reached
+    }
+
+    /// As [`Clients::deliver_published_by`], and states the age of a durable event. The outputs are rewritten
+    /// afterwards, so that other events pay nothing for this.
+    pub(crate) fn deliver_with_age(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        passage: Passage,
+        latest: Time,
+        age: Duration,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        let before = net.cx.out.len();
+        let reached = self.deliver_published_by(id, event, passage, latest, net);
+        if !self.uses_fan_out || passage.stream != Some(Stream::Durable) {
+            return reached;
+        }
+        for output in &mut net.cx.out[before..] {
+            let recipients = match output {
+                Output::FanOut { recipients, .. } => std::mem::take(recipients),
+                Output::Deliver { client, delivery } => {
+                    vec![(*client, MatchedSubscriptions::Names(delivery.subscriptions.clone()))]
+                }
+                Output::DeliverByHandles { client, handles, .. } => {
+                    vec![(*client, MatchedSubscriptions::Handles(Box::new(std::mem::take(handles))))]
+                }
+                _ => continue,
+            };
+            *output = Output::FanOutWithAge { id, event: event.clone(), recipients, age };
         }
         reached
     }

@@ -1,4 +1,4 @@
-// A consumer's descriptor, advertisements, and the events that a disconnected client drops.
+// A consumer's descriptor, advertisements, topics, ages, and the events that a disconnected client drops.
 #include "enroute.h"
 #include <poll.h>
 #include <stdio.h>
@@ -29,6 +29,20 @@ int main(void) {
         enroute_event_free(event);
     }
     REQUIRE(poll(&ready, 1, 0) == 0);
+
+    char filter[256];
+    REQUIRE(enroute_topic_filter("a/#/b", NULL, filter, sizeof filter) == ENROUTE_INVALID);
+    REQUIRE(enroute_topic_filter("home/+", "value > 20", filter, sizeof filter) == ENROUTE_OK);
+    REQUIRE(enroute_subscribe(client, "warm", filter) == ENROUTE_OK);
+    for (int durable = 0; durable < 2; durable++) {
+        size_t length;
+        REQUIRE(enroute_publish_topic(client, "home/a", (const uint8_t *)"19", 2, durable, -1) == ENROUTE_OK);
+        REQUIRE(enroute_publish_topic(client, "home/a", (const uint8_t *)"21.5", 4, durable, -1) == ENROUTE_OK);
+        REQUIRE(enroute_next(client, 60000, &event) == ENROUTE_OK);
+        REQUIRE(enroute_event_payload(event, &length)[0] == '2' && length == 4);
+        REQUIRE(durable ? enroute_event_age_ms(event) > 0 : enroute_event_age_ms(event) == -1);
+        enroute_event_free(event);
+    }
     enroute_node_stop(node);
     REQUIRE(poll(&ready, 1, 60000) == 1 && enroute_consumer_next(consumer, 0, &event) != ENROUTE_TIMEOUT);
     enroute_consumer_close(consumer);

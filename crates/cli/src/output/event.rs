@@ -1,15 +1,17 @@
 //! The JSON forms in which commands print an event.
 
 use data_encoding::BASE64;
+use enroute_client::consumer::PublishTime;
 use enroute_client::{Delivery, EventId};
 use enroute_filter::Event;
 use std::io::Write;
 use std::sync::Arc;
 
-/// The choice of `--full` and `--document`.
+/// The choice of `--full`, `--age` and `--document`.
 #[derive(Clone, Copy)]
 pub(crate) struct EventFormat {
     pub(crate) full: bool,
+    pub(crate) age: bool,
     pub(crate) document: bool,
 }
 
@@ -22,6 +24,8 @@ pub(crate) struct EventLine<'a> {
     pub(crate) matched: &'a [Arc<str>],
     /// The number of earlier deliveries from a shared durable subscription.
     pub(crate) tries: u8,
+    /// The time from which `--age` counts, if it is known.
+    pub(crate) published: Option<PublishTime>,
 }
 
 impl EventFormat {
@@ -31,7 +35,11 @@ impl EventFormat {
             return self.write_content(line.event, out);
         }
         // Writing to memory cannot fail.
-        let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, line.id);
+        let _ = write!(out, r#"{{"id":"{}","#, line.id);
+        if let Some(published) = line.published.filter(|_| self.age) {
+            let _ = write!(out, r#""age_ms":{},"#, published.age_ms());
+        }
+        out.extend_from_slice(br#""subscriptions":"#);
         let _ = serde_json::to_writer(&mut *out, line.subscriptions);
         if !line.matched.is_empty() {
             out.extend_from_slice(br#","matched":"#);
@@ -68,9 +76,14 @@ impl EventFormat {
 
 impl EventLine<'_> {
     /// A durable delivery names its subscription, and then any filters of that set.
-    pub(crate) fn new(delivery: &Delivery, is_durable: bool, tries: u8) -> EventLine<'_> {
+    pub(crate) fn new(
+        delivery: &Delivery,
+        is_durable: bool,
+        tries: u8,
+        published: Option<PublishTime>,
+    ) -> EventLine<'_> {
         let names = &*delivery.subscriptions;
         let (subscriptions, matched) = names.split_at_checked(1).filter(|_| is_durable).unwrap_or((names, &[]));
-        EventLine { id: delivery.id, event: &delivery.event, subscriptions, matched, tries }
+        EventLine { id: delivery.id, event: &delivery.event, subscriptions, matched, tries, published }
     }
 }

@@ -46,3 +46,4 @@ mod reserves;
 mod restarts;
 mod stored_tables;
 mod support;
+mod topics;

@@ -26,11 +26,19 @@ struct Traced {
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     caller.authorize_monitoring()?;
-    parameters.only(&["event", "time", "document"])?;
+    parameters.only(&["event", "time", "document", "topic"])?;
     let Some(event) = parameters.all("event").last() else {
         return Err(Problem::bad("no_event", "the parameter `event` is missing").hint(r#"add ?event={"dest":"SFO"}"#));
     };
-    let event = read_event(&parameters, event)?;
+    let event = match parameters.all("topic").last() {
+        Some(topic) => {
+            if parameters.flag("document")? || parameters.all("time").next().is_some() {
+                return Err(Problem::bad("topic", "topic cannot be combined with document or time"));
+            }
+            enroute_session::topic::event(topic, event.to_owned(), enroute_session::Mode::BestEffort)?
+        }
+        None => read_event(&parameters, event)?,
+    };
     // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await?;
     let mut trace = client.trace(event.clone()).await?;

@@ -3,12 +3,13 @@
 use super::{Endpoint, EventLoop};
 use crate::queues::backlog::{PushOutcome, Queued, WakeUp};
 use crate::queues::outbox::{Outbox, Receipts};
-use crate::queues::shared_queue::{share, shared_delivery};
+use crate::queues::shared_queue::{share_with_age, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
 use enroute_broker::{ClientId, EventFrame, EventId, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
 use enroute_filter::Event;
 use enroute_wire::{CLIENT_VERSIONS, ServerFrame, ServerFrameExt, can_encode};
+use std::time::Duration;
 
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
@@ -30,7 +31,11 @@ impl EventLoop {
                 }
                 Output::FanOut { id, event, recipients } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
-                    self.deliver_to_all(*id, event, std::mem::take(recipients));
+                    self.deliver_to_all(*id, event, None, std::mem::take(recipients));
+                }
+                Output::FanOutWithAge { id, event, recipients, age } => {
+                    self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
+                    self.deliver_to_all(*id, event, Some(*age), std::mem::take(recipients));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -74,10 +79,16 @@ impl EventLoop {
     }
 
     #[inline(never)]
-    fn deliver_to_all(&mut self, id: EventId, event: &Event, recipients: Vec<(ClientId, MatchedSubscriptions)>) {
+    fn deliver_to_all(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        age: Option<Duration>,
+        recipients: Vec<(ClientId, MatchedSubscriptions)>,
+    ) {
         let is_wide = !can_encode(CLIENT_VERSIONS.min, event.as_bytes());
         // The references are taken first, because each atomic operation would wait for the store to the previous list.
-        let events = vec![share(id, event); recipients.len()];
+        let events = vec![share_with_age(id, event, age); recipients.len()];
         for ((client, subscriptions), event) in recipients.into_iter().zip(events) {
             if let Some(queued) = self.fan_out.deliver(client, shared_delivery(event, subscriptions), is_wide) {
                 self.on_delivered(queued, client);

@@ -4,10 +4,12 @@
 use bytes::BytesMut;
 use enroute_broker::{EventId, MatchedSubscriptions};
 use enroute_filter::Event;
+use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The size of a delivery frame without its event and subscription names.
 const DELIVERY_HEADER_BYTES: usize = 30;
@@ -100,7 +102,13 @@ impl SharedQueue {
 
 /// Copies an event for its recipients, because it may be a small part of a large read buffer.
 pub(crate) fn share(id: EventId, event: &Event) -> SharedEvent {
-    Arc::new((id, event.unshared()))
+    share_with_age(id, event, None)
+}
+
+/// As [`share`]. The age keeps growing while the event is queued.
+#[inline]
+pub(crate) fn share_with_age(id: EventId, event: &Event, age: Option<Duration>) -> SharedEvent {
+    Arc::new((id, event.unshared(), age.map(PublishTime::ago)))
 }
 
 #[inline(always)]
@@ -120,7 +128,7 @@ pub(super) fn named_delivery_size(event: &[u8], names: &[Arc<str>]) -> usize {
 
 /// Appends a delivery's frame.
 pub(super) fn encode_shared(delivery: &SharedDelivery, out: &mut BytesMut) -> Result<(), WireError> {
-    let (id, event) = &*delivery.event;
+    let (id, event, _) = &*delivery.event;
     match &delivery.subscriptions {
         MatchedSubscriptions::Names(names) => encode_named_delivery(*id, event.as_bytes(), names, out),
         MatchedSubscriptions::Handles(handles) => encode_handle_delivery(*id, event.as_bytes(), handles, out),

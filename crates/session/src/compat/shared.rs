@@ -2,7 +2,7 @@
 
 use super::{Next, parts};
 use crate::consume::attached::Kind;
-use crate::consumer::{AckHandle, Consumer};
+use crate::consumer::{AckHandle, Consumer, PublishTime};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{ConsumerLimits, Gap};
@@ -73,6 +73,7 @@ pub struct SharedSubscription {
 #[must_use = "a message that is dropped is redelivered"]
 #[doc(hidden)]
 pub struct Message {
+    published: Option<PublishTime>,
     delivery: Delivery,
     handle: AckHandle,
 }
@@ -174,7 +175,13 @@ impl Stream for SharedSubscription {
 
 impl Message {
     fn of(next: Next) -> Option<Message> {
-        parts(next).map(|(delivery, handle)| Message { delivery, handle })
+        let published = next.as_ref()?.as_ref().ok()?.publish_time();
+        parts(next).map(|(delivery, handle)| Message { published, delivery, handle })
+    }
+
+    /// As [`consumer::Message::age`](crate::consumer::Message::age).
+    pub fn age(&self) -> Option<Duration> {
+        self.published.map(PublishTime::age)
     }
 
     /// The number of earlier deliveries of this event, to any consumer. An earlier consumer may have processed it in

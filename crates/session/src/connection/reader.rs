@@ -6,13 +6,14 @@ use super::request::Waiter;
 use super::task::SessionState;
 use super::{closed_by_broker, connection_lost};
 use crate::consume::attached::Received;
-use crate::consume::inbox::Inbox;
+use crate::consume::inbox::{Arrival, Inbox};
+use crate::consumer::PublishTime;
 use crate::in_process::{BrokerQueue, SharedDelivery, into_delivery};
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, Refusal, Reply, ReplyExt, RequestId};
-use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame, Traffic};
+use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame, Traffic, decode_age};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
@@ -39,9 +40,20 @@ pub(super) struct Reader<'a> {
 /// Received items that are passed on together.
 #[derive(Default)]
 struct ReadBatch {
-    deliveries: Vec<Delivery>,
+    deliveries: Vec<Arrival>,
+    /// The time of the event whose delivery is the next frame.
+    announced: Option<(EventId, PublishTime)>,
     /// The tickets that one frame of receipts resolves, each with its index in the frame.
     tickets: Vec<(Ticket, u32)>,
+}
+
+impl ReadBatch {
+    /// Adds a delivery, with the age that may have preceded it.
+    #[inline(always)]
+    fn add(&mut self, delivery: Delivery) {
+        let published = self.announced.take().filter(|(id, _)| *id == delivery.id).map(|(_, time)| time);
+        self.deliveries.push(Arrival { delivery, published });
+    }
 }
 
 #[inline(always)]
@@ -146,7 +158,7 @@ impl Reader<'_> {
         deliveries: Vec<SharedDelivery>,
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
-        let mut batch = ReadBatch { deliveries: Vec::with_capacity(deliveries.len()), tickets: Vec::new() };
+        let mut batch = ReadBatch { deliveries: Vec::with_capacity(deliveries.len()), ..ReadBatch::default() };
         self.dispatch_frames(&mut batch, on_reply)?;
         for SharedDelivery { event, subscriptions, .. } in deliveries {
             let names = match subscriptions {
@@ -193,15 +205,19 @@ impl Reader<'_> {
         while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
             if let Some(frame) = HandleDelivery::decode(&frame).map_err(ClientError::protocol)? {
                 if let Some(delivery) = self.handles.resolve(frame, || self.pending.lock().next().0)? {
-                    batch.deliveries.push(validate(delivery, self.limits)?);
+                    batch.add(validate(delivery, self.limits)?);
                 }
+                continue;
+            }
+            if let Some((id, age)) = decode_age(&frame).map_err(ClientError::protocol)? {
+                batch.announced = Some((id, PublishTime::ago(age)));
                 continue;
             }
             match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {
                 ServerFrame::Delivery(delivery) => {
-                    batch.deliveries.push(validate(delivery, self.limits)?);
+                    batch.add(validate(delivery, self.limits)?);
                     while let Some(delivery) = self.frames.next_delivery(&self.names) {
-                        batch.deliveries.push(validate(delivery, self.limits)?);
+                        batch.deliveries.push(Arrival { delivery: validate(delivery, self.limits)?, published: None });
                     }
                 }
                 ServerFrame::Receipts { first, count, receipt } => {

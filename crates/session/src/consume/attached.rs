@@ -3,6 +3,7 @@
 use super::handle::{mismatch, subscribed};
 use super::losses::{Loss, Losses};
 use crate::client::expect_stored;
+use crate::consumer::PublishTime;
 use crate::filter_set::explain_older_broker;
 use crate::mailbox::Mailbox;
 use crate::{Client, ClientError, Delivery, Response, Subscribed};
@@ -57,8 +58,9 @@ pub(crate) struct Received {
     pub(crate) is_durable: bool,
     /// Whether it arrived before the replay had caught up.
     pub(crate) is_past: bool,
-    /// The time of publication, or `None` if that is before this machine's clock started.
-    pub(crate) published: Option<Instant>,
+    /// The time of publication, or of its arrival if the broker knows no age.
+    pub(crate) published: PublishTime,
+    pub(crate) has_age: bool,
     /// The bookmark that has arrived before it.
     pub(crate) bookmark: Option<Box<Bookmark>>,
 }
@@ -88,7 +90,8 @@ impl Received {
             is_durable,
             is_past: false,
             bookmark: None,
-            published: Instant::now().checked_sub(age),
+            published: PublishTime::ago(age),
+            has_age: is_durable || !age.is_zero(),
         }
     }
 }

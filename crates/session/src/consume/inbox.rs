@@ -3,6 +3,7 @@
 use super::attached::ConsumerQueues;
 use super::losses::Loss;
 use super::queue::SubscriptionQueue;
+use crate::consumer::PublishTime;
 use crate::mailbox::{Contents, Mailbox};
 use crate::memory::WINDOW_BYTES;
 use crate::publish::request_reply::ReplyRouter;
@@ -13,11 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use tokio::sync::Notify;
 
+/// A delivery of plain subscriptions.
+#[derive(Clone, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) delivery: Delivery,
+    /// Set if the broker has stated the event's age.
+    pub(crate) published: Option<PublishTime>,
+}
+
 /// The events that a session has received and the application has not read.
 #[derive(Default)]
 pub(crate) struct Inbox {
     /// The events of subscriptions without their own stream.
-    pub(crate) mailbox: Mailbox<Delivery, State>,
+    pub(crate) mailbox: Mailbox<Arrival, State>,
     /// The maximum number of deliveries that are buffered or in transit.
     window: usize,
     /// Whether a broker in this process also limits the mailbox to [`WINDOW_BYTES`].
@@ -50,21 +59,21 @@ pub(crate) struct State {
     feeder: Option<(Waker, usize)>,
 }
 
-impl Contents<Delivery, State> {
+impl Contents<Arrival, State> {
     /// Passes a delivery to each of its subscriptions, and collects the wakers of their readers.
-    fn route(&mut self, delivery: Delivery, wakers: &mut Vec<Waker>) {
-        let mut is_unclaimed = delivery.subscriptions.is_empty();
-        for name in delivery.subscriptions.iter() {
+    fn route(&mut self, arrival: Arrival, wakers: &mut Vec<Waker>) {
+        let mut is_unclaimed = arrival.delivery.subscriptions.is_empty();
+        for name in arrival.delivery.subscriptions.iter() {
             let Some(queue) = self.state.streams.get(name) else {
                 is_unclaimed = true;
                 continue;
             };
             self.state.held += usize::from(queue.applies_backpressure());
-            wakers.extend(queue.push(delivery.clone()));
+            wakers.extend(queue.push(arrival.clone()));
         }
         // Late events of a dropped stream are unclaimed too, and must not fill a mailbox that is never read.
         if is_unclaimed && self.state.has_others {
-            self.items.push_back(delivery);
+            self.items.push_back(arrival);
         }
     }
 }
@@ -88,7 +97,8 @@ impl Inbox {
             return usize::MAX;
         }
         let mut contents = self.mailbox.lock();
-        let room = WINDOW_BYTES.saturating_sub(contents.items.iter().map(|it| it.event.as_bytes().len()).sum());
+        let room =
+            WINDOW_BYTES.saturating_sub(contents.items.iter().map(|it| it.delivery.event.as_bytes().len()).sum());
         if let Some(feeder) = feeder.filter(|_| room == 0) {
             contents.state.feeder = Some((feeder.clone(), contents.items.len() / 2));
         }
@@ -116,7 +126,7 @@ impl Inbox {
     }
 
     /// Moves deliveries in. Returns false if they exceed the broker's credit, and leaves the excess in `deliveries`.
-    pub(crate) fn push(&self, deliveries: &mut Vec<Delivery>) -> bool {
+    pub(crate) fn push(&self, deliveries: &mut Vec<Arrival>) -> bool {
         if deliveries.is_empty() {
             return true;
         }
@@ -221,18 +231,18 @@ impl Inbox {
         self.wake_granter(&mut contents);
     }
 
-    pub(crate) async fn next(&self) -> Option<Delivery> {
+    pub(crate) async fn next(&self) -> Option<Arrival> {
         self.mailbox.recv_with(|contents| self.wake_granter(contents)).await
     }
 
-    pub(crate) fn try_next(&self) -> Option<Delivery> {
+    pub(crate) fn try_next(&self) -> Option<Arrival> {
         let mut contents = self.mailbox.lock();
         let next = contents.items.pop_front();
         self.wake_granter(&mut contents);
         next
     }
 
-    fn wake_granter(&self, contents: &mut Contents<Delivery, State>) {
+    fn wake_granter(&self, contents: &mut Contents<Arrival, State>) {
         if let Some((feeder, _)) = contents.state.feeder.take_if(|(_, length)| contents.items.len() <= *length) {
             feeder.wake();
         }
@@ -242,7 +252,7 @@ impl Inbox {
     }
 
     /// The free part of the window, if it is at least half and therefore worth a frame.
-    fn grantable(&self, contents: &Contents<Delivery, State>) -> Option<usize> {
+    fn grantable(&self, contents: &Contents<Arrival, State>) -> Option<usize> {
         let free = self.window.saturating_sub(contents.items.len() + contents.state.held + contents.state.granted);
         (free * 2 >= self.window).then_some(free)
     }
@@ -255,9 +265,10 @@ mod tests {
     use enroute_protocol::{BrokerId, EventId};
     use futures::FutureExt;
 
-    fn delivery(sequence: u64) -> Delivery {
+    fn delivery(sequence: u64) -> Arrival {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence };
-        Delivery { id, event: Event::builder().build().unwrap(), subscriptions: [].into() }
+        let delivery = Delivery { id, event: Event::builder().build().unwrap(), subscriptions: [].into() };
+        Arrival { delivery, published: None }
     }
 
     #[test]
@@ -270,7 +281,7 @@ mod tests {
             assert!(inbox.push(&mut vec![delivery(sequence)]));
         }
         assert!(!inbox.push(&mut vec![delivery(5)]));
-        assert_eq!(inbox.next().now_or_never().flatten().map(|d| d.id.sequence), Some(1));
+        assert_eq!(inbox.next().now_or_never().flatten().map(|d| d.delivery.id.sequence), Some(1));
         assert_eq!(inbox.grant().now_or_never(), None, "one place is not worth a frame");
         assert!(inbox.try_next().is_some());
         assert_eq!(inbox.grant().now_or_never(), Some(2));

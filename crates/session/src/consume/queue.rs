@@ -1,7 +1,7 @@
 //! The buffer of a subscription that has its own stream.
 
+use super::inbox::Arrival;
 use super::losses::{Loss, Losses};
-use crate::Delivery;
 use crate::mailbox::Mailbox;
 use std::sync::Arc;
 use std::task::Waker;
@@ -31,7 +31,7 @@ pub(crate) struct State {
 #[derive(Debug)]
 pub(crate) struct SubscriptionQueue {
     pub(crate) name: Arc<str>,
-    pub(crate) mailbox: Mailbox<Delivery, State>,
+    pub(crate) mailbox: Mailbox<Arrival, State>,
     pub(crate) reports_losses: bool,
     capacity: usize,
     when_full: WhenFull,
@@ -49,7 +49,7 @@ impl SubscriptionQueue {
 
     /// Appends a delivery according to the overflow policy, and returns the reader's waker.
     #[must_use]
-    pub(crate) fn push(&self, delivery: Delivery) -> Option<Waker> {
+    pub(crate) fn push(&self, arrival: Arrival) -> Option<Waker> {
         let mut contents = self.mailbox.lock();
         if contents.items.len() >= self.capacity && !self.applies_backpressure() {
             contents.state.dropped += 1;
@@ -59,7 +59,7 @@ impl SubscriptionQueue {
             }
             contents.items.pop_front();
         }
-        contents.items.push_back(delivery);
+        contents.items.push_back(arrival);
         contents.take_reader()
     }
 }

@@ -2,10 +2,11 @@
 
 use super::history::ReplayCursor;
 use super::{AckHandle, Message};
+use crate::Client;
 use crate::consume::attached::{Attached, Kind, Received};
+use crate::consume::inbox::Arrival;
 use crate::consume::losses::Loss;
 use crate::consume::queue::SubscriptionQueue;
-use crate::{Client, Delivery};
 use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub(super) enum Feed {
 pub(super) struct SessionFeed {
     pub(super) client: Client,
     /// The mutex is never locked. It only makes the stream `Sync`.
-    pub(super) events: Mutex<BoxStream<'static, Delivery>>,
+    pub(super) events: Mutex<BoxStream<'static, Arrival>>,
 }
 
 /// The events of one plain subscription. Dropping it unsubscribes.
@@ -56,10 +57,10 @@ impl Feed {
 
 impl SessionFeed {
     #[inline]
-    fn poll(&mut self, waker: Option<&Waker>) -> Poll<Option<Delivery>> {
+    fn poll(&mut self, waker: Option<&Waker>) -> Poll<Option<Arrival>> {
         match waker {
             Some(waker) => self.events.get_mut().poll_next_unpin(&mut Context::from_waker(waker)),
-            None => self.client.try_next().map_or(Poll::Pending, |delivery| Poll::Ready(Some(delivery))),
+            None => self.client.inbox().try_next().map_or(Poll::Pending, |delivery| Poll::Ready(Some(delivery))),
         }
     }
 }
@@ -131,7 +132,7 @@ impl AttachedFeed {
                 is_settled: false,
             }),
         };
-        Message { delivery: received.delivery, handle, published: received.published }
+        Message { delivery: received.delivery, handle, published: Some(received.published), has_age: received.has_age }
     }
 }
 

@@ -92,6 +92,18 @@ impl Consumer {
     /// # Errors
     /// [`IncompleteReplay`] if part of the history is missing. The replay continues after a gap.
     pub async fn newest_by(&mut self, attribute: &str) -> Result<Vec<Delivery>, IncompleteReplay> {
+        let (newest, outcome) = self.newest_messages_by(attribute).await;
+        let newest = newest.into_iter().map(|message| message.delivery).collect();
+        match outcome {
+            None => Ok(newest),
+            Some(incomplete) => Err(IncompleteReplay { newest, ..incomplete }),
+        }
+    }
+
+    /// Like [`Consumer::newest_by`], with the events' ages. The error lists no events. Only `enroute sub` uses it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub async fn newest_messages_by(&mut self, attribute: &str) -> (Vec<Message>, Option<IncompleteReplay>) {
         let (mut newest, mut gaps) = (BTreeMap::<String, (u64, Message)>::new(), Vec::new());
         for number in 0.. {
             match self.next_past().await {
@@ -109,10 +121,11 @@ impl Consumer {
         }
         let mut newest: Vec<_> = newest.into_values().collect();
         newest.sort_by_key(|(number, _)| *number);
-        let newest = newest.into_iter().map(|(_, message)| message.delivery).collect();
+        let newest = newest.into_iter().map(|(_, message)| message).collect();
         gaps.extend(self.unreported_gaps());
         let ended = (!self.is_caught_up()).then(|| self.ended().unwrap_or_else(no_history));
-        if gaps.is_empty() && ended.is_none() { Ok(newest) } else { Err(IncompleteReplay { newest, gaps, ended }) }
+        let is_incomplete = !gaps.is_empty() || ended.is_some();
+        (newest, is_incomplete.then_some(IncompleteReplay { newest: Vec::new(), gaps, ended }))
     }
 
     /// The position after the last message that the replay has returned. Save it once you have processed that message.

@@ -1,14 +1,14 @@
 //! The message of every kind of consumer.
 
-use super::AckHandle;
 use super::ack::not_a_worker;
+use super::{AckHandle, PublishTime};
+use crate::consume::inbox::Arrival;
 use crate::{ClientError, Delivery};
 use enroute_filter::Event;
 use enroute_protocol::EventId;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// An event that a [`Consumer`](super::Consumer) has received. Call [`ack`](Message::ack) when you have processed it.
 /// Plain consumers and replays need no acknowledgement, and ignore one.
@@ -24,13 +24,16 @@ use tokio::time::Instant;
 pub struct Message {
     pub(super) delivery: Delivery,
     pub(super) handle: Option<AckHandle>,
-    /// The time at which a replayed event was published, unless that is before this machine's clock started.
-    pub(super) published: Option<Instant>,
+    /// The latest time at which the event can have been published. A plain delivery without an age has none.
+    pub(super) published: Option<PublishTime>,
+    /// Whether that time comes from the broker. Otherwise it is that of the event's arrival.
+    pub(super) has_age: bool,
 }
 
 impl Message {
-    pub(super) fn plain(delivery: Delivery) -> Message {
-        Message { delivery, handle: None, published: None }
+    #[inline]
+    pub(crate) fn plain(Arrival { delivery, published }: Arrival) -> Message {
+        Message { delivery, handle: None, published, has_age: published.is_some() }
     }
 
     /// The event.
@@ -41,6 +44,22 @@ impl Message {
     /// The event's id, which is the same in a redelivery.
     pub fn id(&self) -> EventId {
         self.delivery.id
+    }
+
+    /// The time since a durable event was published, including any wait at a broker that was offline or stopped. It
+    /// keeps growing while you hold the message. Brokers measure it without comparing their clocks, so it omits the
+    /// time in transit.
+    ///
+    /// Returns `None` if the broker does not know the age, as for an event that was never stored.
+    pub fn age(&self) -> Option<Duration> {
+        self.publish_time().map(PublishTime::age)
+    }
+
+    /// The time from which [`Message::age`] counts, for front ends that [split](Message::split) the message.
+    #[doc(hidden)]
+    #[inline]
+    pub fn publish_time(&self) -> Option<PublishTime> {
+        self.published.filter(|_| self.has_age)
     }
 
     /// The sorted names of the filters that matched, for a consumer of a [filter set](crate::filter_set). More than
@@ -137,9 +156,9 @@ impl Message {
         (self.delivery, self.handle)
     }
 
-    /// The time since a replayed event was published.
-    pub(crate) fn age(&self) -> Duration {
-        self.published.map_or(Duration::MAX, |published| published.elapsed())
+    /// The age of a replayed event, or else the time since its arrival.
+    pub(crate) fn least_age(&self) -> Duration {
+        self.published.map_or(Duration::MAX, PublishTime::age)
     }
 
     /// Returns the handle, if it acknowledges only this event.

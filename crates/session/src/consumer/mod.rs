@@ -7,6 +7,7 @@ mod error;
 mod feed;
 mod history;
 mod message;
+mod publish_time;
 mod start;
 
 pub use crate::client::{Delivery, Subscribed};
@@ -18,6 +19,8 @@ pub use enroute_protocol::Gap;
 pub use error::ConsumerError;
 pub use history::IncompleteReplay;
 pub use message::Message;
+#[doc(hidden)]
+pub use publish_time::PublishTime;
 
 use crate::connection::request_queue::session_ended;
 use crate::consume::attached::{Attached, Kind};

@@ -16,7 +16,7 @@ impl Consumer {
     /// no subscription of its own and reports no losses. [`Consumer::ended`] returns the session's last error.
     #[doc(hidden)]
     pub fn of_session(client: Client) -> Consumer {
-        let feed = SessionFeed { events: client.event_stream().into(), client };
+        let feed = SessionFeed { events: client.arrivals().into(), client };
         Consumer::new(Feed::Session(feed), Subscribed::Partial { missing: Vec::new() })
     }
 

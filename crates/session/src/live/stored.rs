@@ -217,7 +217,7 @@ impl StoredFeed {
     }
 
     fn accept(&mut self, message: Message) {
-        let (age, (delivery, handle)) = (message.age(), message.split());
+        let (age, (delivery, handle)) = (message.least_age(), message.split());
         (self.unacked, self.backlog) = (handle, self.backlog.saturating_sub(1));
         self.unacked_events += 1;
         if let Some(recovery) = &mut self.recovery {

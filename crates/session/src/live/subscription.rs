@@ -142,7 +142,7 @@ impl SubscriptionFeed {
         // Only a durable event advances the token.
         let is_durable = self.consumer.resume_token().is_some_and(|token| token.last.get(&id.origin) == Some(&id));
         self.has_volatile_events |= !is_durable;
-        let age = if self.since.is_some() { message.age() } else { Duration::ZERO };
+        let age = if self.since.is_some() { message.least_age() } else { Duration::ZERO };
         self.events.push((id, message.split().0.event, age));
     }
 

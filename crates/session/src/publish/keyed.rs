@@ -53,6 +53,7 @@ impl Client {
         event: Event,
     ) -> impl Future<Output = Result<KeyedReceipt, ClientError>> + Send + use<> {
         super::warn_of_hidden_values(&event);
+        super::warn_of_missing_levels(enroute_protocol::Purpose::Event(crate::Mode::Durable), &event);
         let (answer, response) = oneshot::channel();
         let command = Box::new(CommandExt::PublishOnce(KeyedEvent::new(key, fingerprint, event)));
         let requests = Arc::clone(&self.shared.requests);

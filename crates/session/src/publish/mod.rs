@@ -12,14 +12,15 @@ pub(crate) mod request_reply;
 use crate::client::{Confinement, expect_withdrawn};
 use crate::connection::request::Request;
 use crate::connection::request_queue::{RequestQueue, session_ended};
+use crate::conversion::topics::{NO_LEVELS, lacks_levels};
 use crate::{Advertising, Client, ClientError, PendingPublications, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{Command, Mode, Purpose, Receipt};
 use receipts::Ticket;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 
@@ -102,6 +103,7 @@ impl Client {
         event: Event,
     ) -> Result<Publication, ClientError> {
         warn_of_hidden_values(&event);
+        warn_of_missing_levels(purpose, &event);
         let ticket = match self.shared.requests.try_publish(purpose, claim, event) {
             Ok(ticket) => ticket,
             // The slow path is boxed, because this future is created and moved for every event.
@@ -146,6 +148,19 @@ fn warn_of_hidden_values(event: &Event) {
         if events.is_power_of_two() {
             tracing::warn!(events, "{}", event.hidden_warning().unwrap_or_default());
         }
+    }
+}
+
+/// Logs the first event of the process whose topic has no levels. Only the first best-effort events are examined,
+/// because the lookup would slow down a fast publisher.
+#[inline]
+fn warn_of_missing_levels(purpose: Purpose, event: &Event) {
+    static UNEXAMINED: AtomicUsize = AtomicUsize::new(10_000);
+    static WARNING: Once = Once::new();
+    let is_examined = purpose != Purpose::Event(Mode::BestEffort)
+        || UNEXAMINED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+    if is_examined && lacks_levels(event) {
+        WARNING.call_once(|| tracing::warn!("{NO_LEVELS}; publish it as a message to that topic"));
     }
 }
 

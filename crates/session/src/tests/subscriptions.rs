@@ -194,3 +194,19 @@ async fn handles_do_not_outlive_their_connection() {
     status.wait_for(|status| status.last_error().is_some_and(is_refusal)).await.unwrap();
     assert_eq!(stream.try_next(), None);
 }
+
+#[tokio::test]
+async fn an_age_belongs_only_to_the_delivery_that_follows_it() {
+    let (client, mut broker, _streams) = start(Options::default(), 4).await;
+    let subscribing = client.consumer(Filter::always()).name("a").into_future();
+    let mut consumer = tokio::join!(subscribing, broker.confirm()).0.unwrap();
+    let (age, mut bytes) = (Duration::from_hours(72), BytesMut::new());
+    enroute_wire::encode_age(receipt(2).id, age, &mut bytes);
+    broker.deliver(1, &["a"]).await;
+    broker.stream.write_all(&bytes).await.unwrap();
+    broker.deliver(2, &["a"]).await;
+    broker.deliver(3, &["a"]).await;
+    for hours in [None, Some(72), None] {
+        assert_eq!(consumer.next().await.unwrap().unwrap().age().map(|age| age.as_secs() / 3_600), hours);
+    }
+}

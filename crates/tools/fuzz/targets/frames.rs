@@ -10,6 +10,7 @@ fuzz_target!(|input: (u8, &[u8])| {
     let traffic = [Traffic::Control, Traffic::Data, Traffic::FromClient, Traffic::ToClient][usize::from(kind % 4)];
     for frame in frames(traffic, bytes) {
         let _ = HandleDelivery::decode(&frame);
+        let _ = enroute_wire::decode_age(&frame);
         let mut written = BytesMut::new();
         let encoded = match traffic {
             Traffic::Control => ControlFrame::decode(&frame).map(|read| read.encode(&mut written)),

@@ -20,7 +20,8 @@ impl World {
 
     /// Gives each recipient a delivery with names, so that the oracle checks shared events and handles like all others.
     pub(crate) fn resolve_handles(&mut self, outputs: &mut Vec<Output>) {
-        if outputs.iter().any(|output| matches!(output, Output::FanOut { .. })) {
+        self.note_ages(outputs);
+        if outputs.iter().any(|output| matches!(output, Output::FanOut { .. } | Output::FanOutWithAge { .. })) {
             *outputs = outputs.drain(..).flat_map(split_fan_out).collect();
         }
         for output in outputs {
@@ -47,7 +48,10 @@ impl World {
 }
 
 fn split_fan_out(output: Output) -> Vec<Output> {
-    let Output::FanOut { id, event, recipients } = output else { return vec![output] };
+    let (Output::FanOut { id, event, recipients } | Output::FanOutWithAge { id, event, recipients, .. }) = output
+    else {
+        return vec![output];
+    };
     let deliver = |(client, subscriptions)| {
         let event = event.as_bytes().clone();
         match subscriptions {

@@ -287,7 +287,8 @@ impl Streams {
             StreamMessage::Live { previous, event } => {
                 if let Some(event) = self.sources.on_leaf_event(origin, frame.id, previous, event, &mut self.pacer, net)
                 {
-                    local.groups.assign(frame.id, &event, &mut local.requests, net);
+                    let age = (origin.1 == Stream::Durable).then(|| self.sources.delay_of(origin, frame.id.into()));
+                    local.groups.assign_with_age(frame.id, &event, age, &mut local.requests, net);
                 }
             }
             StreamMessage::FetchResponse(part) => self.sources.on_leaf_delay(origin, part.at, part.age),

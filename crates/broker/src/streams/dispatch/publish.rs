@@ -174,9 +174,10 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.own_id(at);
-        let here = local.clients.deliver_published_by(id, event, Passage::of(Stream::Durable), ANY_TIME, net);
+        let here =
+            local.clients.deliver_with_age(id, event, Passage::of(Stream::Durable), ANY_TIME, Duration::ZERO, net);
         let beyond = self.sources.publish_in_stream(Stream::Durable, id, event, outlets!(self), net)
-            + local.groups.assign(id, event, &mut local.requests, net).copies;
+            + local.groups.assign_with_age(id, event, Some(Duration::ZERO), &mut local.requests, net).copies;
         let stored = StoredEvent { at, id, age: Duration::ZERO, event, matched: &Matched::default() };
         self.durables.deliver_stored(stored, names, &mut self.journal, net);
         self.replays.deliver_to_replays(id, Some(Stream::Durable), event, Age::default(), base!(self), net);

@@ -350,7 +350,7 @@ impl Streams {
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
                 let passage = Passage { from, ..Passage::of(stream) };
-                let mut counts = local.clients.deliver_published_by(id, &event, passage, latest, net);
+                let mut counts = local.clients.deliver_with_age(id, &event, passage, latest, age.total(), net);
                 let arrival = Arrival {
                     id,
                     stream: Some(stream),

@@ -174,7 +174,7 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
             Ok(())
         }),
         DurableCommand::Peek { target, count, full, document } => {
-            target.run(async |handle| peek(&target, handle, count, EventFormat { full, document }).await)
+            target.run(async |handle| peek(&target, handle, count, EventFormat { full, age: false, document }).await)
         }
         DurableCommand::Purge(target) => target.run(async |handle| {
             let events = handle.purge().await.map_err(|error| target.failed("purge", &error))?;
@@ -265,6 +265,7 @@ async fn peek(target: &Target, handle: DurableHandle, count: u32, format: EventF
             subscriptions: &names,
             matched: &waiting.matched,
             tries: 0,
+            published: None,
         }))?;
     }
     output.flush()?;

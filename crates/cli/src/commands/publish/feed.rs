@@ -1,7 +1,11 @@
 //! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
+use super::messages::{Messages, Topic};
 use crate::event_text::read_event;
 use crate::failure::{Context, Failure};
+use crate::input::Lines;
+use enroute_client::conversion::payload::Converted;
+use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit};
 use enroute_input::files::{EACH_HINT, Record, RecordOptions, Records, Source};
 use std::thread;
@@ -37,6 +41,7 @@ pub(super) struct ReadOptions {
     /// Whether the text of an event becomes its payload.
     pub(super) payload: bool,
     pub(super) document: bool,
+    pub(super) topic: Option<Topic>,
 }
 
 /// The items of a file or of standard input, in order.
@@ -84,6 +89,13 @@ struct Batch {
 }
 
 impl Batch {
+    fn push(&mut self, item: Result<Item, (u64, String)>) {
+        self.items.push(item.unwrap_or_else(|(line, message)| Item::Invalid { line, message }));
+        if self.items.len() >= BATCH_ITEMS || self.bytes >= BATCH_BYTES {
+            self.flush();
+        }
+    }
+
     fn flush(&mut self) {
         if !self.items.is_empty() {
             self.bytes = 0;
@@ -96,9 +108,12 @@ impl Batch {
 
 /// Reads the whole input, and flushes the batch before it waits for a pipe.
 fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Result<(), Failure> {
+    if let Some(topic) = read_options.topic.as_ref().filter(|topic| topic.reads_lines) {
+        return read_messages(source, topic, read_options.reader.strict, batch);
+    }
     let mut records = Records::begin(&mut source, &read_options.records)?;
     let mut events = JsonEvents::new(read_options.reader.clone());
-    let (mut is_empty, is_file) = (true, source.is_file());
+    let (mut is_empty, mut has_topic_warning, is_file) = (true, false, source.is_file());
     while !batch.sender.is_closed() {
         let mut before_wait = || {
             if !is_file {
@@ -109,10 +124,15 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
         let Some(record) = record else { break };
         is_empty = false;
         let item = to_event(record, &mut events, &read_options, batch);
-        batch.items.push(item.unwrap_or_else(|(line, message)| Item::Invalid { line, message }));
-        if batch.items.len() >= BATCH_ITEMS || batch.bytes >= BATCH_BYTES {
-            batch.flush();
+        if let Ok(Item::Event { line, event, .. }) = &item
+            && !has_topic_warning
+            && lacks_levels(event)
+        {
+            has_topic_warning = true;
+            let message = format!("line {line}: {NO_LEVELS}; use --topic, which sets both");
+            batch.items.push(Item::Warning { line: None, message });
         }
+        batch.push(item);
     }
     if is_empty {
         batch.items.push(Item::Empty(records.empty_reason()));
@@ -121,6 +141,40 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
     let unread = events.unread_times();
     batch.items.extend(unread.iter().map(|warning| Item::Warning { line: None, message: warning.to_string() }));
     Ok(())
+}
+
+/// As [`read`], for an input whose lines are the payloads of a topic.
+fn read_messages(mut source: Source, topic: &Topic, strict: bool, batch: &mut Batch) -> Result<(), Failure> {
+    let (mut lines, mut messages, mut is_empty) = (Lines::of(source.text()?), Messages::default(), true);
+    while !batch.sender.is_closed() {
+        if !lines.is_ready() {
+            batch.flush();
+        }
+        let Some(line) = lines.next().context("cannot read the rest of the input")? else { break };
+        for (line, text) in messages.push(line.number, line.text) {
+            is_empty = false;
+            let item = text.and_then(|text| to_message(line, text, topic, strict, batch));
+            batch.push(item.map_err(|error| (line, error)));
+        }
+    }
+    match messages.take_unfinished() {
+        Some(error) => batch.push(Err(error)),
+        None if is_empty => batch.items.push(Item::Empty("the input is empty".to_owned())),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Converts a payload to a message, and adds its warning to the batch.
+fn to_message(line: u64, text: String, topic: &Topic, strict: bool, batch: &mut Batch) -> Result<Item, String> {
+    let Converted { event, warning } = topic.message(text)?;
+    match warning {
+        Some(message) if strict => return Err(message),
+        Some(message) => batch.items.push(Item::Warning { line: Some(line), message }),
+        None => {}
+    }
+    batch.bytes += event.as_bytes().len();
+    Ok(Item::Event { line, event, arrays: 0, left_out: 0 })
 }
 
 /// Converts a record to an event, and adds its warnings to the batch. An error has a line number and a message.
@@ -134,6 +188,10 @@ fn to_event(
     let to_warning = |(line, message)| Item::Warning { line: Some(line), message };
     batch.items.extend(record.warnings.iter().cloned().map(to_warning));
     let json = record.json.clone().map_err(|error| (line, error))?;
+    if let Some(topic) = &read_options.topic {
+        let strict = read_options.reader.strict;
+        return to_message(line, json.trim().to_owned(), topic, strict, batch).map_err(|error| (line, error));
+    }
     let read = read_event(events, json, read_options.document).map_err(|error| describe_error(&error, &record))?;
     batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, describe_warning(warning)))));
     let event = match read_options.payload {

@@ -3,6 +3,7 @@
 mod digest;
 mod feed;
 mod in_flight;
+mod messages;
 mod rate_limit;
 mod resume;
 mod stall_timeout;
@@ -23,6 +24,7 @@ use enroute_filter::{Event, Filter, JsonReader};
 use enroute_input::files::{Decimal, Format, RecordOptions};
 use feed::{Feed, Item, ReadOptions};
 use in_flight::{Answered, InFlight};
+use messages::Topic;
 use rate_limit::RateLimit;
 use resume::{Producer, Skipped};
 use stall_timeout::StallTimeout;
@@ -46,6 +48,12 @@ pub(crate) struct Options {
     /// inferred from all of its cells, or from the first rows if the table comes through a pipe.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Publish each line as a message to this MQTT topic, such as van/command. With --durable, it has QoS 1
+    ///
+    /// Subscribers receive the line unchanged, whether it is JSON or a text such as 21.5. Indented JSON is one message.
+    /// With --format, --decimal or --each, or from a .csv or .tsv file, each record is sent as a JSON object instead.
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["times", "document", "payload"])]
+    topic: Option<String>,
     /// The input format [default: detected from the content]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
@@ -126,7 +134,6 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
     let Options { format, decimal, payload, document, .. } = options;
     let records = RecordOptions { format, decimal, each: options.each };
-    let read_options = ReadOptions { records, reader, payload, document };
     let producer_id = options.producer_id.or(options.old_producer_id);
     let mode = match (options.reliable, options.durable) {
         (true, _) if producer_id.is_some() => {
@@ -142,7 +149,12 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         return Err(Failure::usage("--allow-failover needs more than one --broker"));
     }
     let producer = producer_id.map(|id| Producer { id, force_resume, allow_failover });
-    let source = open_source(options.file.as_deref())?;
+    let topic = options.topic.map(|topic| Topic::new(&topic, mode, &records, options.file.as_deref())).transpose()?;
+    let source = open_source(options.file.as_deref()).map_err(|failure| match topic {
+        Some(_) => failure.hint("messages come from a file or standard input: echo open | enroute pub --topic TOPIC"),
+        None => failure,
+    })?;
+    let read_options = ReadOptions { records, reader, payload, document, topic };
     let stall_timeout = StallTimeout::new(source.is_file());
     let feed = Feed::start(source, read_options)?;
     current_thread(async {

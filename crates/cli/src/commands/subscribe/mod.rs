@@ -53,7 +53,7 @@ pub(crate) fn run(mut options: Options) -> Result<(), Failure> {
     let warnings = options.adopt_old_names();
     options.check()?;
     warnings.into_iter().for_each(tell);
-    let mut filters = options.parameters.parse_all(&options.filters)?;
+    let mut filters = within_topics(options.parameters.parse_all(&options.filters)?, &options.topics)?;
     let is_plain = options.durable.is_none() && options.group.is_none() && !options.is_replay();
     let combined = if is_plain { None } else { any_of(&std::mem::take(&mut filters))? };
     current_thread(subscribe(&options, filters, combined))
@@ -246,7 +246,8 @@ impl Subscriber<'_> {
             file.mark_changed();
         }
         let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
-        let line = EventLine::new(delivery, self.options.durable.is_some(), redeliveries);
+        let published = self.source.as_ref().and_then(|source| source.published);
+        let line = EventLine::new(delivery, self.options.durable.is_some(), redeliveries, published);
         self.printer.line(|out| self.options.format().write(&line, out)).await
     }
 
@@ -270,6 +271,16 @@ impl Subscriber<'_> {
         }
         Ok(())
     }
+}
+
+/// Restricts each filter to any of the topics, if there are some. Without a filter, the topics are the only one.
+fn within_topics(filters: Vec<Filter>, topics: &[Filter]) -> Result<Vec<Filter>, Failure> {
+    let Some(topics) = any_of(topics)? else { return Ok(filters) };
+    if filters.is_empty() {
+        return Ok(vec![topics]);
+    }
+    let restricted: Result<Vec<_>, _> = filters.iter().map(|filter| topics.and(filter, &Limits::default())).collect();
+    restricted.map_err(|error| Failure::usage(format!("the filter is too large to combine with the topics: {error}")))
 }
 
 /// One filter that matches whatever any of the given ones matches, or `None` if there are none.

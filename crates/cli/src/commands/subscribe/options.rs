@@ -7,6 +7,7 @@ use crate::filter_text::Parameters;
 use crate::output::EventFormat;
 use crate::values::{self, Since};
 use clap::Args;
+use enroute_filter::Filter;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,11 +18,16 @@ const EXIT: &str = "When to exit";
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Print the events that match this filter. Optional with --durable if the subscription exists
+    /// Print the events that match this filter. Optional with --topic, or with --durable if the subscription exists
     ///
     /// With several filters, an event is printed once if any matches. Plain subscriptions are named 1, 2, and so on.
-    #[arg(value_name = "FILTER", required_unless_present = "durable")]
+    #[arg(value_name = "FILTER", required_unless_present_any = ["durable", "topics"])]
     pub(super) filters: Vec<String>,
+    /// Print only the messages of this MQTT topic filter, such as 'home/+/celsius' or 'home/#'. Repeatable
+    ///
+    /// With a filter too, a message must match both.
+    #[arg(long = "topic", value_name = "PATTERN", value_parser = enroute_client::topic::filter)]
+    pub(super) topics: Vec<Filter>,
     #[command(flatten)]
     pub(super) parameters: Parameters,
     #[command(flatten)]
@@ -31,6 +37,9 @@ pub(crate) struct Options {
     /// A payload that is not UTF-8 appears in base64 as "payload_base64". With --exec, the program reads this line.
     #[arg(long)]
     pub(super) full: bool,
+    /// As --full, with "age_ms": the milliseconds since a durable event was published. An unknown age is omitted
+    #[arg(long)]
+    pub(super) age: bool,
     /// Print each event as a nested JSON document, as `pub --document` sent it, instead of its flat attributes
     ///
     /// With --full, "document" replaces "attributes". The programs of --exec and --reply read documents too, and the
@@ -120,7 +129,7 @@ impl Options {
     }
 
     pub(super) fn format(&self) -> EventFormat {
-        EventFormat { full: self.full, document: self.document }
+        EventFormat { full: self.full || self.age, age: self.age, document: self.document }
     }
 
     pub(super) fn is_replay(&self) -> bool {
@@ -158,7 +167,12 @@ impl Options {
             ("--shared", self.shared, durable, "--durable"),
             ("--here", self.here, durable, "--durable"),
             ("--force-filter", self.force_filter, durable, "--durable"),
-            ("--force-filter", self.force_filter, has_filter || has_key, "a filter or --key"),
+            (
+                "--force-filter",
+                self.force_filter,
+                has_filter || has_key || !self.topics.is_empty(),
+                "a filter or --key",
+            ),
             ("--ack-wait", self.ack_wait.is_some(), self.shared, shared),
             ("--exec", self.exec.is_some(), self.shared, shared),
             ("--max-in-flight", self.max_in_flight.is_some(), self.shared || group, workers),
@@ -220,6 +234,8 @@ mod tests {
             ("--exit-when-caught-up", ".+.++"),
             ("--fail-on-gap", "+++++"),
             ("--document", "+++++"),
+            ("--age", "+++++"),
+            ("--topic a/#", "+++++"),
         ] {
             let outcome = |mode| match check(&format!("{mode} {option}")) {
                 Ok(warnings) if warnings.is_empty() => '+',

@@ -116,7 +116,9 @@ impl Handler {
     }
 
     fn start(&mut self, message: Message) {
-        let input = self.format.text(&EventLine::new(&message, !message.matched().is_empty(), message.redeliveries()));
+        let line =
+            EventLine::new(&message, !message.matched().is_empty(), message.redeliveries(), message.publish_time());
+        let input = self.format.text(&line);
         let (program, time_limit) = (self.program.clone(), self.time_limit.clone());
         self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
     }

@@ -7,7 +7,7 @@ use crate::commands::durable::refused;
 use crate::connection::report_subscribed;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
-use enroute_client::consumer::{AckHandle, Consumer, ConsumerBuilder, Message};
+use enroute_client::consumer::{AckHandle, Consumer, ConsumerBuilder, Message, PublishTime};
 use enroute_client::{Client, ClientError, Delivery, DurableHandle, DurableInfo, Refusal, ResumeToken};
 use enroute_filter::Filter;
 use futures::FutureExt;
@@ -27,7 +27,9 @@ pub(super) struct Source {
     /// The attribute of `--newest-by`, until the history has been read.
     newest_by: Option<String>,
     /// The newest events that are still to be printed.
-    newest: VecDeque<Delivery>,
+    newest: VecDeque<Message>,
+    /// The time at which the last event was published, if it is known.
+    pub(super) published: Option<PublishTime>,
     ends_when_caught_up: bool,
 }
 
@@ -40,7 +42,14 @@ impl Drop for Source {
 
 impl Source {
     pub(super) fn new(consumer: Consumer) -> Source {
-        Source { consumer, held: Vec::new(), newest_by: None, newest: VecDeque::new(), ends_when_caught_up: false }
+        Source {
+            consumer,
+            held: Vec::new(),
+            newest_by: None,
+            newest: VecDeque::new(),
+            published: None,
+            ends_when_caught_up: false,
+        }
     }
 
     pub(super) async fn attach(
@@ -94,7 +103,7 @@ impl Source {
     /// Returns the next event if it has already arrived.
     pub(super) fn try_next(&mut self) -> Option<Delivery> {
         if self.newest_by.is_some() || !self.newest.is_empty() {
-            return self.newest.pop_front();
+            return self.newest.pop_front().map(|newest| self.hold(newest));
         }
         let next =
             if self.ends_when_caught_up { self.consumer.next_past().now_or_never()? } else { self.consumer.try_next() };
@@ -107,7 +116,7 @@ impl Source {
     pub(super) async fn next(&mut self) -> Result<Option<Delivery>, Failure> {
         self.read_newest().await?;
         if let Some(newest) = self.newest.pop_front() {
-            return Ok(Some(newest));
+            return Ok(Some(self.hold(newest)));
         }
         let next = if self.ends_when_caught_up { self.consumer.next_past().await } else { self.consumer.next().await };
         match next {
@@ -120,20 +129,19 @@ impl Source {
     /// Reads the history for `--newest-by`, unless that is done.
     async fn read_newest(&mut self) -> Result<(), Failure> {
         let Some(attribute) = &self.newest_by else { return Ok(()) };
-        let newest = match self.consumer.newest_by(attribute).await {
-            Ok(newest) => newest,
-            Err(incomplete) if incomplete.ended.is_some() => return Err(ended(incomplete.ended)),
-            Err(incomplete) => {
-                tell(format_args!("warning: {incomplete}"));
-                incomplete.newest
-            }
-        };
+        let (newest, incomplete) = self.consumer.newest_messages_by(attribute).await;
+        match incomplete {
+            Some(incomplete) if incomplete.ended.is_some() => return Err(ended(incomplete.ended)),
+            Some(incomplete) => tell(format_args!("warning: {incomplete}")),
+            None => {}
+        }
         (self.newest, self.newest_by) = (newest.into(), None);
         Ok(())
     }
 
     /// Keeps the means to acknowledge a message until its line is written.
     fn hold(&mut self, message: Message) -> Delivery {
+        self.published = message.publish_time();
         let (delivery, handle) = message.split();
         if let Some(handle) = handle {
             if handle.is_cumulative() {

@@ -8,7 +8,7 @@ use crate::problem::Problem;
 use axum::http::StatusCode;
 use enroute_filter::Event;
 use enroute_protocol::{EventId, Gap};
-use enroute_session::consumer::{self, AckHandle, Message};
+use enroute_session::consumer::{self, AckHandle, Message, PublishTime};
 use enroute_session::{Client, ClientError, Delivery};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
@@ -35,7 +35,18 @@ type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
 pub(super) type Settled = Shared<Confirmation>;
 
 /// An event, with the means to settle it if it needs an acknowledgement.
-type Received = (Delivery, Option<AckHandle>);
+struct Received {
+    delivery: Delivery,
+    handle: Option<AckHandle>,
+    published: Option<PublishTime>,
+}
+
+impl From<Message> for Received {
+    fn from(message: Message) -> Received {
+        let (published, (delivery, handle)) = (message.publish_time(), message.split());
+        Received { delivery, handle, published }
+    }
+}
 
 /// The outcomes that a client reports, by event number.
 pub(super) struct Settlement {
@@ -68,6 +79,8 @@ pub(super) struct Fetched {
 struct Numbered<'a> {
     number: u64,
     id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    age_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     redeliveries: Option<u8>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -127,7 +140,7 @@ impl Consumer {
     pub(super) fn accept(&mut self, message: Message) -> Result<(), Problem> {
         if self.caller.may_read(message.event()) {
             self.last_number += 1;
-            self.unsettled.insert(self.last_number, message.split());
+            self.unsettled.insert(self.last_number, message.into());
         } else if self.source.is_durable() {
             // Another client has widened the subscription. Skipping the event would take it from those who may read it.
             message.release();
@@ -157,10 +170,11 @@ impl Consumer {
         Ok(Fetched { events, gaps, lost: *self.client.lost().borrow(), warnings: Vec::new() })
     }
 
-    fn encode(&self, number: u64, (delivery, handle): &Received) -> Box<RawValue> {
+    fn encode(&self, number: u64, Received { delivery, handle, published }: &Received) -> Box<RawValue> {
         output::encode(&Numbered {
             number,
             id: delivery.id.to_string(),
+            age_ms: published.map(PublishTime::age_ms),
             redeliveries: handle.as_ref().and_then(AckHandle::redeliveries),
             request: delivery.is_request(),
             // The names of a set's filters follow that of the set.
@@ -178,7 +192,7 @@ impl Consumer {
         let mut confirmations: Vec<_> =
             replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
         for Nack { number, reason, names } in nacks {
-            if let Some((delivery, Some(handle))) = self.unsettled.remove(&number.0) {
+            if let Some(Received { delivery, handle: Some(handle), .. }) = self.unsettled.remove(&number.0) {
                 let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
                 match names {
                     Some(names) => confirmations.push(handle.nack_names(&delivery, &names, reason)),
@@ -197,18 +211,18 @@ impl Consumer {
     fn take_acknowledged(&mut self, numbers: &[u64]) -> Vec<AckHandle> {
         if self.oldest_handle().is_some_and(AckHandle::is_cumulative) {
             let covered = self.unsettled.extract_if(..=numbers.iter().max().unwrap_or(&0), |_, _| true);
-            return covered.last().and_then(|(_, (_, handle))| handle).into_iter().collect();
+            return covered.last().and_then(|(_, received)| received.handle).into_iter().collect();
         }
         let take = |number| {
             self.open_requests.remove(number);
-            self.unsettled.remove(number)?.1
+            self.unsettled.remove(number)?.handle
         };
         numbers.iter().filter_map(take).collect()
     }
 
     /// The handle of the oldest unsettled event. All events of a consumer are settled in the same way.
     fn oldest_handle(&self) -> Option<&AckHandle> {
-        self.unsettled.values().next()?.1.as_ref()
+        self.unsettled.values().next()?.handle.as_ref()
     }
 
     /// Drives confirmations in a task of their own, so that replies are sent even if the client disconnects. The result
@@ -238,11 +252,13 @@ impl Consumer {
                 .hint("create the consumer with durable and shared"));
         }
         for Nack { number, names, .. } in nacks {
-            if let (Some(names), Some((delivery, Some(handle)))) = (names, self.unsettled.get(&number.0)) {
+            if let (Some(names), Some(Received { delivery, handle: Some(handle), .. })) =
+                (names, self.unsettled.get(&number.0))
+            {
                 handle.check_names(delivery, names).map_err(|error| conflict("not_matched", error.to_string()))?;
             }
         }
-        let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|(event, _)| !event.is_request());
+        let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|it| !it.delivery.is_request());
         match replies.iter().find(|(number, _)| is_event(number)) {
             Some((number, _)) => Err(conflict("not_a_request", format!("the event {number} is not a request"))
                 .hint("reply only to events that have \"request\": true")),
@@ -252,14 +268,14 @@ impl Consumer {
 
     fn reply(&mut self, number: u64, event: Event) -> Option<Confirmation> {
         let received = self.unsettled.remove(&number);
-        let id = received.as_ref().map(|(request, _)| request.id).or_else(|| self.open_requests.remove(&number))?;
+        let id = received.as_ref().map(|request| request.delivery.id).or_else(|| self.open_requests.remove(&number))?;
         let client = self.client.clone();
         let reply = async move {
             // A reply needs only the id of its request.
             let request = Delivery { id, event: event.clone(), subscriptions: Arc::new([]) };
             let sent = client.reply(&request, event).await;
             // The request stays in flight in its group until the reply is on its way.
-            if let Some((_, Some(handle))) = received {
+            if let Some(Received { handle: Some(handle), .. }) = received {
                 handle.ack_nowait();
             }
             sent.map(drop)
@@ -272,7 +288,7 @@ impl Consumer {
         if self.oldest_handle().is_some() {
             return;
         }
-        for (number, (delivery, _)) in self.unsettled.extract_if(..=after, |_, _| true) {
+        for (number, Received { delivery, .. }) in self.unsettled.extract_if(..=after, |_, _| true) {
             if delivery.is_request() {
                 self.open_requests.insert(number, delivery.id);
             }
@@ -293,9 +309,9 @@ impl Consumer {
             && let Some(Ok(message)) = self.source.try_next()
         {
             self.last_number += 1;
-            self.unsettled.insert(self.last_number, message.split());
+            self.unsettled.insert(self.last_number, message.into());
         }
-        for handle in self.unsettled.extract_if(..=upto, |_, _| true).filter_map(|(_, (_, handle))| handle) {
+        for handle in self.unsettled.extract_if(..=upto, |_, _| true).filter_map(|(_, received)| received.handle) {
             handle.release();
         }
     }
@@ -310,7 +326,7 @@ impl Consumer {
         }
         // The consumer goes first, so that a group leaves the unsettled events to this member.
         drop(source);
-        for (index, handle) in unsettled.into_values().filter_map(|(_, handle)| handle).enumerate() {
+        for (index, handle) in unsettled.into_values().filter_map(|received| received.handle).enumerate() {
             // Without a rejection, an event that crashes every consumer would never become a dead letter.
             if timed_out && index == 0 { handle.nack("the consumer timed out") } else { handle.release() }
         }

@@ -23,17 +23,27 @@ const MAX_PARTS: usize = 16;
 
 /// A filter in the body of a stream or an explanation.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = r#"a filter must be a string, {"text": …, "params": {…}} or {"all_of": […]}"#)]
+#[serde(
+    untagged,
+    expecting = r#"a filter must be a string, {"text": …, "params": {…}}, {"topic": …} or {"all_of": […]}"#
+)]
 pub(super) enum FilterJson {
     One(PartJson),
     All(Object<AllOf>),
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = r#"a part of a filter must be a string or {"text": …, "params": {…}}"#)]
+#[serde(untagged, expecting = r#"a part of a filter must be a string, {"text": …, "params": {…}} or {"topic": …}"#)]
 pub(super) enum PartJson {
     Text(String),
     WithParams(Object<WithParams>),
+    Topic(Object<Topic>),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Topic {
+    topic: String,
 }
 
 #[derive(Deserialize)]
@@ -59,15 +69,18 @@ pub(super) struct BoundFilter {
 struct Part {
     text: String,
     bindings: Arc<Bindings>,
+    /// Whether the text stands for a topic filter. The user has not written it, so it draws no warnings.
+    is_topic: bool,
 }
 
 impl Part {
     fn of(json: &PartJson) -> Result<Part, Problem> {
         let (text, params) = match json {
-            PartJson::Text(text) => (text, None),
-            PartJson::WithParams(Object(part)) => (&part.text, part.params.as_ref()),
+            PartJson::Text(text) => (text.clone(), None),
+            PartJson::WithParams(Object(part)) => (part.text.clone(), part.params.as_ref()),
+            PartJson::Topic(Object(part)) => (format!("{:#}", enroute_session::topic::filter(&part.topic)?), None),
         };
-        Ok(Part { text: text.clone(), bindings: params::of_json(params)?.into() })
+        Ok(Part { text, bindings: params::of_json(params)?.into(), is_topic: matches!(json, PartJson::Topic(_)) })
     }
 
     fn parse(&self) -> Result<Filter, Problem> {
@@ -75,7 +88,12 @@ impl Part {
     }
 
     fn explain(&self) -> Result<Explanation, Problem> {
-        without_blocking(&self.text, |text| self.bindings.explain(text)).map_err(|error| self.invalid(error))
+        let explained = without_blocking(&self.text, |text| self.bindings.explain(text));
+        let mut explanation = explained.map_err(|error| self.invalid(error))?;
+        if self.is_topic {
+            explanation.warnings.clear();
+        }
+        Ok(explanation)
     }
 
     fn invalid(&self, error: ParseError) -> Problem {
@@ -85,7 +103,7 @@ impl Part {
 
 impl BoundFilter {
     fn new(text: &str, bindings: Arc<Bindings>) -> BoundFilter {
-        BoundFilter { first: Part { text: text.to_owned(), bindings }, others: Vec::new() }
+        BoundFilter { first: Part { text: text.to_owned(), bindings, is_topic: false }, others: Vec::new() }
     }
 
     pub(super) fn of(json: &FilterJson) -> Result<BoundFilter, Problem> {

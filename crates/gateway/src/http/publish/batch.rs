@@ -11,6 +11,7 @@ use crate::payload::Converted;
 use crate::problem::Problem;
 use crate::publisher::Publisher;
 use crate::refusals::HttpRefusals;
+use crate::topics::{NO_LEVELS, lacks_levels};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use enroute_filter::Event;
@@ -46,6 +47,8 @@ pub(crate) struct Batch<'c> {
     /// The unit of the positions in warnings.
     unit: &'static str,
     forbidden: Forbidden,
+    /// Whether the response has the warning about a topic without levels.
+    has_topic_warning: bool,
 }
 
 /// The treatment of a record that the caller may not publish.
@@ -130,6 +133,7 @@ impl<'c> Batch<'c> {
             duplicates: 0,
             unit: "line",
             forbidden: Forbidden::Fail,
+            has_topic_warning: false,
         })
     }
 
@@ -212,6 +216,11 @@ impl<'c> Batch<'c> {
         }
         if let Err(problem) = super::check_topic(&event) {
             return self.add_invalid(line, problem).await;
+        }
+        // Log records are not meant for the subscribers of a topic.
+        if !self.has_topic_warning && matches!(self.forbidden, Forbidden::Fail) && lacks_levels(&event) {
+            self.has_topic_warning = true;
+            self.warn(Some(format!("line {line}: {NO_LEVELS}; use POST /v1/topics/TOPIC, which sets both")));
         }
         match self.publisher.admit(&event).await {
             Err(error @ ClientError::Refused(Refusal::NotAdvertised)) => {

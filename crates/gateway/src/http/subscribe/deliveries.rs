@@ -1,6 +1,6 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
-use super::source::{Fallback, MAX_ID_BROKERS, ReplayStart, Source};
+use super::source::{Fallback, MAX_ID_BROKERS, Received, ReplayStart, Source};
 use crate::access::{Caller, ended_by_rules};
 use crate::dormant::Dormant;
 use crate::http::output::{self, Content};
@@ -9,6 +9,7 @@ use crate::quotas::StreamPermit;
 use crate::renderings::{Key, Renderings};
 use crate::{payload, topics};
 use enroute_protocol::{BrokerId, EventId, Gap};
+use enroute_session::consumer::PublishTime;
 use enroute_session::{Client, Delivery};
 use futures::{FutureExt, Stream};
 use serde_json::json;
@@ -219,12 +220,12 @@ impl Deliveries {
     }
 
     /// Encodes an event and any others that are already available.
-    fn write_all(&mut self, first: Delivery) {
+    fn write_all(&mut self, first: Received) {
         let (mut next, mut examined) = (Some(first), 0);
-        while let Some(delivery) = next {
+        while let Some((delivery, published)) = next {
             let is_forged = self.checks_topics && topics::is_contradictory(&delivery.event);
             if !delivery.subscriptions.is_empty() && !is_forged && self.caller.may_read(&delivery.event) {
-                self.write(&delivery);
+                self.write(&delivery, published);
                 self.remaining = self.remaining.map(|remaining| remaining - 1);
             }
             examined += 1;
@@ -237,12 +238,16 @@ impl Deliveries {
         }
     }
 
-    fn write(&mut self, delivery: &Delivery) {
+    fn write(&mut self, delivery: &Delivery, published: Option<PublishTime>) {
         self.written.reserve(delivery.event.as_bytes().len() + FRAMING_BYTES);
         self.write_id("\n");
         self.format.write_event(&mut self.written, |out| {
-            // The fields are those of `enroute sub --full`.
-            let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, delivery.id);
+            // The fields are those of `enroute sub --full --age`.
+            let _ = write!(out, r#"{{"id":"{}","#, delivery.id);
+            if let Some(published) = published {
+                let _ = write!(out, r#""age_ms":{},"#, published.age_ms());
+            }
+            out.extend_from_slice(br#""subscriptions":"#);
             let _ = serde_json::to_writer(&mut *out, &delivery.subscriptions[..]);
             write_content(delivery, self.as_documents, self.checks_topics, out);
         });

@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::Filter;
 use enroute_protocol::BrokerId;
-use enroute_session::consumer::{Consumer, Message};
+use enroute_session::consumer::{Consumer, Message, PublishTime};
 use enroute_session::{Client, ClientError, Delivery, ResumeToken};
 use futures::StreamExt;
 use futures::future::try_join_all;
@@ -30,6 +30,9 @@ pub(super) const MAX_ID_BROKERS: usize = 100;
 
 /// Longer than any retention, but small enough for time arithmetic not to overflow.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// An event, with its time of publication if that is known.
+pub(super) type Received = (Delivery, Option<PublishTime>);
 
 /// The position from which a stream replays durable events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,12 +188,12 @@ impl Source {
     }
 
     /// Polls for the next event. Returns `None` at the end.
-    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Received>> {
         self.consumer.poll_next_unpin(context).map(|next| Some(self.labelled(next?.ok()?)))
     }
 
     /// Returns the next event, if one is available.
-    pub(crate) fn try_next(&mut self) -> Option<Delivery> {
+    pub(crate) fn try_next(&mut self) -> Option<Received> {
         let message = self.consumer.try_next()?.ok()?;
         Some(self.labelled(message))
     }
@@ -200,11 +203,11 @@ impl Source {
         self.consumer.ended()
     }
 
-    fn labelled(&self, message: Message) -> Delivery {
-        let (delivery, _) = message.split();
+    fn labelled(&self, message: Message) -> Received {
+        let (published, (delivery, _)) = (message.publish_time(), message.split());
         match &self.filters {
-            Some(filters) => named(delivery, filters),
-            None => delivery,
+            Some(filters) => (named(delivery, filters), published),
+            None => (delivery, published),
         }
     }
 }

@@ -20,8 +20,8 @@ use enroute_session::SlowSubscriber;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
-    encode_delivery, encode_handle_delivery, handle_delivery_size, refusal_for, supports_handles,
-    supports_loss_reports, supports_reliable,
+    encode_age, encode_delivery, encode_handle_delivery, handle_delivery_size, refusal_for, supports_ages,
+    supports_handles, supports_loss_reports, supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use replays::{Removed, ReplayQueues};
@@ -99,11 +99,16 @@ impl WriteBatch {
         self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
     }
 
-    fn encode_shared(mut self) -> Result<WriteBatch, WireError> {
+    fn encode_shared(mut self, version: u16) -> Result<WriteBatch, WireError> {
         let shared = std::mem::take(&mut self.shared);
         self.deliveries.reserve(shared.iter().map(|delivery| delivery.size).sum());
         // The references are released afterwards, because each atomic operation would wait for the copy before it.
         for delivery in &shared {
+            if let (id, _, Some(published)) = &*delivery.event
+                && supports_ages(version)
+            {
+                encode_age(*id, published.age(), &mut self.deliveries);
+            }
             encode_shared(delivery, &mut self.deliveries)?;
         }
         Ok(self)
@@ -513,7 +518,7 @@ impl Outbox {
     /// # Errors
     /// A reply cannot be encoded, which is a bug in the core. That reply is discarded.
     pub(crate) async fn take(&self) -> Result<Option<WriteBatch>, WireError> {
-        poll_fn(|context| self.poll_take(context)).await?.map(WriteBatch::encode_shared).transpose()
+        poll_fn(|context| self.poll_take(context)).await?.map(|batch| batch.encode_shared(self.version)).transpose()
     }
 
     /// As [`Outbox::take`], without encoding the shared deliveries.

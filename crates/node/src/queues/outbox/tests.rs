@@ -334,3 +334,21 @@ fn an_event_that_waits_for_many_replays_counts_once() {
     budget.review(outboxes.iter());
     assert_eq!(outboxes.map(|it| (it.counts().waiting, it.counts().dropped)), [(4, 0); 4]);
 }
+
+#[tokio::test]
+async fn only_a_client_of_version_6_gets_the_age_of_a_plain_delivery() {
+    let (event, age) = (Event::builder().build().unwrap(), Duration::from_hours(72));
+    let event = crate::queues::shared_queue::share_with_age(delivery(1).id, &event, Some(age));
+    for version in [5, 6] {
+        let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 10, 1 << 20);
+        outbox.add_credit(1);
+        let _ = outbox.deliver_shared(shared_delivery(event.clone(), MatchedSubscriptions::Names([].into())));
+        let bytes = outbox.take().await.unwrap().unwrap().deliveries;
+        let mut frames = FrameReader::with_bytes(Traffic::ToClient, bytes);
+        let mut next = || frames.next_frame().unwrap().unwrap();
+        if version == 6 {
+            assert!(enroute_wire::decode_age(&next()).unwrap().unwrap().1 >= age);
+        }
+        assert!(matches!(ServerFrame::decode(next()), Ok(ServerFrame::Delivery(_))));
+    }
+}
