@@ -55,7 +55,7 @@ impl DeliveryCounts {
 impl Clients {
     /// Whether any client or leaf has a matching subscription.
     pub(crate) fn has_recipient(&mut self, event: &Event, net: &mut Network) -> bool {
-        self.index.has_match(event) || !net.interest.leaves.matcher.links(event).is_empty()
+        self.index.has_match(event) || !net.interest.leaves.recipients(event).is_empty()
     }
 
     /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that.
@@ -71,7 +71,7 @@ impl Clients {
         let clients = self.deliver(id, event, latest, &mut net.cx);
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
-        let leaves = net.interest.leaves.matcher.links(event);
+        let leaves = net.interest.leaves.recipients(event);
         if !leaves.is_empty() {
             send_to_leaves(leaves, id, event, passage, &mut reached, net);
         }
@@ -124,7 +124,7 @@ impl Clients {
         }
         let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
         let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
-        send_to_leaves(net.interest.leaves.matcher.links(event), id, event, passage, &mut reached, net);
+        send_to_leaves(net.interest.leaves.recipients(event), id, event, passage, &mut reached, net);
         reached
     }
 
@@ -157,7 +157,7 @@ impl Clients {
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
     /// recognise the duplicate.
     pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
-        let mut leaves = net.interest.leaves.matcher.links(event);
+        let mut leaves = net.interest.leaves.recipients(event);
         leaves.retain(|link| net.interest.leaves.capabilities(*link).supports(Capability::Signals));
         send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
     }
@@ -174,8 +174,7 @@ fn send_to_leaves(
     // The leaves on the way to a source lack the events that were fetched from it, or that took another path.
     let has_event = |link: &LinkId| net.interest.leaves.control_capable_leaf(*link) == Some(id.origin);
     let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
-    // The filters of a departed leaf may still be in the matcher.
-    leaves.retain(|&link| Some(link) != from && net.interest.leaves.accepts(link, event));
+    leaves.retain(|&link| Some(link) != from);
     net.cx.counters.forwarded += leaves.len() as u64;
     let mut in_stream = None;
     for link in leaves {

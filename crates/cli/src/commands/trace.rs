@@ -2,13 +2,14 @@
 
 use super::status::Names;
 use crate::connection::BrokerOption;
-use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
+use crate::event_text::{EventOptions, read_message, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use crate::input::json_argument;
 use crate::output::Output;
 use crate::table::{Table, count, counted, printable};
 use clap::Args;
 use enroute_broker::diagnostics::{is_internal_client, is_internal_filter};
+use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
 use serde::Serialize;
@@ -26,6 +27,9 @@ pub(crate) struct Options {
     event: String,
     #[command(flatten)]
     reading: EventOptions,
+    /// Trace a message to this MQTT topic. EVENT is then its payload, which may be any text, such as 21.5
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["times", "strict", "document"])]
+    topic: Option<String>,
     /// Read the event as a whole document, as `pub --document` does
     #[arg(long)]
     document: bool,
@@ -48,7 +52,13 @@ struct Answer<'a> {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let event = options.reading.read_as(&json_argument(&options.event, "event")?, options.document)?;
+    let event = match &options.topic {
+        Some(topic) => read_message(topic, &options.event)?,
+        None => options.reading.read_as(&json_argument(&options.event, "event")?, options.document)?,
+    };
+    if lacks_levels(&event) {
+        crate::output::tell(format_args!("warning: {NO_LEVELS}; use --topic, which sets both"));
+    }
     options.broker.with_client(async |client| print(client, event, options.json, options.details).await)
 }
 

@@ -57,29 +57,29 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
         return output.flush();
     }
     let Explanation { canonical, required, mentioned, warnings } = explanation;
-    output.line(format_args!("canonical: {canonical}"))?;
-    output.line(format_args!("requires:  {}", list(&required)))?;
-    output.line(format_args!("mentions:  {}", list(&mentioned)))?;
+    output.text(format_args!("canonical: {canonical}"))?;
+    output.text(format_args!("requires:  {}", list(&required)))?;
+    output.text(format_args!("mentions:  {}", list(&mentioned)))?;
     if parts.iter().all(|part| part.tested.is_empty()) {
-        output.line(format_args!("indexed:   the whole filter"))?;
+        output.text(format_args!("indexed:   the whole filter"))?;
         for part in &parts {
-            output.line(format_args!("  key:     {}", part.key()))?;
+            output.text(format_args!("  key:     {}", part.key()))?;
         }
     } else {
         for part @ Part { indexed, tested, .. } in &parts {
-            output.line(format_args!("indexed:   {indexed}"))?;
+            output.text(format_args!("indexed:   {indexed}"))?;
             let tested = if tested.is_empty() { "nothing" } else { tested };
-            output.line(format_args!("  tested:  {tested}"))?;
-            output.line(format_args!("  key:     {}", part.key()))?;
+            output.text(format_args!("  tested:  {tested}"))?;
+            output.text(format_args!("  key:     {}", part.key()))?;
         }
     }
     for warning in warnings {
-        output.line(format_args!("warning:   {}", warning.message))?;
+        output.text(format_args!("warning:   {}", warning.message))?;
     }
     if let Some(Sample { r#match, hints }) = sample {
-        output.line(format_args!("event:     {}", if r#match { "matches" } else { "does not match" }))?;
+        output.text(format_args!("event:     {}", if r#match { "matches" } else { "does not match" }))?;
         for hint in hints {
-            output.line(format_args!("hint:      {hint}"))?;
+            output.text(format_args!("hint:      {hint}"))?;
         }
     }
     output.flush()

@@ -22,7 +22,7 @@ pub(crate) use health::{health, problems};
 pub(crate) use names::Names;
 pub(crate) use replicas::replicas_table;
 pub(crate) use resources::resource_usage;
-pub(crate) use tables::{client_address, durable_table};
+pub(crate) use tables::{client_address, durable_table, is_hidden};
 
 /// The most rows of each table without `--details`.
 const SUMMARY_ROWS: usize = 10;
@@ -34,7 +34,7 @@ pub(crate) struct Options {
     #[cfg(feature = "gateway")]
     #[command(flatten)]
     site: site::SiteOptions,
-    /// Also show routes, filter statistics, diagnostic counters and every row of each table
+    /// Also show internal clients, routes, filter statistics, diagnostic counters and every row of each table
     #[arg(long, conflicts_with = "json")]
     details: bool,
     /// Print the complete status as one JSON object
