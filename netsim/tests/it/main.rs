@@ -1,5 +1,6 @@
 //! Checks the network's invariants against the oracle, with fixed seeds.
 
+mod casts_and_nesting;
 mod compare;
 mod compatibility;
 mod confirmations;

@@ -196,7 +196,7 @@ pub(crate) enum SessionMessage {
 pub(crate) const MERGES_SESSIONS: u64 = 1 << 7;
 /// The capability to read filters in encoding 4, with words or large regular expressions.
 pub(crate) const READS_WORDS: u64 = 1 << 18;
-/// The capability to read filters in encoding 5, with nested filters.
+/// The capability to read filters in encoding 5, with nested filters or `CAST`.
 pub(crate) const READS_NESTED: u64 = 1 << 24;
 /// The number in the confirmations of a transfer, if the winner drops the second copy of an event even after it has
 /// delivered the first. Release 0.1.3 sends 0, and ignores the number.

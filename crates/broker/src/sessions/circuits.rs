@@ -94,7 +94,7 @@ impl Sessions {
     /// Refuses subscriptions that a peer cannot decode, because it would drop their message without an answer.
     fn check_filters(&self, peer: BrokerId, values: &[(Arc<str>, SessionValue)]) -> Result<(), Refusal> {
         for (capability, encoding, what) in [
-            (READS_NESTED, 5, "this many exceptions or alternatives in a filter"),
+            (READS_NESTED, 5, "CAST, or this many exceptions or alternatives in a filter"),
             (READS_WORDS, 4, "CONTAINS WORD or large regular expressions"),
         ] {
             let mut filters = values.iter().filter_map(|(_, value)| value.filter.as_ref());

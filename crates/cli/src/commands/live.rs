@@ -13,7 +13,8 @@ use enroute_client::{Client, ClientError, Refusal};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-const NO_ANSWER_HINT: &str = "check the table's name, and that it is running and reachable";
+const NO_ANSWER_HINT: &str = "check the table's name, and that it is running and reachable; a table of an older \
+    release also ignores a filter that it cannot read, such as one with CAST";
 
 #[derive(Args)]
 #[command(

@@ -8,7 +8,7 @@
 //!                   | 65 SIZE: attribute | 66 ANY, 67 ALL: attribute, count, conjunctions
 //!                   | 68 EXISTS name.*: name | 69 MATCHES, 70 IN_CIDR, 71 IN_POLYGON: the literal as a string
 //!   from version 4  | 72 CONTAINS WORD: the sorted terms as one string, with line feeds between them
-//!   from version 5  | 96 a nested filter: count, conjunctions
+//!   from version 5  | 25 CAST AS DOUBLE | 26 CAST AS INTEGER | 96 a nested filter: count, conjunctions
 //! ```
 //!
 //! A test that stands alone has the version in front.
@@ -46,7 +46,7 @@ impl FormulaTest {
     /// Encodes the test in a versioned binary format. Equal tests produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut writer = Writer::new(match self.formula().needs_encoding_3() {
-            true if self.nested_depth() > 0 => VERSION_WITH_NESTING,
+            true if self.needs_encoding_5() => VERSION_WITH_NESTING,
             true if Checks::of([self]).need_encoding_4() => VERSION_WITH_WORDS,
             true => VERSION_WITH_ARRAYS,
             false => VERSION_WITH_FORMULAS,

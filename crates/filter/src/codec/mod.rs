@@ -21,7 +21,7 @@
 //!
 //! A filter takes the oldest version that can represent it: 1 without formulas, 2 with formulas on numbers and strings,
 //! 3 with the steps that version 0.1.2 added, such as tests of arrays, 4 with words, or with more or larger regular
-//! expressions than version 0.1.3 reads, and 5 with nested filters. See also [`differences`].
+//! expressions than version 0.1.3 reads, and 5 with nested filters or `CAST`. See also [`differences`].
 //!
 //! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
 //! re-encodes its result and rejects the input if the bytes differ. The decoder checks the depth of quantifiers and
@@ -36,7 +36,7 @@ use crate::pool::SharedConstraint;
 use crate::set::{
     BoolSet, DiscreteOrder, Interval, Intervals, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval,
 };
-use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
+use crate::{Conjunction, Constraint, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 use enroute_tables::Order;
 use std::borrow::Cow;
 
@@ -48,7 +48,7 @@ const VERSION_WITH_FORMULAS: u8 = 2;
 const VERSION_WITH_ARRAYS: u8 = 3;
 /// The layout version that adds the test for words, and raises the limits on regular expressions.
 const VERSION_WITH_WORDS: u8 = 4;
-/// The layout version that adds nested filters.
+/// The layout version that adds nested filters and `CAST`.
 const VERSION_WITH_NESTING: u8 = 5;
 
 const ABSENT: u8 = 0;
@@ -181,7 +181,7 @@ fn layout(conjunctions: &[Conjunction]) -> (u8, Cow<'_, [Conjunction]>) {
     let formulas = || conjunctions.iter().flat_map(Conjunction::formulas).map(|test| test.formula());
     let version = if formulas().next().is_none() {
         VERSION
-    } else if conjunctions.iter().flat_map(Conjunction::formulas).any(|test| test.nested_depth() > 0) {
+    } else if conjunctions.iter().flat_map(Conjunction::formulas).any(FormulaTest::needs_encoding_5) {
         VERSION_WITH_NESTING
     } else if Checks::of(conjunctions.iter().flat_map(Conjunction::formulas)).need_encoding_4() {
         VERSION_WITH_WORDS

@@ -12,9 +12,9 @@ pub use builder::FilterBuilder;
 pub use conjunction::Conjunction;
 pub use constraint::{Constraint, Test};
 
-use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WIDTH};
+use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WIDTH, multiplied_count};
 use crate::inline_vec::InlineVec;
-use crate::{ArrayCache, Event, Limit, LimitExceeded, Limits, ValueSet};
+use crate::{ArrayCache, Event, FormulaTest, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
 use enroute_tables::Order;
 use std::sync::Arc;
@@ -206,13 +206,18 @@ impl<'a> Union<'a> {
         // The filter's own version and count add at most two bytes.
         self.bytes = 2 + self.conjunctions.iter().map(Conjunction::max_encoded_len).sum::<usize>();
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
+        // Nesting lifts only the default limit, and not one that an operator has set.
+        if self.limits.maximum(Limit::Conjunctions) < Limit::Conjunctions.default_maximum() {
+            self.limits.check(Limit::Conjunctions, multiplied_count(&self.conjunctions))?;
+        }
         self.limits.check(Limit::Patterns, patterns)?;
         let checks = Checks::of(self.conjunctions.iter().flat_map(Conjunction::formulas));
-        let has_nested = self.conjunctions.iter().flat_map(Conjunction::formulas).any(|it| it.nested_depth() > 0);
+        let needs_encoding_5 =
+            self.conjunctions.iter().flat_map(Conjunction::formulas).any(FormulaTest::needs_encoding_5);
         for (limit, found, maximum) in [
             (Limit::Patterns, checks.regex_count(), MAX_REGEXES),
             (Limit::FilterBytes, checks.compiled_bytes(), MAX_COMPILED_BYTES),
-            (Limit::Patterns, checks.limited_width(has_nested), MAX_WIDTH),
+            (Limit::Patterns, checks.limited_width(needs_encoding_5), MAX_WIDTH),
             // An event may have to be evaluated against every formula, so their total size is limited too.
             (Limit::Tokens, self.cost, self.limits.maximum(Limit::Tokens).min(MAX_STEPS)),
         ] {

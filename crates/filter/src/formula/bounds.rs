@@ -69,6 +69,7 @@ impl FormulaTest {
     /// | `COALESCE(price, 0) > 5` | `price > 5` |
     /// | `IN_POLYGON` | the bounding box |
     /// | a maximum `DISTANCE` from a fixed point | ranges of latitude and longitude |
+    /// | the nested filter `a = 1 AND b OR a = 2 AND c` | `a IN (1, 2)` |
     pub fn bounds(&self) -> Vec<Constraint> {
         let constraint = |(source, test): Bound| match &source[..] {
             [Step::Attribute(name)] => Some(Constraint::new(Arc::clone(name), test)),
@@ -106,20 +107,24 @@ impl FormulaTest {
     /// See [`FormulaTest::simple_bounds`]. This method is internal to Enroute.
     #[doc(hidden)]
     pub fn is_on_simple_value(&self) -> bool {
-        use Operation::{Address, Casefold, Longitude, Lower, Upper};
+        use Operation::{Address, Casefold, Longitude, Lower, ToInteger, ToNumber, Upper};
         if let [Step::Attribute(_), Step::Attribute(_) | Step::Constant(_), Step::Apply(_)] = self.formula().steps() {
             return is_computed_equality(self);
         }
         matches!(
             self.formula().steps(),
             [Step::Index(_)]
-                | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Longitude | Lower | Upper)]
+                | [
+                    Step::Attribute(_) | Step::Index(_),
+                    Step::Apply(Address | Casefold | Longitude | Lower | Upper | ToNumber | ToInteger)
+                ]
         )
     }
 
     fn all_bounds(&self) -> Vec<Bound> {
         let bounds = match self.formula().steps() {
             [Step::Quantifier(quantifier)] => quantifier_bound(quantifier).map(|bound| vec![bound]),
+            [Step::Nested(nested)] => Some(common_bounds(&nested.body)),
             [steps @ .., Step::Check(check)] if !self.values().bools().contains(false) => check_bounds(check, steps),
             [steps @ .., Step::Apply(Operation::Distance)] => self.distance_bounds(steps),
             [source @ Step::Attribute(_), Step::Constant(default), Step::Apply(Operation::Coalesce)]
@@ -199,6 +204,27 @@ fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
             Some(vec![(latitude.to_vec(), side(1)), (longitude.to_vec(), side(0))])
         }
     }
+}
+
+/// Returns a bound for each attribute that all alternatives of a filter require.
+fn common_bounds(body: &Filter) -> Vec<Bound> {
+    let alternatives: Vec<_> = body.conjunctions().iter().map(Conjunction::with_bounds).collect();
+    let bound = |name: &Arc<str>| {
+        let tests: Vec<&Test> = alternatives.iter().map(|it| it.test(name)).collect::<Option<_>>()?;
+        let patterns =
+            tests.iter().map(|test| if let Test::In(set) = test { set.strings().pattern_count() } else { 0 });
+        if tests.contains(&&Test::Absent) || patterns.sum::<usize>() > MAX_PATTERNS_PER_ATTRIBUTE {
+            return None;
+        }
+        Some((vec![Step::Attribute(Arc::clone(name))], Test::union_of(&tests)?))
+    };
+    alternatives
+        .iter()
+        .take(1)
+        .flat_map(Conjunction::constraints)
+        .map(Constraint::attribute)
+        .filter_map(bound)
+        .collect()
 }
 
 fn quantifier_bound(quantifier: &Quantifier) -> Option<Bound> {

@@ -61,7 +61,10 @@ fn of_step(step: &Step) -> Cost {
     let (fixed, per_kib) = match step {
         Step::Apply(Operation::Distance) => (10, 0),
         Step::Apply(Operation::Length | Operation::Coalesce) => (1, READ_STRING),
-        Step::Apply(Operation::Lower | Operation::Upper | Operation::Casefold) | Step::Below(_) => (4, SCAN_STRING),
+        Step::Apply(
+            Operation::Lower | Operation::Upper | Operation::Casefold | Operation::ToNumber | Operation::ToInteger,
+        )
+        | Step::Below(_) => (4, SCAN_STRING),
         Step::Attribute(_) | Step::Constant(_) | Step::Apply(_) => (1, 0),
         Step::Check(check) => match &check.compiled {
             Compiled::Regex(regex) => {

@@ -2,7 +2,7 @@
 
 use super::array::{self, ArrayCache};
 use super::distance::{distance, wrapped};
-use super::{Formula, MAX_STACK_DEPTH, Operation, Step, address};
+use super::{Formula, MAX_STACK_DEPTH, Operation, Step, address, cast};
 use crate::{Event, Number, Timestamp, Value, ValueRef};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -145,6 +145,8 @@ impl Operation {
             Operation::Longitude => {
                 Number::from_f64(wrapped(values[0].number()?.to_f64_rounded())).map(StackValue::Number)
             }
+            Operation::ToNumber => cast::to_number(&values[0]).map(StackValue::Number),
+            Operation::ToInteger => cast::to_integer(&values[0]).map(StackValue::Number),
             Operation::Coalesce => values.iter().find(|value| **value != StackValue::Unknown).cloned(),
             Operation::Same => Some(StackValue::Bool(values[0] == values[1])),
             Operation::Missing => Some(StackValue::Bool(values[0] == StackValue::Unknown)),

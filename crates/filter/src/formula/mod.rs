@@ -8,6 +8,7 @@ mod address;
 mod area;
 mod array;
 mod bounds;
+mod cast;
 mod check;
 mod cost;
 mod distance;
@@ -29,10 +30,11 @@ pub(crate) use array::{
     with_scalar,
 };
 pub(crate) use bounds::{operands, points};
+pub(crate) use cast::parse_number;
 pub(crate) use check::{Check, CheckKind};
 pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;
-pub(crate) use nested::{MAX_NESTED_DEPTH, Nested};
+pub(crate) use nested::{MAX_NESTED_DEPTH, Nested, multiplied_count};
 pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
@@ -109,6 +111,10 @@ pub(crate) enum Operation {
     Same,
     /// Whether the operand is unknown.
     Missing,
+    /// `CAST(… AS DOUBLE)`: a number, or the number that a string spells.
+    ToNumber,
+    /// `CAST(… AS INTEGER)`: the same without its fraction, if that fits in 64 bits.
+    ToInteger,
     /// The [canonical text](address::canonical) of an IP address. It occurs only in
     /// [derived bounds](FormulaTest::derived_bounds), and has no syntax and no encoding.
     Address,
@@ -117,19 +123,21 @@ pub(crate) enum Operation {
 }
 
 use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
-use Operation::{Address, Casefold, Coalesce, Longitude, Missing, Same};
+use Operation::{Address, Casefold, Coalesce, Longitude, Missing, Same, ToInteger, ToNumber};
 
 impl Operation {
     /// The operations that have an encoding, in the order of their tags.
-    pub(crate) const ALL: [Operation; 17] = [
+    pub(crate) const ALL: [Operation; 19] = [
         Add, Subtract, Multiply, Divide, Remainder, Negate, Abs, Length, Lower, Upper, Distance, Equal, Less, Casefold,
-        Coalesce, Same, Missing,
+        Coalesce, Same, Missing, ToNumber, ToInteger,
     ];
 
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
-            Negate | Abs | Length | Lower | Upper | Casefold | Missing | Address | Longitude => 1,
+            Negate | Abs | Length | Lower | Upper | Casefold | Missing | ToNumber | ToInteger | Address | Longitude => {
+                1
+            }
             Distance => 4,
             Add | Subtract | Multiply | Divide | Remainder | Equal | Less | Coalesce | Same => 2,
         }
@@ -145,14 +153,13 @@ impl Operation {
         match self {
             Lower | Upper | Casefold | Address => Some(Class::String),
             Equal | Less | Same | Missing => Some(Class::Bool),
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance | Longitude => {
-                Some(Class::Number)
-            }
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance | Longitude
+            | ToNumber | ToInteger => Some(Class::Number),
             Coalesce => None,
         }
     }
 
-    /// Returns the name of a function, or `None` for an operator.
+    /// Returns the name of a function, or `None` for an operator or a cast.
     pub(crate) fn name(self) -> Option<&'static str> {
         match self {
             Abs => Some("ABS"),
@@ -164,7 +171,8 @@ impl Operation {
             Address => Some("ADDRESS"),
             Longitude => Some("LONGITUDE"),
             Coalesce => Some("COALESCE"),
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less | Same | Missing => None,
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less | Same | Missing | ToNumber
+            | ToInteger => None,
         }
     }
 }

@@ -62,6 +62,25 @@ impl Filter {
     }
 }
 
+/// Returns the number of conjunctions that these would make if their nested filters were multiplied out, or that of a
+/// quantifier's body with nested filters if it is greater.
+pub(crate) fn multiplied_count(conjunctions: &[Conjunction]) -> usize {
+    let (mut sum, mut largest_body) = (0_usize, 0);
+    for conjunction in conjunctions {
+        let mut product = 1_usize;
+        for test in conjunction.formulas().iter().filter(|test| test.nested_depth() > 0) {
+            let count = multiplied_count(test.body());
+            if test.is_nested() {
+                product = product.saturating_mul(count);
+            } else {
+                largest_body = largest_body.max(count);
+            }
+        }
+        sum = sum.saturating_add(product);
+    }
+    sum.max(largest_body)
+}
+
 impl FormulaTest {
     /// Returns whether the test is a nested filter. This method is internal to Enroute.
     #[doc(hidden)]

@@ -117,7 +117,7 @@ impl FormulaTest {
     }
 
     /// Returns the conjunctions in the body if the formula is a quantifier or a nested filter.
-    fn body(&self) -> &[Conjunction] {
+    pub(super) fn body(&self) -> &[Conjunction] {
         match self.formula.steps() {
             [Step::Quantifier(quantifier)] => quantifier.body.conjunctions(),
             [Step::Nested(nested)] => nested.body.conjunctions(),
@@ -169,8 +169,8 @@ impl<'a> Checks<'a> {
     }
 
     /// Returns the width that counts towards the limit, which encoding 3 does not have.
-    pub(crate) fn limited_width(&self, has_nested: bool) -> usize {
-        if has_nested || self.need_encoding_4() { self.0.iter().map(|check| check.width()).sum() } else { 0 }
+    pub(crate) fn limited_width(&self, needs_encoding_5: bool) -> usize {
+        if needs_encoding_5 || self.need_encoding_4() { self.0.iter().map(|check| check.width()).sum() } else { 0 }
     }
 
     pub(crate) fn need_encoding_4(&self) -> bool {

@@ -61,9 +61,11 @@ pub(super) fn parse(text: &str, limits: &Limits) -> Option<Result<Filter, ParseE
     Some(match Filter::from_bytes(&bytes.collect::<Option<Vec<u8>>>()?) {
         Ok(filter) if *limits == Limits::default() => Ok(filter),
         Ok(filter) => filter.or(&Filter::never(), limits).map_err(|excess| ParseError::limit(excess, 0..text.len())),
-        Err(error) => {
-            let kind = ParseErrorKind::UnexpectedToken(format!("`{WORD}`"));
-            Err(ParseError::new(kind, 0..text.len(), format!("a filter exactly as Enroute printed it ({error})")))
-        }
+        Err(error) => Err(unexpected(text, &format!("a filter exactly as Enroute printed it ({error})"))),
     })
+}
+
+/// Returns the error for an encoded filter that is not accepted.
+pub(super) fn unexpected(text: &str, expected: &str) -> ParseError {
+    ParseError::new(ParseErrorKind::UnexpectedToken(format!("`{WORD}`")), 0..text.len(), expected)
 }

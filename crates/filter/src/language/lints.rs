@@ -4,6 +4,7 @@
 use super::lexer::TokenKind::{self, Attribute, Close, Compare, End, Integer, Minus, Percent, Plus, Slash, Star};
 use super::lexer::{Keyword, Lexer, Token};
 use super::print::{attribute as named, string_literal};
+use super::suggest::topic_advice;
 use crate::Comparison::{Eq, Ne};
 use crate::Limits;
 
@@ -14,13 +15,30 @@ const MIN_PHONE_DIGITS: usize = 7;
 pub(super) fn find(text: &str, limits: &Limits) -> Vec<String> {
     let Ok(mut lexer) = Lexer::new(text, limits) else { return Vec::new() };
     let tokens: Vec<_> = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != End)).collect();
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(single_name(&tokens, text));
     let mut rest = tokens.as_slice();
     for part in tokens.chunk_by(|one, next| is_arithmetic(one) && is_arithmetic(next)) {
         found.extend(identifier_digits(part, text).or_else(|| further_values(rest)));
         rest = &rest[part.len()..];
     }
     found
+}
+
+/// Checks for a filter that is only a name, which may be meant as a subject or as a word to search for.
+fn single_name(tokens: &[Token<'_>], text: &str) -> Option<String> {
+    let [Token { kind: Attribute(name), span }] = tokens else { return None };
+    // Brackets show that an attribute is meant, unless they hold a topic.
+    if text[span.clone()].starts_with(['[', '`']) && !name.contains(['/', '#']) {
+        return None;
+    }
+    let advice = match topic_advice(name) {
+        Some(advice) => format!("It {advice}"),
+        None => {
+            let word = string_literal(name);
+            format!("For a value or a word, name its attribute, as in topic = {word} or body CONTAINS WORD {word}")
+        }
+    };
+    Some(format!("the filter is a single name, which is read as {} = TRUE. {advice}", named(name)))
 }
 
 fn is_arithmetic(token: &Token<'_>) -> bool {

@@ -14,12 +14,13 @@
 //!            | value ["NOT"] ("LIKE" | "ILIKE") string [ "ESCAPE" string ]
 //!            | value ["NOT"] ("PREFIX" | "SUFFIX" | "CONTAINS" | "MATCHES") string
 //!            | value ["NOT"] "CONTAINS" "WORD" ( string | "(" string { "," string } ")" )
-//!            | attr "IS" ["NOT"] "NULL" | value "IS" ["NOT"] "DISTINCT" "FROM" ( value | "NULL" ) ;
+//!            | (attr | cast) "IS" ["NOT"] "NULL" | value "IS" ["NOT"] "DISTINCT" "FROM" ( value | "NULL" ) ;
 //! quantifier = ("ANY" | "ALL") "(" name "IN" attr "WHERE" or ")" ;
 //! cmp        = "=" | "==" | "<>" | "!=" | "<" | "<=" | ">" | ">=" ;
 //! value      = product { ("+" | "-") product } ;
 //! product    = signed { ("*" | "/" | "%") signed } ;
-//! signed     = { "+" | "-" } ( literal | attr { index } | name "(" value { "," value } ")" | "(" value ")" ) ;
+//! signed     = { "+" | "-" } ( literal | attr { index } | name "(" value { "," value } ")" | "(" value ")" | cast ) ;
+//! cast       = ("CAST" | "TRY_CAST") "(" value "AS" type ")" ;
 //! index      = "[" ["-"] int "]" [ "." ( part { "." part } | "`" { any | "``" } "`" ) ] ;
 //! attr       = ( name { "." part } | "`" { any | "``" } "`" | "[" { any | "]]" } "]" ) ["[]"] ;
 //! part       = name { "-" name } ;
@@ -32,8 +33,8 @@
 //! Keywords are case-insensitive; names and strings are case-sensitive. A bare attribute means `= TRUE`. A dotted name
 //! has no spaces, and its segments may be keywords. A name that is itself a keyword needs backticks or brackets, except
 //! for `timestamp` and `exists`, which are keywords only before a string and a name respectively. The words of
-//! functions, quantifiers, `ILIKE`, `MATCHES`, `WORD`, `ENCODED` and `DISTINCT FROM` are not keywords: their position
-//! identifies them.
+//! functions, quantifiers, `ILIKE`, `MATCHES`, `WORD`, `ENCODED`, `DISTINCT FROM` and casts are not keywords: their
+//! position identifies them.
 //!
 //! A parameter refers to a value supplied with the text. It may also replace the string after PREFIX, SUFFIX,
 //! CONTAINS, WORD and MATCHES, and in IN_CIDR and IN_POLYGON.
@@ -148,7 +149,8 @@ impl Bindings {
     pub fn parse_multiplied(&self, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
         match encoded::parse(text, limits).transpose()? {
             Some(filter) if !filter.has_nested() => Ok(filter),
-            _ => multiplied(&parse_condition(text, self, limits)?, limits).map_err(|it| too_large(it, text, limits)),
+            Some(_) => Err(encoded::unexpected(text, "a filter with fewer exceptions or alternatives under AND")),
+            None => multiplied(&parse_condition(text, self, limits)?, limits).map_err(|it| too_large(it, text, limits)),
         }
     }
 }

@@ -116,6 +116,12 @@ fn apply(operation: Operation, operands: &[Value]) -> Option<Value> {
             let is_whole = nanoseconds % 1_000_000_000 == 0;
             number(if is_whole { (nanoseconds / 1_000_000_000) as f64 } else { nanoseconds as f64 / 1e9 })
         }
+        (Operation::ToNumber, [Value::String(text)]) => spelled_number(text),
+        (Operation::ToNumber, [operand]) => float(operand).map(|_| operand.clone()),
+        (Operation::ToInteger, _) => match apply(Operation::ToNumber, operands)? {
+            Value::Float(float) => i64::try_from(float as i128).ok().map(Value::Int),
+            int => Some(int),
+        },
         (Operation::Length, [Value::String(text)]) => number(text.chars().count() as f64),
         (Operation::Abs | Operation::Negate, [operand]) => {
             let is_positive = float(operand)? >= 0.0;
@@ -126,6 +132,13 @@ fn apply(operation: Operation, operands: &[Value]) -> Option<Value> {
         (_, [left, right]) => two(operation, left, right),
         _ => None,
     }
+}
+
+fn spelled_number(text: &str) -> Option<Value> {
+    let words: Vec<&str> = text.split_ascii_whitespace().collect();
+    let [word] = words[..] else { return None };
+    let float = word.parse::<f64>().ok().filter(|float| float.abs() <= f64::MAX)?;
+    Some(word.parse().map_or(Value::Float(float), Value::Int))
 }
 
 fn two(operation: Operation, left: &Value, right: &Value) -> Option<Value> {

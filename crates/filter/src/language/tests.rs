@@ -70,7 +70,10 @@ fn new_predicate(scalars: &'static [&str], arrays: &'static [&str], depth: usize
     let dynamic = prop_oneof![4 => dynamic, 1 => coalesce].boxed();
     let later = prop_oneof![dynamic.clone(), pick(&["1", "TIMESTAMP '1970-01-01T00:00:01Z'"])];
     let difference = (later, dynamic.clone()).prop_map(|(later, earlier)| format!("{later} - {earlier}"));
-    let value = prop_oneof![6 => dynamic.clone(), 1 => size, 2 => difference].boxed();
+    let source = prop_oneof![6 => dynamic.clone(), 1 => pick(&["'2.5'", "'a'", "-2.5", "1e300 * 1e300"])];
+    let cast = (source, pick(&["DOUBLE", "int"]), pick(&["", "", " * 2"]));
+    let cast = cast.prop_map(|(source, target, rest)| format!("CAST({source} AS {target}){rest}"));
+    let value = prop_oneof![6 => dynamic.clone(), 2 => cast, 1 => size, 2 => difference].boxed();
     let other = prop_oneof![3 => value.clone(), 3 => literal(), 1 => pick(&["NULL", "1 / 0"])];
     let test =
         pick(&["> 1", "<= 'a'", "<> 1", "IN (1, 2, 'a')", "NOT IN (0, 1)", "> TIMESTAMP '1970-01-01T00:00:00Z'"]);
@@ -126,7 +129,8 @@ fn event() -> impl Strategy<Value = Event> {
     let others = [Value::from("a"), Value::from("A"), Value::from("ab"), Value::from(""), Value::Bool(true)];
     let addresses = ["10.1.2.3", "10.1.2.200", "::1"].map(Value::from);
     let times = [0, 1_500_000_000, 2_000_000_000, i64::MIN, i64::MAX].map(|ns| Value::Time(Timestamp(ns)));
-    let values = numbers.chain(whole).chain(others).chain(addresses).chain(times).collect();
+    let spelled = ["1", " +2.5 ", "-1.9", "1e19", "inf", "9007199254740993"].map(Value::from);
+    let values = numbers.chain(spelled).chain(whole).chain(others).chain(addresses).chain(times).collect();
     let arrays = || proptest::option::weighted(0.9, select(&ARRAYS[..]));
     let parts = (crate::samples::event(["a", "b", "c d"], values, 0.9), arrays(), arrays(), any::<bool>());
     parts.prop_map(|(scalars, first, second, has_member)| {
@@ -178,6 +182,23 @@ proptest! {
             }
             let is_implied = wider.iter().any(|one| one.matches(&event)) && readable.matches(&event) && portable.matches(&event);
             prop_assert!(!truth || is_implied, "{} widened on {:?}", text, event);
+        }
+    }
+
+    #[test]
+    fn nested_forms_agree_with_the_reference(text in filter(), events in proptest::collection::vec(event(), 10)) {
+        let condition = parse_condition(&text, &Bindings::new(), &Limits::default()).unwrap();
+        let Some(filter) = lower::lower_nested(&condition, &Limits::default()).filter(Filter::has_nested) else {
+            return Ok(());
+        };
+        prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter.clone()), "{}", text);
+        let wider = Filter::from_bytes(&filter.without_new_tests().to_bytes()).unwrap();
+        let entries = crate::keys::entries(filter.conjunctions());
+        for event in events {
+            let truth = condition.evaluate(&event) == Some(true);
+            prop_assert_eq!(filter.matches(&event), truth, "{} on {:?}", text, event);
+            prop_assert_eq!(entries.iter().any(|it| it.matches(&event)), truth, "{} as entries on {:?}", text, event);
+            prop_assert!(!truth || wider.matches(&event), "{} widened on {:?}", text, event);
         }
     }
 

@@ -318,3 +318,43 @@ fn terms_with_the_syntax_of_a_search_box_draw_a_warning() {
     assert_eq!(["flood OR storm", "flood, storm", "C++", "flood%"].map(warnings), [1; 4]);
     assert_eq!(["trick or treat", "1,000", "sea-level ris*"].map(warnings), [0; 3]);
 }
+
+#[test]
+fn a_unit_after_a_number_is_named() {
+    let message = |text| Filter::parse(text).unwrap_err().message();
+    for (text, unit) in [
+        ("delay > 60 min", "min"),
+        ("delay > 60min", "min"),
+        ("load > 5 %", "%"),
+        ("load > 5% AND up", "%"),
+        ("(d < 1.5 km/h)", "km/h"),
+        ("d BETWEEN 10 km AND 20 km", "km"),
+        ("t > -20°C", "°C"),
+    ] {
+        assert!(message(text).contains(&format!("no units: if `{unit}`")), "{}", message(text));
+    }
+    for text in ["a = 1 b = 2", "a = 1 AND", "a1 b", "a = 0xFF", "a = 1e", "a %", "a = '1' b", "a = 1.2.3 OR b"] {
+        assert!(!message(text).contains("units"), "{text}");
+    }
+}
+
+#[test]
+fn a_topic_or_subject_is_not_taken_for_a_name() {
+    for (text, meant) in [
+        ("home/#", "topic = 'home' OR topic PREFIX 'home/'"),
+        ("home/+/temp", "topic LIKE 'home/%/temp' AND topic NOT LIKE '%/%/%/%'"),
+        ("home/temp", "topic = 'home/temp'"),
+        ("[home/temp]", "topic = 'home/temp'"),
+        ("#", "topic IS NOT NULL"),
+        ("orders.*", "subject LIKE 'orders.%' AND subject NOT LIKE '%.%.%'"),
+        ("orders.>", "subject LIKE 'orders.%'"),
+        ("orders.eu.created", "subject = 'orders.eu.created'"),
+    ] {
+        let message = Filter::parse(text).map_or_else(|it| it.message(), |_| explain(text).warnings.remove(0).message);
+        assert!(message.contains("looks like") && message.ends_with(&format!("write {meant}")), "{message}");
+    }
+    for text in ["covid-19", "(@home)", "a/# OR b/#"] {
+        assert!(!Filter::parse(text).unwrap_err().message().contains("Try:"), "{text}");
+    }
+    assert_eq!(["flood", "[flood]", "flood = TRUE", "flood AND storm"].map(|text| kinds(text).len()), [1, 0, 0, 0]);
+}

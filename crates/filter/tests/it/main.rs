@@ -1,5 +1,6 @@
 //! Tests of the public API.
 
+mod cast;
 mod documents;
 mod evaluation;
 mod january;

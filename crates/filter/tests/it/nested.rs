@@ -1,7 +1,7 @@
 //! Filters whose ORs are too many to be multiplied out.
 
 use enroute_filter::keys::{describe_keys, is_scanned};
-use enroute_filter::{Bindings, Event, Filter, FormulaTest, Limits};
+use enroute_filter::{Bindings, Event, Filter, FormulaTest, Limit, Limits};
 
 fn all(count: usize, part: &str) -> String {
     Vec::from_iter((0..count).map(|it| part.replace('#', &it.to_string()))).join(" AND ")
@@ -59,5 +59,24 @@ fn alternatives_keep_their_keys() {
         let filter = Filter::parse(&format!("({selection}) AND {}", all(10, EXCEPTION))).unwrap();
         assert_eq!(describe_keys(&filter.conjunctions()[0]), keys);
         assert_eq!(is_scanned(&filter.conjunctions()[0]), keys.is_empty());
+    }
+}
+
+#[test]
+fn the_attributes_that_all_alternatives_require_are_bounds() {
+    let selection = "x = 1 AND y = 1 AND z PREFIX '11.' OR x = 2 AND IN_CIDR(z, '10.0.0.0/8')";
+    let filter = Filter::parse(&format!("({selection}) AND {}", all(9, OPTIONAL))).unwrap();
+    assert_eq!(Ok(filter.without_new_tests()), Filter::parse("x IN (1, 2) AND (z PREFIX '10.' OR z PREFIX '11.')"));
+}
+
+#[test]
+fn the_encoded_form_evades_no_limit() {
+    for text in [all(9, OPTIONAL), format!("ANY(i IN items WHERE {})", all(9, &OPTIONAL.replace('a', "i.a")))] {
+        let digits = Vec::from_iter(Filter::parse(&text).unwrap().to_bytes().iter().map(|it| format!("{it:02x}")));
+        let text = format!("ENCODED '{}'", digits.concat());
+        let error = Filter::parse_with(&text, &Limits::default().lowered(Limit::Conjunctions, 100)).unwrap_err();
+        assert_eq!(error.kind.name(), "limit_conjunctions");
+        let error = Bindings::new().parse_multiplied(&text, &Limits::default()).unwrap_err();
+        assert!(error.message().contains("fewer exceptions"), "{error}");
     }
 }

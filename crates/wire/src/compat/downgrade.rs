@@ -57,42 +57,42 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     Err(WireError::Older { what })
 }
 
-/// Like [`check_command`], for the nested filters of an extension command. An older broker would refuse them without
-/// naming the cause.
+/// Like [`check_command`], for the filters in encoding 5 of an extension command. An older broker would refuse them
+/// without naming the cause.
 ///
 /// # Errors
 /// The broker is too old for one of the filters.
 #[doc(hidden)]
 pub fn check_command_ext(version: u16, command: &CommandExt) -> Result<(), WireError> {
-    let is_nested = |filter: &Option<Filter>| filter.as_ref().is_some_and(Filter::has_nested);
-    let is_unreadable = match command {
-        _ if version >= 6 => false,
+    let of_optional = |filter: &Option<Filter>| filter.as_ref().and_then(Filter::feature_of_encoding_5);
+    let unreadable = match command {
+        _ if version >= 6 => None,
         CommandExt::Durable { command, .. } => match command {
-            DurableCommand::Create { filter, .. } => filter.has_nested(),
-            DurableCommand::Attach(attachment) => is_nested(&attachment.filter),
-            DurableCommand::Update { filter, .. } => is_nested(filter),
-            _ => false,
+            DurableCommand::Create { filter, .. } => filter.feature_of_encoding_5(),
+            DurableCommand::Attach(attachment) => of_optional(&attachment.filter),
+            DurableCommand::Update { filter, .. } => of_optional(filter),
+            _ => None,
         },
         CommandExt::FilterSet { command, .. } => match &**command {
-            SetCommand::Create { within, .. } => is_nested(within),
-            SetCommand::Put(batch) => batch.filters.iter().any(|it| it.filter.has_nested()),
-            _ => false,
+            SetCommand::Create { within, .. } => of_optional(within),
+            SetCommand::Open { readable } => readable.feature_of_encoding_5(),
+            SetCommand::Put(batch) => batch.filters.iter().find_map(|it| it.filter.feature_of_encoding_5()),
+            _ => None,
         },
-        CommandExt::FindRetained(query) => query.filter.has_nested(),
-        CommandExt::Session { command, .. } => {
-            command.clone().change_mut().is_some_and(|change| change.put.iter().any(|(_, it)| is_nested(&it.filter)))
-        }
-        _ => false,
+        CommandExt::FindRetained(query) => query.filter.feature_of_encoding_5(),
+        CommandExt::Session { command, .. } => command
+            .clone()
+            .change_mut()
+            .and_then(|change| change.put.iter().find_map(|(_, it)| of_optional(&it.filter))),
+        _ => None,
     };
-    if is_unreadable { Err(WireError::Older { what: NESTED_FILTERS }) } else { Ok(()) }
+    unreadable.map_or(Ok(()), |what| Err(WireError::Older { what }))
 }
-
-const NESTED_FILTERS: &str = "filters with this many exceptions or alternatives under AND";
 
 /// Describes the tests of encoding 3 or later, if a filter has some that this version of the client protocol lacks.
 fn unreadable_tests(version: u16, filter: &Filter) -> Option<&'static str> {
     match (version < 6).then(|| filter.encoding())? {
-        5.. => Some(NESTED_FILTERS),
+        5.. => filter.feature_of_encoding_5(),
         4 if version < 5 => {
             Some("CONTAINS WORD, large regular expressions, more than 16 of them, or long lists of patterns")
         }

@@ -214,6 +214,16 @@ fn words_need_version_5() {
 }
 
 #[test]
+fn casts_need_version_6() {
+    let filter = Filter::parse("ANY(i IN items WHERE CAST(i.price AS DOUBLE) > 20)").unwrap();
+    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
+    let query = enroute_protocol::CommandExt::FindRetained(enroute_protocol::RetainedQuery::new(filter.clone(), None));
+    assert!(check_command(5, &command).unwrap_err().to_string().contains("CAST"));
+    assert_eq!(enroute_wire::check_command_ext(5, &query), check_command(5, &command));
+    assert_eq!([5, 6].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 5]);
+}
+
+#[test]
 fn nested_filters_need_version_6() {
     let filter = Filter::parse(&Vec::from_iter((0..12).map(|it| format!("(a{it} OR b{it})"))).join(" AND ")).unwrap();
     let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };

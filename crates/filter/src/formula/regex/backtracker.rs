@@ -101,7 +101,7 @@ struct Choice {
 }
 
 impl Backtracker {
-    /// Returns `None` if the program would be too long.
+    /// Returns `None` if the program would be too long, or could loop without reading a character.
     pub(super) fn new(hir: &Hir) -> Option<Backtracker> {
         let mut new = Backtracker { program: Vec::new(), literals: Vec::new() };
         new.compile(hir)?;
@@ -158,6 +158,9 @@ impl Backtracker {
         let (min, max) = (count(*min)?, max.map_or(Some(UNLIMITED), count)?);
         if let Some(members) = Members::of(sub) {
             return self.push(Instruction::Run { members, min, max }).map(drop);
+        }
+        if max == UNLIMITED && sub.properties().minimum_len().is_none_or(|bytes| bytes == 0) {
+            return None;
         }
         (0..min).try_for_each(|_| self.compile(sub))?;
         let mut exits = Vec::new();

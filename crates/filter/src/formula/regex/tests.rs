@@ -39,7 +39,7 @@ fn compare(pattern: &str, texts: impl Iterator<Item = String>) -> (usize, bool) 
     assert_eq!(regex.is_ok(), regex_lite::Regex::new(pattern).is_ok(), "{pattern}");
     let (Ok(regex), Ok((lite, _))) = (regex, compile(pattern)) else { return (0, false) };
     let mut automaton = syntax::parse(pattern).map(|_| Automaton::new(pattern).unwrap());
-    let backtracker = syntax::parse(pattern).map(|syntax| Backtracker::new(&syntax.hir).unwrap());
+    let backtracker = syntax::parse(pattern).and_then(|syntax| Backtracker::new(&syntax.hir));
     let (mut matches, mut framed) = (0, Vec::new());
     for text in texts {
         let expected = lite.is_match(&text);
@@ -48,7 +48,7 @@ fn compare(pattern: &str, texts: impl Iterator<Item = String>) -> (usize, bool) 
             let result = automaton.without_counts(&text).or_else(|| automaton.with_counts(pattern, &text));
             assert_eq!(result, Some(expected), "{pattern} on {text:?}");
             assert_ne!(
-                backtracker.as_ref().unwrap().is_match(&text, &mut 10_000),
+                backtracker.as_ref().and_then(|it| it.is_match(&text, &mut 10_000)),
                 Some(!expected),
                 "{pattern} on {text:?}"
             );
@@ -140,5 +140,15 @@ fn only_an_expression_that_backtracks_much_gets_an_automaton() {
         let engines = Engines::new(&syntax::parse(pattern).unwrap().hir);
         assert!((0..100).all(|it| engines.is_match(pattern, None, &format!("{} {it}", "a".repeat(80))) == Some(false)));
         assert_eq!(engines.slot.take().is_some(), needs_automaton, "{pattern}");
+    }
+}
+
+#[test]
+fn only_loops_that_always_advance_are_backtracked() {
+    for (pattern, advances) in
+        [("(a*)*b", false), ("(a|)+b", false), (r"(\b|a)*b", false), ("(a+c?)*b", true), ("(a?){2}b", true)]
+    {
+        assert_eq!(Backtracker::new(&syntax::parse(pattern).unwrap().hir).is_some(), advances, "{pattern}");
+        assert_eq!(compare(pattern, ["aab", "b", "aa"].map(String::from).into_iter()).0, 2, "{pattern}");
     }
 }

@@ -12,6 +12,7 @@ use crate::{Filter, Limits, Value};
 use review::{Review, is_impossible};
 use serde::Serialize;
 use std::collections::BTreeSet;
+pub(super) use strings::{subject_condition, topic_condition};
 
 /// A description of how a filter is interpreted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -95,6 +95,28 @@ fn wildcard_warning(string: &str, Wildcards { reason, mut meant }: Wildcards, is
     Warning { kind: WarningKind::NeverTrue, message }
 }
 
+/// Returns the condition on the attribute `topic` that an MQTT topic filter stands for.
+pub(in crate::language) fn topic_condition(text: &str) -> Condition {
+    match mqtt_wildcards("topic", text) {
+        Some(Wildcards { mut meant, .. }) if meant.len() == 1 => meant.remove(0),
+        Some(Wildcards { meant, .. }) => Condition::Or(meant),
+        None => constraint("topic", Operator::Compare(Comparison::Eq, text.into())),
+    }
+}
+
+/// Returns the condition on the attribute `subject` that a NATS subject stands for. It is wider if that has both kinds
+/// of wildcard.
+pub(in crate::language) fn subject_condition(text: &str) -> Condition {
+    let pattern = like("subject", star_pattern(text).replace('>', "%"));
+    if text.ends_with('>') {
+        pattern
+    } else if text.contains('*') {
+        Condition::And(vec![pattern, not(like("subject", format!("%{}", ".%".repeat(text.split('.').count()))))])
+    } else {
+        constraint("subject", Operator::Compare(Comparison::Eq, text.into()))
+    }
+}
+
 /// Recognises an MQTT topic filter: `+` as a whole level, or `#` as the last one.
 fn mqtt_wildcards(attribute: &str, string: &str) -> Option<Wildcards> {
     let mut levels: Vec<&str> = string.split('/').collect();

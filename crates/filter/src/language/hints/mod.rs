@@ -2,13 +2,15 @@
 //!
 //! A filter cannot know that `tags` is an array or that `after` is an object, so `tags = 'a'` and `after IS NULL` are
 //! valid. A sample event shows the mistake. Each condition is lowered on its own and split into [`Atom`]s, whose names
-//! are looked up in the [`Sample`]. [`repair`] then rewrites the atoms that do not fit.
+//! are looked up in the [`Sample`]. [`repair`] then rewrites the atoms that do not fit. If the shape is right,
+//! [`types`] compares the types of the values.
 
 mod atom;
 mod repair;
 mod sample;
 #[cfg(test)]
 mod tests;
+mod types;
 
 use super::condition::Condition;
 use super::lower::lower;
@@ -19,7 +21,7 @@ use sample::Sample;
 use serde::Serialize;
 use std::fmt;
 
-/// A condition that does not fit the arrays and objects of a sample event, with the condition to write instead.
+/// A condition that does not fit the types, arrays and objects of a sample event, with the condition to write instead.
 ///
 /// ```
 /// use enroute_filter::{Event, Hint};

@@ -5,6 +5,7 @@
 
 use super::atom::Atom;
 use super::sample::{Sample, Shape};
+use super::types;
 use crate::formula::{ELEMENT, Index, Step, after_variable, array_name};
 use crate::language::print::attribute;
 use crate::{Class, Event, Filter, Test};
@@ -56,10 +57,7 @@ impl Conflict<'_> {
         let found = match (self.found, sample.scalar(self.place).map(|value| value.class())) {
             (Shape::Array, _) => "an array",
             (Shape::Object, _) => "an object",
-            (Shape::Scalar, Some(Class::Number)) => "a number",
-            (Shape::Scalar, Some(Class::Bool)) => "a boolean",
-            (Shape::Scalar, Some(Class::Time)) => "a timestamp",
-            (Shape::Scalar, _) => "a string",
+            (Shape::Scalar, class) => types::describe(class.unwrap_or(Class::String)),
         };
         let contrast = match self.expected {
             Shape::Array if self.found != Shape::Array => ", not an array",
@@ -81,7 +79,7 @@ impl Repairer {
         // `COALESCE(a, a[0]) = 1` allows for both shapes by itself.
         let is_flexible = |conflict: &Conflict<'_>| atom.names().contains(&(conflict.place, conflict.found));
         let Some(conflict) = conflicts.find(|it| !is_flexible(it) && !it.is_foreseen(atom, filter)) else {
-            return self.quantifier_body(atom, sample);
+            return self.quantifier_body(atom, sample).or_else(|| types::repair(atom, filter, sample));
         };
         let replacement = self.rewrites_left.checked_sub(1).and_then(|left| {
             self.rewrites_left = left;

@@ -3,7 +3,7 @@
 use super::atom::Atom;
 use crate::formula::{ELEMENT, array_name};
 use crate::json::{array_elements, element_event};
-use crate::{Event, Test, ValueRef};
+use crate::{Event, Formula, Test, Value, ValueRef};
 
 /// The most elements of an array that are examined, which keeps hints quick for long filters and large events.
 const MAX_ELEMENTS: usize = 100;
@@ -38,6 +38,10 @@ impl Sample {
 
     pub(super) fn scalar(&self, name: &str) -> Option<ValueRef<'_>> {
         self.events.iter().find_map(|event| event.get(name))
+    }
+
+    pub(super) fn values(&self, formula: &Formula) -> Vec<Value> {
+        self.events.iter().filter_map(|event| formula.evaluate(event)).collect()
     }
 
     fn has(&self, name: &str, shape: Shape) -> bool {

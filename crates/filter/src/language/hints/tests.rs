@@ -118,3 +118,31 @@ fn parameters_are_bound() {
     assert_eq!(Hint::find("tags = :tag", [("tag", "a".into())], &event)[0].condition, "tags = 'a'");
     assert_eq!(Hint::find("tags = :tag", [], &event), []);
 }
+
+#[test]
+fn values_of_another_type_are_named() {
+    let json =
+        r#"{"price":"21.5","n":"2","zip":94107,"on":"true","ok":true,"day":"2013-01-01","p":["1"],"mixed":["a",1]}"#;
+    let event = Event::from_document(json).unwrap();
+    for (text, end) in [
+        ("price > 20", "price is a string, not a number. Try: CAST(price AS DOUBLE) > 20"),
+        ("n * price > 20", "Try: CAST(n AS DOUBLE) * CAST(price AS DOUBLE) > 20"),
+        ("price < zip", "Try: CAST(price AS DOUBLE) < zip"),
+        ("p[0] > 0", "Try: CAST(p[0] AS DOUBLE) > 0"),
+        ("1 IN p", "each element of p is a string, not a number. Try: ANY(x IN p WHERE CAST(x AS DOUBLE) = 1)"),
+        ("zip = '94107'", "zip is a number, not a string. Try: zip = 94107"),
+        ("zip <> '10001'", "Try: zip <> 10001"),
+        ("zip PREFIX '94'", "zip is a number, not a string"),
+        ("on = TRUE", "on is a string, not a boolean. Try: on = 'true'"),
+        ("ok = 'true'", "Try: ok = TRUE"),
+        ("day > 5", "day is a string, not a number"),
+        ("day > TIMESTAMP '2012-01-01T00:00:00Z'", "as `--time day` does)"),
+    ] {
+        let hints = Hint::find(text, [], &event);
+        assert!(hints.len() == 1 && hints[0].message.ends_with(end), "{text}: {hints:?}");
+        assert!(hints[0].replacement.iter().all(|it| Filter::parse(it).unwrap().matches(&event)), "{text}");
+    }
+    for text in ["zip = 1 OR zip = '1'", "price > 30 OR CAST(price AS INT) > 30", "2 IN mixed", "n = price", "no > 1"] {
+        assert_eq!(Hint::find(text, [], &event), [], "{text}");
+    }
+}

@@ -2,17 +2,23 @@
 
 use super::operand::{Operand, apply_test};
 use super::{Node, Parser, negate_if};
-use crate::Value;
 use crate::formula::{Check, CheckKind, Operation, Quantity, Step, casefold};
 use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
 use crate::language::lexer::{Keyword, TokenKind};
+use crate::{Class, Value};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The escape character of `ILIKE` without an `ESCAPE` clause, as in PostgreSQL.
 const DEFAULT_ESCAPE: char = '\\';
+
+/// The type names of `CAST`. Filters have one type of number, so a name implies no width or precision.
+pub(in crate::language) const INTEGER_TYPES: [&str; 8] =
+    ["INTEGER", "INT", "BIGINT", "SMALLINT", "TINYINT", "INT4", "INT8", "INT64"];
+pub(in crate::language) const NUMBER_TYPES: [&str; 9] =
+    ["DOUBLE", "FLOAT", "REAL", "NUMERIC", "DECIMAL", "DEC", "NUMBER", "FLOAT8", "FLOAT64"];
 
 impl Parser<'_> {
     /// Parses the arguments of the function `name`, whose text is at `span`.
@@ -25,6 +31,7 @@ impl Parser<'_> {
             "IN_CIDR" => return self.check_call(CheckKind::InCidr).map(Node::Condition),
             "IN_POLYGON" => return self.check_call(CheckKind::InPolygon).map(Node::Condition),
             "COALESCE" => self.coalesce()?,
+            "CAST" | "TRY_CAST" => self.cast()?,
             "SIZE" => {
                 self.open()?;
                 Operand::Formula { steps: vec![Step::Size(self.array()?.into())], span }
@@ -32,7 +39,8 @@ impl Parser<'_> {
             _ => {
                 let Some(&function) = Operation::ALL.iter().find(|known| known.name() == Some(&upper)) else {
                     let names: Vec<_> = Operation::ALL.iter().filter_map(|operation| operation.name()).collect();
-                    let expected = format!("a function: {}, SIZE, ANY, ALL, IN_CIDR, IN_POLYGON", names.join(", "));
+                    let expected =
+                        format!("a function: {}, CAST, SIZE, ANY, ALL, IN_CIDR, IN_POLYGON", names.join(", "));
                     return Err(self.unexpected_at(span, expected));
                 };
                 let operands = self.arguments(function.arity(), &comma(name, function.arity()))?;
@@ -72,6 +80,34 @@ impl Parser<'_> {
             }
             self.advance()?;
         }
+    }
+
+    /// Parses the value and the type of `CAST`, up to the closing parenthesis.
+    fn cast(&mut self) -> Result<Operand, ParseError> {
+        self.open()?;
+        let operand = self.operand()?;
+        if matches!(operand.class(), Some(Class::Bool | Class::Time)) {
+            return Err(self.unexpected_at(operand.span(), "a string or a number"));
+        }
+        if !self.accept_word("AS")? {
+            return Err(self.unexpected("AS and a type, as in CAST(price AS DOUBLE)"));
+        }
+        let operation = if INTEGER_TYPES.iter().any(|name| self.is_word(name)) {
+            Operation::ToInteger
+        } else if NUMBER_TYPES.iter().any(|name| self.is_word(name)) {
+            Operation::ToNumber
+        } else {
+            return Err(self.unexpected("a type such as DOUBLE or INTEGER (CAST converts only to numbers)"));
+        };
+        if self.accept_word("DOUBLE")? {
+            self.accept_word("PRECISION")?;
+        } else {
+            self.advance()?;
+        }
+        if self.token.kind == TokenKind::Open {
+            return Err(self.unexpected("a type without a precision or a scale (CAST does not round)"));
+        }
+        self.apply(Step::Apply(operation), vec![operand])
     }
 
     fn check_call(&mut self, kind: CheckKind) -> Result<Condition, ParseError> {

@@ -15,6 +15,7 @@ use super::lexer::{Keyword, Lexer, Token, TokenKind};
 use super::parameters::Bindings;
 use crate::formula::{Operation, RegexPool, Step};
 use crate::{Comparison, Limit, Limits, Test, Value};
+pub(super) use function::{INTEGER_TYPES, NUMBER_TYPES};
 use operand::{Operand, apply_test, compare};
 use std::ops::Range;
 
@@ -327,11 +328,19 @@ impl<'a> Parser<'a> {
         }
         match &subject {
             Operand::Attribute { .. } => {}
-            Operand::Formula { steps, .. } if steps.last() == Some(&Step::Apply(Operation::Coalesce)) => {}
+            Operand::Formula { steps, .. }
+                if matches!(
+                    steps.last(),
+                    Some(Step::Apply(Operation::Coalesce | Operation::ToNumber | Operation::ToInteger))
+                ) => {}
             Operand::Formula { steps, span } if matches!(steps[..], [Step::Index(_)]) => {
                 return Err(self.unexpected_at(span.clone(), NO_INDEX));
             }
-            _ => return Err(self.unexpected_at(span, "a comparison (IS NULL applies only to an attribute)")),
+            _ => {
+                return Err(
+                    self.unexpected_at(span, "a comparison (IS NULL applies only to an attribute, CAST or COALESCE)")
+                );
+            }
         }
         let expected = if negated { "NULL or DISTINCT FROM" } else { "NULL, NOT NULL or DISTINCT FROM" };
         self.require(&TokenKind::Keyword(Keyword::Null), expected)?;

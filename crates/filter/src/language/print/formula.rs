@@ -139,6 +139,9 @@ fn applied(operation: Operation, operands: Parts) -> (String, Precedence) {
     {
         return (format!("COALESCE({arguments}, {next})"), Precedence::Atom);
     }
+    if let (Some(target), [(operand, _)]) = (operation.cast_type(), &operands[..]) {
+        return (format!("CAST({operand} AS {target})"), Precedence::Atom);
+    }
     if let Some(name) = operation.name() {
         let operands: Vec<_> = operands.into_iter().map(|(text, _)| text).collect();
         return (format!("{name}({})", operands.join(", ")), Precedence::Atom);

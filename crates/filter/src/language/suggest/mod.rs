@@ -6,10 +6,13 @@
 mod colons;
 mod pieces;
 mod spellings;
+mod topics;
+mod units;
 mod unsupported;
 
 pub(super) use pieces::{as_time, is_quote};
 pub(super) use spellings::character;
+pub(super) use topics::advice as topic_advice;
 
 use super::error::{ParseError, ParseErrorKind};
 use super::lexer::is_bare_name;
@@ -17,22 +20,37 @@ use super::parameters::Bindings;
 use super::parser;
 use crate::{Explanation, Limits, WarningKind};
 use pieces::{Dates, Piece};
-use spellings::{begins_condition, ends_condition};
+use spellings::{begins_condition, ends_condition, is};
 
 /// Maximum length in bytes of a text that gets a suggestion. A longer one would be unreadable in an error message.
 const MAX_SOURCE_BYTES: usize = 1_000;
 
 /// Appends a suggested correction to the error, if there is one.
 pub(super) fn add(mut error: ParseError, source: &str, parameters: &Bindings, limits: &Limits) -> ParseError {
-    if source.len() > MAX_SOURCE_BYTES
-        || matches!(error.kind, ParseErrorKind::Limit(_))
-        || unsupported::has_unsupported_syntax(&pieces::tokenise(source, Dates::Times))
-    {
+    if matches!(error.kind, ParseErrorKind::Limit(_)) {
+        return error;
+    }
+    if let Some(advice) = units::advice(&error, source) {
+        error.expected += &advice;
+    }
+    if source.len() > MAX_SOURCE_BYTES {
+        return error;
+    }
+    if let Some(advice) = topic_advice(source.trim()) {
+        error.expected += &format!(". This {advice}");
+        return error;
+    }
+    if unsupported::is_postfix_cast(source, error.span.start) {
+        error.expected += ". To convert text to a number, write CAST(name AS DOUBLE) or CAST(name AS INTEGER)";
+        return error;
+    }
+    if unsupported::has_unsupported_syntax(&pieces::tokenise(source, Dates::Times)) {
         return error;
     }
     let pieces = corrected(source, Dates::Times);
     let text = pieces::join(&pieces);
     if parser::parse(&text, parameters, limits).is_ok()
+        && !is_one_name(&pieces)
         && !swallows_condition(&pieces, source)
         && !misleads(&text, parameters, limits)
     {
@@ -70,8 +88,14 @@ fn corrected(source: &str, dates: Dates) -> Vec<Piece> {
 fn swallows_condition(pieces: &[Piece], source: &str) -> bool {
     let was_one = |name: &str| source.contains(&format!("[{name}]")) || source.contains(&format!("`{name}`"));
     pieces.iter().enumerate().any(|(at, piece)| {
-        matches!(piece, Piece::Name(name) if name.contains([' ', ':']) && !was_one(name))
+        matches!(piece, Piece::Name(name) if name.contains([' ', ':', '/', '#']) && !was_one(name))
             && begins_condition(pieces, at)
             && ends_condition(pieces, at)
     })
+}
+
+/// Any text is a valid filter once it is in brackets, so that is no sign of what the author meant.
+fn is_one_name(pieces: &[Piece]) -> bool {
+    let inner: Vec<_> = pieces.iter().filter(|piece| !is(piece, "(") && !is(piece, ")")).collect();
+    matches!(inner[..], [Piece::Name(_)])
 }

@@ -170,6 +170,16 @@ fn recognise_unreserved_words(pieces: &mut [Piece]) {
         ("IS DISTINCT FROM", 2),
         ("IS NOT DISTINCT FROM", 3),
     ];
+    // The words from AS to the closing parenthesis of a cast are its type.
+    let (mut has_cast, mut is_type) = (false, false);
+    for at in 1..pieces.len() {
+        has_cast |= is(&pieces[at], "(") && (is(&pieces[at - 1], "CAST") || is(&pieces[at - 1], "TRY_CAST"));
+        let follows_value = !matches!(pieces[at - 1], Piece::Symbol(_)) || is(&pieces[at - 1], ")");
+        is_type = is(&pieces[at], "name") && (is_type || has_cast && follows_value && is(&pieces[at], "AS"));
+        if is_type && let Piece::Name(word) = &pieces[at] {
+            pieces[at] = Piece::Symbol(word.clone());
+        }
+    }
     for (phrase, offset) in PHRASES {
         let words: Vec<&str> = phrase.split(' ').collect();
         for at in 0..(pieces.len() + 1).saturating_sub(words.len()) {

@@ -5,6 +5,7 @@
 
 use super::pieces::Piece;
 use super::spellings::{begins_condition, ends_condition, is};
+use crate::language::parser::{INTEGER_TYPES, NUMBER_TYPES};
 
 /// SQL words that would otherwise be joined with their neighbours into one name.
 const INFIX_WORDS: [&str; 7] = ["MOD", "DIV", "ILIKE", "RLIKE", "REGEXP", "MATCHES", "BY"];
@@ -14,6 +15,13 @@ const NUMERIC_OPERATORS: [&str; 12] = ["<", "<=", ">", ">=", "=>", "=<", "+", "-
 
 pub(super) fn has_unsupported_syntax(pieces: &[Piece]) -> bool {
     (1..pieces.len()).any(|at| is_bitwise(pieces, at) || is_infix_word(pieces, at) || is_quantity(pieces, at))
+}
+
+/// Whether the error is at a cast in PostgreSQL's notation, `price::numeric`.
+pub(super) fn is_postfix_cast(source: &str, at: usize) -> bool {
+    let Some(rest) = source.get(at..).and_then(|rest| rest.strip_prefix("::")) else { return false };
+    let word = rest.split(|it: char| !it.is_alphanumeric()).next().unwrap_or_default();
+    INTEGER_TYPES.iter().chain(&NUMBER_TYPES).any(|name| name.eq_ignore_ascii_case(word))
 }
 
 /// Whether the piece is `&` or `|` with a single operand, rather than a whole comparison, on either side.
