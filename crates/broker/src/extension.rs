@@ -238,6 +238,10 @@ pub enum InputExt {
     /// [`LOG_FORMAT`](crate::LOG_FORMAT), the broker writes only entries and checkpoints that release 0.1.2 reads. A
     /// driver reports the format after [`Input::Recovered`](crate::Input::Recovered), and again when it has raised it.
     LogFormat(u32),
+    /// Whether a replica of the log cannot read filters in encoding 5, so that the broker must not store any. Only this
+    /// project's drivers send it, and it may change.
+    #[doc(hidden)]
+    OlderReplica(bool),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
     Stopping,

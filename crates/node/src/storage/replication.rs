@@ -74,6 +74,11 @@ impl NodePort {
         self.log_format.send_replace(format);
     }
 
+    /// Reports whether a replica cannot read filters in encoding 5.
+    pub async fn send_older_replica(&self, exists: bool) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::OlderReplica(exists))).await;
+    }
+
     /// Tells the core how many bytes of events it may accept.
     pub async fn send_disk_room(&self, bytes: u64) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;

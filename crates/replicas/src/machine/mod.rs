@@ -61,6 +61,8 @@ const PART_WEIGHT: usize = 4;
 pub(crate) struct Members {
     /// The newest format that all of them are known to read.
     pub(crate) format: u32,
+    /// Whether one of them is known not to read the newest encoding of filters.
+    pub(crate) has_older: bool,
     /// The most room for events that one of the other voters has, if that is known and not ample.
     pub(crate) room: Option<u64>,
 }

@@ -112,6 +112,7 @@ impl Proposer {
     pub(super) async fn run(mut self) {
         let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut had_older = false;
         self.channels.members.mark_changed();
         while !(self.has_node_stopped && self.pending.is_empty()) {
             // While the pipeline is busy, requests do not wake this task. It collects them with the next answer.
@@ -128,7 +129,11 @@ impl Proposer {
                     outcome => self.on_outcome(number, outcome),
                 },
                 Ok(()) = self.channels.members.changed() => {
-                    self.checkpoints.allow_format(self.channels.members.borrow().format);
+                    let Members { format, has_older, .. } = *self.channels.members.borrow();
+                    self.checkpoints.allow_format(format);
+                    if std::mem::replace(&mut had_older, has_older) != has_older {
+                        self.channels.node.send_older_replica(has_older).await;
+                    }
                     self.report_room().await;
                 }
                 _ = ticks.tick() => {

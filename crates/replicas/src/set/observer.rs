@@ -55,6 +55,7 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn run(mut self) -> End {
         let Participant { supervisor, machine, .. } = self.replica;
+        let mut older = Vec::new();
         loop {
             if let Some(end) = self.failure() {
                 return end;
@@ -62,8 +63,10 @@ impl<'a> Observer<'a> {
             let hears_leader = self.hears_leader().await;
             let (metrics, others) = (self.replica.metrics(), supervisor.view.other_voters());
             self.note_leader(self.publish(&metrics, hears_leader), metrics.current_term);
-            let format = plan::common_format(&metrics.membership_config, &supervisor.view.reports());
-            machine.set_members(Members { format, room: plan::most_room(&others) });
+            let reports = supervisor.view.reports();
+            let format = plan::common_format(&metrics.membership_config, &reports);
+            older = plan::older_members(&metrics.membership_config, &reports, &older);
+            machine.set_members(Members { format, has_older: !older.is_empty(), room: plan::most_room(&others) });
             if let Some(end) = self.compare_logs(&others) {
                 return end;
             }

@@ -94,6 +94,19 @@ pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) ->
     stated.min().flatten().map_or(FIRST_FORMAT, |format| format.min(ENTRY_FORMAT))
 }
 
+/// The newest encoding of filters that this release reads.
+pub(super) const FILTER_ENCODING: u8 = 5;
+
+/// Returns the addresses of the members that cannot read all filters. A member that does not answer keeps its state in
+/// `before`, so that the outage of an upgraded one refuses no filter.
+pub(super) fn older_members(membership: &StoredMembership, reports: &Reports, before: &[String]) -> Vec<String> {
+    let is_older = |address: &String| match reports.get(address) {
+        Some(report) => report.filter_encoding < Some(FILTER_ENCODING),
+        None => before.contains(address),
+    };
+    membership.nodes().map(|(_, member)| member.address.clone()).filter(is_older).collect()
+}
+
 /// Returns the most room for events that one of these replicas has, unless that is ample or unknown.
 pub(super) fn most_room(replicas: &[Report]) -> Option<u64> {
     let rooms = replicas.iter().filter(|report| report.is_working()).map(|report| report.room);

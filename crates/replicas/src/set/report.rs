@@ -67,6 +67,8 @@ pub(super) struct Report {
     pub(super) version: String,
     /// The newest format of entries that it reads. Release 0.1.2 states none, and reads format 1.
     pub(super) entry_format: Option<u32>,
+    /// The newest encoding of filters that it reads. Releases before 0.1.5 state none.
+    pub(super) filter_encoding: Option<u8>,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
     /// When the report arrived here.

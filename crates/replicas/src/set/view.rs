@@ -72,6 +72,7 @@ impl View {
         Report {
             clock: (self.clock)(),
             entry_format: Some(ENTRY_FORMAT),
+            filter_encoding: Some(plan::FILTER_ENCODING),
             ready: own.ready && !disk_stalled,
             disk_stalled,
             disk_wait,

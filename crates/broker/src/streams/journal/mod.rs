@@ -19,6 +19,7 @@ mod directory;
 mod entry;
 mod failed_names;
 mod fencing;
+mod filter_encoding;
 mod filter_table;
 mod history;
 mod invariants;
@@ -105,6 +106,8 @@ pub(crate) struct Journal {
     has_log: bool,
     /// The format of new entries, or 0 until the driver reports it.
     log_format: u32,
+    /// Whether a replica cannot read filters in encoding 5.
+    has_older_replica: bool,
     /// The reason why the log accepts no more entries.
     failed: Option<Arc<str>>,
     ledger: Ledger,

@@ -33,14 +33,14 @@ impl Leader {
     async fn with_followers_room(room: Option<u64>) -> Leader {
         let (rig, mut settings) = (Rig::new(1), Settings::default());
         settings.retention_age = Some(Duration::from_secs(8 * 60));
-        rig.machine.set_members(Members { format: ENTRY_FORMAT, room: None });
+        rig.machine.set_members(Members { format: ENTRY_FORMAT, ..Members::default() });
         let node = start(&rig, settings).await.0;
         pass(Duration::from_secs(1)).await;
         let client = node.client().await.unwrap();
         let set = client.filter_set("alerts").await.unwrap();
         let report = set.put_many((0..FILTERS).map(|it| (it.to_string(), filter(it))).collect()).await.unwrap();
         assert!(report.refused.is_empty());
-        rig.machine.set_members(Members { format: ENTRY_FORMAT, room });
+        rig.machine.set_members(Members { format: ENTRY_FORMAT, room, ..Members::default() });
         rig.script.lock().latency = LATENCY;
         let mut leader = Leader { rig, _node: node, client, set, first_part: 0 };
         leader.first_part = leader.wait_for('p').await;

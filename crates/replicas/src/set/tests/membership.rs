@@ -323,3 +323,19 @@ async fn a_member_that_is_old_or_silent_keeps_the_set_at_format_1() {
     reports.remove(ADDRESSES[2]);
     assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_member_reads_the_filters_that_it_last_stated() {
+    use crate::set::plan::older_members;
+    let cluster = Cluster::formed(1).await;
+    let members = (0..3).map(|it| (cluster.id(it), crate::types::Member { address: ADDRESSES[it].into() }));
+    let members = BTreeMap::from_iter(members);
+    let membership = openraft::Membership::new(vec![members.keys().copied().collect()], members).unwrap();
+    let (membership, mut reports) = (crate::types::StoredMembership::new(None, membership), cluster.view(0).reports());
+    reports.get_mut(ADDRESSES[2]).unwrap().filter_encoding = None;
+    let older = older_members(&membership, &reports, &[]);
+    assert_eq!(older, [ADDRESSES[2]]);
+    reports.clear();
+    assert_eq!(older_members(&membership, &reports, &older), older);
+    assert!(older_members(&membership, &cluster.view(0).reports(), &older).is_empty());
+}
