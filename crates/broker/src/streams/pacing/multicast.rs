@@ -123,10 +123,14 @@ impl Pacer {
         self.send_frames(live, &readers, net);
     }
 
-    /// Takes a companion's next message if that is a new event up to a position, and rules 3 and 4 allow it.
+    /// Takes a companion's next message if that is a new event up to a position, and rules 3 and 4 allow it. It also
+    /// takes the announcement of a leaf's delay, which would otherwise keep the events behind it from sharing frames.
     fn take_live(&mut self, (to, origin): (BrokerId, Origin), upto: Position) -> Option<Waiting> {
         let outbox = self.outbox_mut((to, origin.1))?;
         let next = &outbox.queues.get(&Flow::Stream(origin.0))?.front()?.outgoing;
+        if matches!(&next.message, StreamMessage::FetchResponse(part) if part.delay().is_some()) {
+            return outbox.pop_from(Flow::Stream(origin.0));
+        }
         let at = Position::from(next.id);
         if !matches!(next.message, StreamMessage::Live { .. }) || at > upto || outbox.is_straggler && at < upto {
             return None;

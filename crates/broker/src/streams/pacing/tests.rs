@@ -1,4 +1,5 @@
 use super::*;
+use crate::envelope::FetchResponse;
 use crate::streams::fixtures::{PEER, at, network};
 
 const DESTINATION: Destination = (PEER, Stream::Reliable);
@@ -38,4 +39,22 @@ fn the_messages_for_an_unreachable_broker_are_dropped_when_a_probe_times_out() {
     assert_eq!(pacer.outbox(DESTINATION).map(Outbox::queued_count), Some(1));
     assert_eq!(pacer.check_probe(PEER, Stream::Reliable, net), Dropped::Outbox);
     assert_eq!(pacer.outbox(DESTINATION).map(Outbox::queued_count), Some(0));
+}
+
+#[test]
+fn an_announced_delay_does_not_keep_a_companion_from_sharing_an_event() {
+    let (net, mut pacer, other) = (&mut network(), Pacer::default(), BrokerId(8));
+    let (origin, id, since) = (net.cx.own_stream(Stream::Durable), net.cx.next_event_id(), net.cx.now);
+    let outgoing = |to, message| Outgoing { to, origin, flow: Flow::Stream(origin.0), id, message };
+    let live = |to| {
+        let message = StreamMessage::Live { previous: at(0), event: Bytes::from_static(b"event") };
+        Waiting { outgoing: outgoing(to, message), since, companions: Some([PEER, other].into()) }
+    };
+    let delay = StreamMessage::FetchResponse(FetchResponse::of_delay(id.into(), Duration::from_secs(9)));
+    pacer.assume(PEER, Time(u64::MAX));
+    let outbox = pacer.outbox_mut((PEER, Stream::Durable)).unwrap();
+    outbox.push(Waiting { outgoing: outgoing(PEER, delay), since, companions: None });
+    outbox.push(live(PEER));
+    pacer.send_waiting_live(live(other), net);
+    assert_eq!(pacer.outbox((PEER, Stream::Durable)).map(Outbox::queued_count), Some(0));
 }
