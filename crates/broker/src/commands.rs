@@ -174,15 +174,17 @@ impl Broker {
         let mut tracer = Tracer::new(event, brokers);
         let slots = local.clients.index.matches(event);
         let replays = streams.client_replays().filter(|(_, _, filter)| filter.matches(event));
-        let subscriptions = here.subscriptions(
+        let of_clients = here.subscriptions(
             local.clients.subscriptions_at(&slots).into_iter().map(traced).chain(replays),
             streams.client_replays().chain(local.clients.all_subscriptions().map(traced)),
         );
+        let mut subscriptions = streams.durables.trace_sessions(event, &streams.journal, &net.cx);
+        subscriptions.extend(of_clients);
         Trace {
             complete: net.router.has_event_in_scope(event, &net.cx)
                 && net.interest.view_is_complete_for(event, &net.router, &net.cx),
             subscriptions,
-            durable: streams.durables.trace(event, &streams.journal, &net.cx),
+            durable: streams.durables.matching_durable_names(event),
             groups: local.groups.matching_group_names(event, net),
             brokers: trace_brokers(&mut tracer, net),
             leaves: trace_leaves(&mut tracer, net),

@@ -42,7 +42,7 @@ async function traceEvent() {
     ),
   );
   byId("wanting").replaceChildren(
-    ...wanting.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), html("code", {}, one.filter))),
+    ...wanting.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), html("code", {}, one.filter ?? ""))),
   );
   byId("others").replaceChildren(...others.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), whyNot(one))));
   byId("others").parentElement.hidden = !others.length;
@@ -64,6 +64,7 @@ function sumUp({ subscriptions, durable, groups, complete }, brokers) {
 }
 
 function whoIs({ client, name, id, path }) {
+  if (client === 0) return html("p", {}, `Stored session ${name}`);
   if (client != null)
     return html(
       "p",

@@ -9,9 +9,10 @@ pub struct Trace {
     /// Whether the subscriptions of all reachable brokers are known for such events. If not, some subscribers may be
     /// missing.
     pub complete: bool,
-    /// The subscriptions of the broker's clients: all that match, followed by some near misses.
+    /// The subscriptions of the broker's clients: all that match, followed by some near misses. Up to 1,000 matching
+    /// stored sessions come first.
     pub subscriptions: Vec<SubscriptionTrace>,
-    /// The names of this broker's durable subscriptions that would store it, and of up to 1,000 stored MQTT sessions.
+    /// The names of this broker's durable subscriptions that would store it.
     pub durable: Vec<String>,
     /// The names of the queue groups in which one member would receive it.
     pub groups: Vec<String>,
@@ -27,7 +28,7 @@ pub struct Trace {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SubscriptionTrace {
-    /// The number of the client.
+    /// The number of the client, or 0 for a stored session.
     pub client: u64,
     /// The client's name for it.
     pub name: String,

@@ -180,7 +180,11 @@ fn summary(trace: &Trace) -> String {
 }
 
 fn subscription_line(SubscriptionTrace { client, name, verdict }: &SubscriptionTrace) -> Line<'_> {
-    (format!("client {}, subscription {name}", count(*client)), "local".into(), verdict)
+    let recipient = match *client {
+        0 => format!("stored session {name}"),
+        number => format!("client {}, subscription {name}", count(number)),
+    };
+    (recipient, "local".into(), verdict)
 }
 
 fn broker_line<'a>(BrokerTrace { id, path, verdict }: &'a BrokerTrace, names: &Names<'_>) -> Line<'a> {

@@ -197,6 +197,7 @@ async fn a_triangle_is_drawn_as_one_and_the_filters_add_up() {
     assert_eq!(browser.get("document.querySelectorAll('#covering li').length").await, 2);
     browser.shows("#tables", "in-process").await;
     browser.shows("#tables", "Clients (1)").await;
+    check_rules_for_internals(&mut browser).await;
     browser.click("#internals").await;
     browser.shows("#tables", "http gateway").await;
     let area = "(([a, b, c]) => Math.abs((b.x - a.x) * (c.y - a.y) - (c.x - a.x) * (b.y - a.y)) / 2)(
@@ -319,4 +320,23 @@ async fn the_fleet_is_sorted_and_an_absent_site_stays_on_the_map() {
     browser.write("#find", "van-3").await;
     browser.shows("#chosen dl", "Absent for").await;
     browser.close().await;
+}
+
+/// The dashboard must hide the same entries as the command line.
+async fn check_rules_for_internals(browser: &mut Browser) {
+    use enroute_protocol::diagnostics::{is_internal_client, is_internal_filter, is_internal_group};
+    let texts = "follows revocations|http gateway|http trace|http observer|http publisher ann|http observer ::1 curl|\
+        http publisher 127.0.0.1|mqtt $SYS|mqtt shared|mqtt retained messages|mqtt5 shared|enroute.revocations|\
+        enroute.revocation IS NOT NULL|enroute.revocations IS NOT NULL|enroute.revocations_for = 'a'|\
+        enroute.revocations_for IS NULL|enroute.not_for_maps IS NULL AND mqtt.retain = TRUE|enroute.failed = 'a'";
+    let rules = include_str!("../../page/internal.js");
+    for text in texts.split('|') {
+        let question = format!(
+            "((byId, it) => {{ {rules}
+                return [isHiddenClient({{ software: it }}), isHiddenFilter(it), isHiddenGroup({{ name: it }})];
+            }})((id) => document.getElementById(id), {text:?})"
+        );
+        let expected = [is_internal_client("", text), is_internal_filter(text), is_internal_group(text)];
+        assert_eq!(browser.get(&question).await, json!(expected), "{text}");
+    }
 }

@@ -4,7 +4,8 @@ use crate::{Client, ClientError, Response};
 use enroute_protocol::{CommandExt, FleetBroker, ReplyExt};
 
 impl Client {
-    /// Lists all brokers of the network in the order of their ids, including the absent ones. Needs the admin right.
+    /// Lists all brokers of the network in the order of their ids, including the absent ones. Needs the admin right,
+    /// or the name `enroute.fleet` in the `owns` of the access rule.
     ///
     /// # Errors
     /// [`ClientError::Refused`] without that right, at a leaf broker, or if the broker's release has no roster.

@@ -3,6 +3,7 @@
 //! Only the site knows its subscriptions and its position. The report therefore replays the durable events that its
 //! invitation lets it receive, from the start of its absence.
 
+use crate::clock::unix_seconds;
 use crate::table::{Table, count, counted, printable};
 use enroute_client::consumer::ConsumerError;
 use enroute_client::{Client, Filter, FleetBroker, KEEP_ALIVE_RANGE, ValueRef};
@@ -35,26 +36,37 @@ pub(super) async fn report(client: &Client, site: &FleetBroker) -> String {
     let counts = Counts::of(client, &filter, seconds, &site.id).await;
     let (total, mut error) = (counts.total(), counts.error.clone());
     let events = counted(total, "durable event was", "durable events were");
-    let mut lines = vec![format!("{CONSEQUENCE}; {events} published for it during its absence")];
+    let mut lines = vec![format!("{CONSEQUENCE}; {events} published for it during its recorded absence")];
     if total > 0 {
         lines.push(counts.table().to_string());
         lines
             .push(format!("`enroute sub --since` can replay them: they match {shown}, and are at most {seconds}s old"));
     }
-    if !site.is_drained {
-        // A hub notices a dead link only after three missed heartbeats.
-        let unnoticed = 3 * KEEP_ALIVE_RANGE.end().as_secs();
-        let wider = Counts::of(client, &filter, seconds.saturating_add(unnoticed), &site.id).await;
+    let uptime = client.status_report().await.ok().and_then(|it| it.resources).map_or(0, |it| it.uptime_seconds);
+    let (longest, reason) = longest_absence(site, seconds, uptime, unix_seconds());
+    if longest > seconds {
+        let wider = Counts::of(client, &filter, longest, &site.id).await;
         if wider.total() > total {
-            let more = count(wider.total() - total);
-            lines.push(format!(
-                "it may also have missed {more} from the {unnoticed}s before the hub noticed its absence"
-            ));
+            let more = counted(wider.total() - total, "earlier event", "earlier events");
+            lines.push(format!("it may also have missed {more}, at most {longest}s old, because {reason}"));
         }
         error = error.or(wider.error);
     }
     lines.extend(error.map(|reason| format!("warning: there may be more: {reason}")));
     lines.join("\n")
+}
+
+/// The seconds for which a site may really have been absent, and the reason why that can exceed the recorded time.
+fn longest_absence(site: &FleetBroker, recorded: u64, hub_uptime: u64, now: u64) -> (u64, &'static str) {
+    // A hub notices a dead link only after three missed heartbeats.
+    let unnoticed = if site.is_drained { 0 } else { 3 * KEEP_ALIVE_RANGE.end().as_secs() };
+    let running = recorded.saturating_add(unnoticed);
+    // An absence counts only running time, whereas the ages of events include a hub's downtime.
+    let last_report = site.backlog_at.or_else(|| site.invitation.as_ref().map(|it| it.issued_at));
+    match last_report.map(|at| now.saturating_sub(at).saturating_add(1)) {
+        Some(since) if hub_uptime <= running && since > running => (since, "this hub was not running all the time"),
+        _ => (running, "a hub notices a dead link late"),
+    }
 }
 
 impl Counts {
@@ -98,5 +110,20 @@ impl Counts {
             table.row([topic, count(events)]);
         }
         table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hub_that_started_during_the_absence_counts_from_the_last_report() {
+        let mut site = FleetBroker::default();
+        site.backlog_at = Some(1_000);
+        for (is_drained, uptime, longest) in [(true, 500, 60), (false, 500, 240), (true, 9, 4_001), (false, 9, 4_001)] {
+            site.is_drained = is_drained;
+            assert_eq!(longest_absence(&site, 60, uptime, 5_000).0, longest, "{is_drained} {uptime}");
+        }
     }
 }

@@ -372,5 +372,7 @@ async fn a_trace_names_a_stored_session() {
     lock.subscribe("open", with_qos(QoS::AtLeastOnce)).await;
     let event = enroute_filter::Event::builder().attribute("topic", "open").attribute("topic.l1", "open");
     let trace = site.node.client().await.unwrap().trace(event.attribute("mqtt.qos", 1).build().unwrap()).await.unwrap();
-    assert_eq!(trace.durable, [r#"mqtt "" "lock""#]);
+    let session = &trace.subscriptions[0];
+    assert_eq!((session.client, session.name.as_str(), session.verdict.wants), (0, r#"mqtt "" "lock""#, true));
+    assert!(trace.durable.is_empty());
 }

@@ -110,7 +110,7 @@ impl ClientAuthorizer {
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
-            CommandExt::ListFleet { .. } if self.rights.permit.reads_and_owns_all() => {}
+            CommandExt::ListFleet { .. } if self.rights.permit.owns_fleet_list() => {}
             CommandExt::RetireBroker { .. } => {
                 self.require(Right::Operate)?;
                 if !self.rights.permit.is_unrestricted_admin() {

@@ -9,6 +9,9 @@ use enroute_filter::{Event, Filter, Limits};
 use enroute_wire::session_name::SessionName;
 use std::sync::Arc;
 
+/// The name of the fleet's list in `owns`. It is not a setting of its own, because release 0.1.4 would refuse that.
+const FLEET_LIST: &str = "enroute.fleet";
+
 /// The permissions that the [`AccessRules`] give to one client.
 #[derive(Clone, Debug)]
 pub struct Permit {
@@ -172,9 +175,9 @@ impl Permit {
         self.admin().is_ok() && !self.is_bounded
     }
 
-    /// Whether the client may read every event and owns every name, as the backend of a fleet does.
-    pub(crate) fn reads_and_owns_all(&self) -> bool {
-        !self.is_bounded && self.readable().is_none() && self.owned_names().any(|pattern| pattern == "*")
+    /// Whether the client may list the fleet without the admin right. No pattern grants this, only the exact name.
+    pub(crate) fn owns_fleet_list(&self) -> bool {
+        !self.is_bounded && self.owned_names().any(|name| name == FLEET_LIST)
     }
 
     /// The name patterns that the client's rule claims with `owns`.

@@ -220,3 +220,13 @@ fn a_leaf_keeps_a_rule_and_an_invitation_that_are_too_large_to_combine() {
     let gate = LeafGate::new(access, Default::default(), "leaf".into(), Some(&invitation));
     assert_eq!((gate.admit(), gate.readable()), (Ok(()), vec![filter(&any("a")), filter(&any("b"))]));
 }
+
+#[test]
+fn only_its_exact_name_grants_the_list_of_the_fleet() {
+    for (name, is_granted) in [("*", false), ("enroute.*", false), ("enroute.fleet", true)] {
+        let text = format!("[[access.rule]]\nname = 'all'\nwho = ['*']\nsubscribe = 'TRUE'\nowns = ['{name}']");
+        let permit = AccessRules::from_toml(&text).unwrap().permit(&[]);
+        assert_eq!(permit.owns_fleet_list(), is_granted, "{name}");
+        assert!(!permit.within(&Bound { publish: filter("n = 1"), subscribe: filter("n = 1") }).owns_fleet_list());
+    }
+}

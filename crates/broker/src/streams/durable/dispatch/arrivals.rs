@@ -10,7 +10,7 @@ use crate::streams::durable::sets::{SetClock, append_cutoff};
 use crate::streams::durable::stores::{Incoming, stores};
 use crate::streams::journal::{Journal, LogRecord};
 use crate::subscribers::ANY_TIME;
-use crate::{EventId, Gap, Time};
+use crate::{EventId, Gap, SubscriptionTrace, Time, Verdict};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,13 +128,12 @@ impl Durables {
         }
     }
 
-    /// The names of the durable subscriptions and stored sessions that would get a best-effort event.
-    pub(crate) fn trace(&mut self, event: &Event, journal: &Journal, cx: &Context) -> Vec<String> {
-        let mut names = self.matching_durable_names(event);
+    /// The stored sessions that would get a best-effort event.
+    pub(crate) fn trace_sessions(&mut self, event: &Event, journal: &Journal, cx: &Context) -> Vec<SubscriptionTrace> {
         let audience = self.sessions.audience(event, false, ANY_TIME, journal, cx);
-        let sessions = audience.queued.iter().chain(&audience.passing);
-        names.extend(sessions.take(MAX_TRACED_SESSIONS).map(ToString::to_string));
-        names
+        let names = audience.queued.iter().chain(&audience.passing).take(MAX_TRACED_SESSIONS);
+        let verdict = Verdict { wants: true, ..Verdict::default() };
+        names.map(|name| SubscriptionTrace { client: 0, name: name.to_string(), verdict: verdict.clone() }).collect()
     }
 
     /// The names of the durable subscriptions that match an event.
