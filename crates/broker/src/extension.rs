@@ -269,7 +269,7 @@ pub enum InputExt {
     /// the broker has left. Only this project's drivers send it, and it may change.
     #[doc(hidden)]
     Leaving,
-    /// No other input is waiting, so the core may do a slice of the work that it would otherwise leave to a timer. Only
+    /// The driver has time for a slice of the work that the core would otherwise leave to a timer. Only
     /// this project's drivers send it, and it may change.
     #[doc(hidden)]
     Idle,

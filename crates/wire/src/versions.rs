@@ -8,7 +8,7 @@
 //! | 3 | not used | [extension commands](supports_extensions); [filters in encoding 3](crate::filter_for), such as array tests |
 //! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //! | 5 | not used | [filters in encoding 4](crate::check_command), with words or large regular expressions |
-//! | 6 | not used | [ages of plain deliveries](supports_ages); [filters in encoding 5](crate::check_command), whose ORs are not multiplied out |
+//! | 6 | not used | [ages of plain deliveries](supports_ages); [filters in encoding 5](crate::check_command), with `CAST` or with ORs that are not multiplied out |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 

@@ -38,6 +38,11 @@ impl MatchCost {
         self.next_sample = Some(now + (confirmed * SAMPLE_EVENTS as u32 * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE));
     }
 
+    /// Notes that the inputs had no event for this broker's filters, which says nothing about the cost.
+    pub(super) fn postpone_sample(&mut self, now: Instant) {
+        self.next_sample = Some(now + MIN_PAUSE);
+    }
+
     pub(super) fn is_high(&self) -> bool {
         self.per_event >= MIN_COST
     }

@@ -85,7 +85,10 @@ impl EventLoop {
             started_at.elapsed().checked_div(events as u32)
         };
         if !inputs.is_empty() && cost.needs_sample(Instant::now()) {
-            cost.record(timed(SAMPLE_EVENTS, &|_| 1).unwrap_or_default(), Instant::now());
+            match timed(SAMPLE_EVENTS, &|_| 1) {
+                Some(per_event) => cost.record(per_event, Instant::now()),
+                None => cost.postpone_sample(Instant::now()),
+            }
         }
         cost.is_high().then(|| timed(usize::MAX, &|events| cost.threads_for(events, self.threads)))?
     }

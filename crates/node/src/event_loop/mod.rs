@@ -54,7 +54,7 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use traffic::{InterruptedSource, poll_turn};
+use traffic::{InterruptedSource, MAX_IDLE_WORK_DELAY, poll_turn};
 
 /// A leaf's cache of its latest durable events. Its parent has a cache too, and older events come from the log.
 const LEAF_CACHE_BYTES: usize = 2 << 20;
@@ -109,6 +109,8 @@ pub(crate) struct EventLoop {
     match_time: Option<Duration>,
     /// The cost of each [stage](matching::Stage).
     match_costs: [MatchCost; 2],
+    /// The time that events have taken while the core's idle work has been waiting.
+    idle_work_delay: Duration,
     inserter: Inserter,
     signer: Signer,
     mac_keys: MacKeys,
@@ -207,6 +209,7 @@ impl EventLoop {
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
             match_time: None,
             match_costs: Default::default(),
+            idle_work_delay: Duration::ZERO,
             inserter: Inserter::default(),
             overflowed: Vec::new(),
             backpressure: None,
@@ -255,9 +258,12 @@ impl EventLoop {
                 }
                 _ = poll_fn(|context| poll_turn(&mut self.interrupted, awaits_disk, context)) => {}
                 // The other tasks run first, and may bring more input.
-                () = tokio::task::yield_now(), if self.broker.has_idle_work() => self.handle_ext(InputExt::Idle),
+                () = tokio::task::yield_now(), if self.broker.has_idle_work() => self.do_idle_work(),
             }
             self.resume_next();
+            if self.idle_work_delay >= MAX_IDLE_WORK_DELAY {
+                self.do_idle_work();
+            }
             self.release_held();
             let has_input = !(control.is_empty() && traffic.is_empty());
             self.flush_fan_out(has_input);

@@ -25,6 +25,9 @@ use tokio::time::Instant;
 const TIME_SLICE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
 /// The same for a batch that threads have matched, whose remaining results an interruption would discard.
 const MATCHED_TIME_SLICE: Duration = Duration::from_millis(100);
+/// Consumers that catch up get a slice whenever events have taken this long. Acknowledgements do not count, because each
+/// slice causes more of them.
+pub(super) const MAX_IDLE_WORK_DELAY: Duration = Duration::from_millis(2);
 /// If the disk commits nothing for this long, publishers continue, and the core refuses what it has no room for.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading the clock is cheap, but handling an event costs little more.
@@ -234,6 +237,11 @@ impl EventLoop {
         None
     }
 
+    pub(super) fn do_idle_work(&mut self) {
+        self.idle_work_delay = Duration::ZERO;
+        self.handle_ext(InputExt::Idle);
+    }
+
     fn record_turn(&self, sizer: &BatchSizer, handled: usize, started_at: Instant) {
         sizer.record(handled, started_at.elapsed() + self.match_time.unwrap_or_default() * handled as u32);
     }
@@ -276,6 +284,9 @@ impl EventLoop {
             self.handle_prefetched(inputs, end);
         } else {
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs, Some(end));
+        }
+        if self.broker.has_idle_work() && self.last_event >= Some(started_at) {
+            self.idle_work_delay += started_at.elapsed();
         }
     }
 

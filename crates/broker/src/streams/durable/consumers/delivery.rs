@@ -139,11 +139,12 @@ impl Consumers {
             self.catch_up.remove(name);
             return false;
         }
-        if !consumer.wants_more() || !self.catch_up.slices.take_step(name, stores.schedule, cx) {
+        if !consumer.wants_more() {
             return false;
         }
         let next = match subscription.span.skip(consumer.offset, stored) {
             start if start > consumer.offset => Next::SkipTo(start),
+            _ if !self.catch_up.slices.take_step(name, stores.schedule, cx) => return false,
             _ => self.catch_up.next(name, &subscription.filter, consumer.offset),
         };
         let entry = match next {

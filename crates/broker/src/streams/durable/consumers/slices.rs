@@ -1,7 +1,7 @@
 //! Divides the catch-up of all consumers into slices, between which the core handles other inputs.
 //!
 //! 1. A slice has [`SLICE_STEPS`] steps through the backlogs. When they are used up, subscriptions wait in turn.
-//! 2. The next slice begins when the driver has no other input, and after [`MAX_PAUSE`] at the latest.
+//! 2. The next slice begins when the driver has time for it, and after [`MAX_PAUSE`] at the latest.
 //! 3. Each new event for a consumer that is behind adds a step to the next slice. Consumers therefore gain on
 //!    publishers even if those leave the driver no idle time.
 
