@@ -12,11 +12,13 @@
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
 //! 4. For each attribute, up to [`MAX_SIMPLE_VALUES`] values such as `UPPER(text)` or `point[0]` are computed at most
 //!    once per event. A test of such a value, or a bound that another test implies for it, then costs what a constraint
-//!    on an attribute does, and goes into a matcher. The other tests of its conjunction fall under rule 2.
+//!    on an attribute does, and goes into a matcher. The other tests of its conjunction fall under rule 2. Values that
+//!    require no attribute, such as `COALESCE(a, b)`, are computed for every event, so they share one such limit.
 //! 5. `value IN array` goes into a matcher, which looks up each element once.
 //! 6. The [searches] of tests on text and arrays go into a matcher, which reads each form of a text once. A test that
 //!    they decide needs nothing else. One that they only narrow down falls under rule 2.
-//! 7. The alternatives of a nested filter become [entries] of their own if they have keys, while rule 3 leaves room.
+//! 7. The alternatives of a nested filter become [entries] of their own if they have keys. Their size counts
+//!    under rule 3.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
 use enroute_filter::keys::{Searched, entries, searches};
@@ -32,6 +34,9 @@ const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
 /// Scales the fixed cost of a test on strings to an estimate of its memory.
 const FIXED_WEIGHT: u64 = 16;
+/// The weight of an entry of rule 7, and the further weight for each byte of its encoding.
+const ENTRY_WEIGHT: u64 = 2_048;
+const BYTE_WEIGHT: u64 = 4;
 /// A matcher indexes this many computed values of one attribute from their first use.
 const MAX_SIMPLE_VALUES: usize = 16;
 /// The weight of the tests that are decoded for one replay or trace.
@@ -179,6 +184,8 @@ struct Entry {
     indexed_steps: u64,
     /// Its tests under rule 2.
     tests: Vec<CostedTest>,
+    /// Its own weight under rule 7.
+    weight: u64,
     /// Whether rule 3 has cost it a test.
     is_widened: bool,
 }
@@ -190,10 +197,12 @@ impl Contents {
         let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
         let tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
         if self.held_weight >= MAX_HELD_WEIGHT || !tests.iter().any(FormulaTest::is_nested) {
-            return vec![self.insert_entry(owner, plain, tests, is_widened)];
+            return vec![self.insert_entry(owner, plain, tests, 0, is_widened)];
         }
-        let insert =
-            |it: &Conjunction| self.insert_entry(owner, plain_part(&it.with_bounds()), it.formulas().to_vec(), false);
+        let insert = |it: &Conjunction| {
+            let weight = ENTRY_WEIGHT + BYTE_WEIGHT * it.to_bytes().len() as u64;
+            self.insert_entry(owner, plain_part(&it.with_bounds()), it.formulas().to_vec(), weight, false)
+        };
         entries(&[as_written(&plain, tests)]).iter().map(insert).collect()
     }
 
@@ -202,6 +211,7 @@ impl Contents {
         owner: Owner,
         mut plain: Conjunction,
         mut tests: Vec<FormulaTest>,
+        weight: u64,
         is_widened: bool,
     ) -> SubscriptionId {
         let memberships: Vec<FormulaTest> = tests.extract_if(.., |test| test.membership().is_some()).collect();
@@ -216,7 +226,8 @@ impl Contents {
         }
         let (mut indexed, values) = self.values.acquire(those(Searched::No));
         indexed.extend(memberships);
-        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), weight, is_widened };
+        self.held_weight += weight;
         for costed in those(Searched::No).chain(those(Searched::Partly)).map(CostedTest::new) {
             let weight = costed.weight;
             if entry.values.is_empty() && self.indexed_steps + weight <= MAX_INDEXED_STEPS && costed.suits_matcher() {
@@ -248,7 +259,7 @@ impl Contents {
             self.widened -= usize::from(entry.is_widened);
             uncount(&mut self.owners, &entry.owner);
             self.indexed_steps -= entry.indexed_steps;
-            self.held_weight -= entry.tests.iter().map(|test| test.weight).sum::<u64>();
+            self.held_weight -= entry.weight + entry.tests.iter().map(|test| test.weight).sum::<u64>();
         }
     }
 
@@ -284,7 +295,7 @@ impl Contents {
 struct SimpleValues {
     /// The number of conjunctions that are indexed by each.
     uses: BTreeMap<Formula, usize>,
-    /// Their number for each attribute.
+    /// Their number for each required attribute.
     counts: BTreeMap<Option<Arc<str>>, usize>,
 }
 
@@ -295,7 +306,7 @@ impl SimpleValues {
         let (mut bounds, mut values) = (Vec::new(), Vec::new());
         for bound in tests.flat_map(|test| test.simple_bounds()) {
             let is_new = !self.uses.contains_key(bound.formula());
-            let count = self.counts.entry(bound.formula().attributes().next().cloned()).or_default();
+            let count = self.counts.entry(bound.formula().required_attribute().cloned()).or_default();
             if (*count < MAX_SIMPLE_VALUES || !is_new) && !values.contains(bound.formula()) {
                 *count += usize::from(is_new);
                 let uses = self.uses.entry(bound.formula().clone());
@@ -311,7 +322,7 @@ impl SimpleValues {
         for value in values {
             uncount(&mut self.uses, value);
             if !self.uses.contains_key(value) {
-                uncount(&mut self.counts, &value.attributes().next().cloned());
+                uncount(&mut self.counts, &value.required_attribute().cloned());
             }
         }
     }

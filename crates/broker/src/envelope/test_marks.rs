@@ -15,6 +15,7 @@
 use super::reserved::attribute::{TEST_PREFIX, WIDENED_MARK};
 use crate::AnnouncedFilter;
 use data_encoding::BASE64URL_NOPAD;
+use enroute_filter::keys::is_scanned;
 use enroute_filter::{Conjunction, Constraint, Filter, FormulaTest, Limit, Limits, Test};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,12 +62,18 @@ pub(crate) fn for_request(filter: &Filter) -> Filter {
     Filter::any_of(marked, &Limits::default()).unwrap_or(readable)
 }
 
-/// Adds the marks of as many tests as the limits allow.
+/// Adds the marks of as many tests as the limits allow. Those with keys come first, because they reject the most events.
 fn attach<'a>(conjunction: Conjunction, tests: impl IntoIterator<Item = &'a FormulaTest>) -> Conjunction {
     let free = Limit::FilterBytes.default_maximum().saturating_sub(conjunction.to_bytes().len() + GROUP_MARKER_BYTES);
     // The marks of a long test take one and a half times its bytes.
     let (mut names, mut room) = (Vec::new(), MAX_MARKED_BYTES.min(free * 5 / 8));
-    for bytes in tests.into_iter().take(MAX_MARKED_TESTS).map(FormulaTest::to_bytes) {
+    let mut tests = Vec::from_iter(tests.into_iter().map(|test| (test, test.to_bytes())));
+    if tests.len() > MAX_MARKED_TESTS || tests.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > room {
+        let lacks_key = |test: &FormulaTest| Conjunction::from_test(test.clone()).is_none_or(|it| is_scanned(&it));
+        let last = Vec::from_iter(tests.extract_if(.., |(test, _)| lacks_key(test)));
+        tests.extend(last);
+    }
+    for (_, bytes) in tests.into_iter().take(MAX_MARKED_TESTS) {
         let Some(left) = room.checked_sub(bytes.len()) else { continue };
         room = left;
         if bytes.len() <= MAX_SHORT_TEST_BYTES {

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 
 /// Further nested filters are multiplied out while there are at most this many alternatives in all.
 const MAX_ALTERNATIVES: usize = 16;
-/// The most bytes that the entries of one conjunction repeat.
+/// The entries of a conjunction repeat at most this many times its size, so their memory is linear in that of a filter.
+const MAX_GROWTH: usize = 32;
+/// The most bytes that they repeat.
 const MAX_COPIED_BYTES: usize = 256 << 10;
 
 /// Returns the distinct conjunctions that an index stores for these. Together they match the same events. They must not
@@ -21,12 +23,13 @@ pub fn entries(conjunctions: &[Conjunction]) -> Cow<'_, [Conjunction]> {
     if cfg!(enroute_small) || !conjunctions.iter().any(has_nested) {
         return Cow::Borrowed(conjunctions);
     }
-    let all = conjunctions.iter().flat_map(|it| multiply(it, 1).unwrap_or_else(|| vec![it.clone()]));
+    let room = |it: &Conjunction| MAX_COPIED_BYTES.min(MAX_GROWTH * it.max_encoded_len());
+    let all = conjunctions.iter().flat_map(|it| multiply(it, 1, room(it)).unwrap_or_else(|| vec![it.clone()]));
     Cow::Owned(Vec::from_iter(BTreeSet::from_iter(all)))
 }
 
-/// `copies` is the product of the alternatives that have led to this conjunction.
-fn multiply(conjunction: &Conjunction, copies: usize) -> Option<Vec<Conjunction>> {
+/// `copies` is the product of the alternatives that have led to this conjunction. The results may repeat `room` bytes.
+fn multiply(conjunction: &Conjunction, copies: usize, room: usize) -> Option<Vec<Conjunction>> {
     let nested = conjunction.formulas().iter().enumerate();
     let (place, body) = nested
         .filter_map(|(place, test)| Some((place, &test.formula().as_nested()?.body)))
@@ -35,18 +38,20 @@ fn multiply(conjunction: &Conjunction, copies: usize) -> Option<Vec<Conjunction>
     let mut others = conjunction.formulas().to_vec();
     others.remove(place);
     let rest = conjunction.clone().with_formulas(others);
-    if copies * body.conjunctions().len() * rest.max_encoded_len() > MAX_COPIED_BYTES {
+    let room = room.checked_div(body.conjunctions().len())?;
+    if rest.max_encoded_len() > room {
         return None;
     }
     let (rest, copies, mut all) = (Filter::from(rest), copies * body.alternative_count(), Vec::new());
     for alternative in body.conjunctions() {
+        let fits = |it: &Conjunction| it.max_encoded_len() <= room + alternative.max_encoded_len();
         match rest.and(&alternative.clone().into(), &Limits::default()) {
-            Ok(both) => {
-                let further = |it: &Conjunction| multiply(it, copies).unwrap_or_else(|| vec![it.clone()]);
+            Ok(both) if both.conjunctions().iter().all(fits) => {
+                let further = |it: &Conjunction| multiply(it, copies, room).unwrap_or_else(|| vec![it.clone()]);
                 all.extend(both.conjunctions().iter().flat_map(further));
             }
             // Their patterns multiply, so the two change places.
-            Err(_) => all.extend(alternative.and(&Nested::new(rest.clone()).into_conjunction())),
+            Ok(_) | Err(_) => all.extend(alternative.and(&Nested::new(rest.clone()).into_conjunction())),
         }
     }
     Some(all)

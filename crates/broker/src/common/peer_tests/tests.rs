@@ -139,8 +139,8 @@ fn a_request_is_widened_only_in_tests_that_its_sender_matches_again() {
 fn lists_for_arrays_and_values_of_many_attributes_are_exact_without_being_held() {
     let list = Vec::from_iter((0..17).map(|it| format!("'v#.{it}'"))).join(", ");
     let any = format!("ANY(s IN tags WHERE s IN ({list}))");
-    let event = Event::from_document(r#"{"tags":["v37.16",37],"a37":"x"}"#).expect("an event");
-    for shape in [&any, "a# ILIKE 'X'", "UPPER(a#) = 'X'", "COALESCE(a#, b) = 'x'", "# IN tags AND 'v#.16' IN tags"] {
+    let event = Event::from_document(r#"{"tags":["v37.16",37],"a37":"x","n":37}"#).expect("an event");
+    for shape in [&any, "a# ILIKE 'X'", "UPPER(a#) = 'X'", "COALESCE(n, b) = #", "# IN tags AND 'v#.16' IN tags"] {
         let mut index = index_of((0..40).map(|it| with_marks(&conjunction(&shape.replace('#', &it.to_string())))));
         assert_eq!(owners(&mut index, &event), [Owner(37)], "{shape}");
         assert_eq!(index.contents.map(|contents| contents.held_weight), Some(0), "{shape}");
@@ -158,5 +158,32 @@ fn nested_filters_travel_as_marks_and_are_found_by_their_alternatives() {
     {
         assert_eq!(owners(&mut index, &Event::from_document(json).expect("an event")), expected);
         assert_eq!(index.contents.as_ref().map(|contents| contents.candidates.len()), Some(1));
+    }
+}
+
+#[test]
+fn values_that_every_event_has_share_one_limit() {
+    let mut index = index_of((0..40).map(|it| with_marks(&conjunction(&format!("COALESCE(a{it}, text) = 'x'")))));
+    assert_eq!(index.contents.as_ref().map(|contents| contents.values.uses.len()), Some(MAX_SIMPLE_VALUES));
+    let event = Event::from_document(r#"{"a3":"x","a37":"x","text":"y"}"#).expect("an event");
+    assert_eq!(owners(&mut index, &event), [3, 37].map(Owner));
+}
+
+#[test]
+fn the_entries_of_a_nested_filter_are_charged_until_it_is_removed() {
+    let alternatives = Vec::from_iter((0..9).map(|it| format!("(a{it} = 1 OR b{it} = 1)"))).join(" AND ");
+    let mut index = index_of(["a > b", &alternatives].map(|text| with_marks(&conjunction(text))));
+    let held = |index: &PeerIndex| index.contents.as_ref().expect("there is a filter").held_weight;
+    assert!(held(&index) > 16 * ENTRY_WEIGHT, "{}", held(&index));
+    index.remove(SubscriptionId(1));
+    assert_eq!(held(&index), held(&index_of([conjunction("a > b")])));
+}
+
+#[test]
+fn a_test_with_a_key_is_marked_however_many_exceptions_precede_it() {
+    let exceptions = Vec::from_iter((0..70).map(|it| format!("(b{it} <> 1 OR b{it} IS NULL)"))).join(" AND ");
+    let mut index = index_of([with_marks(&conjunction(&format!("{exceptions} AND (y = 1 OR z = 1)")))]);
+    for (json, expected) in [(r#"{"z":1}"#, &[Owner(0)][..]), (r#"{"z":2}"#, &[])] {
+        assert_eq!(owners(&mut index, &Event::from_document(json).expect("an event")), expected);
     }
 }
