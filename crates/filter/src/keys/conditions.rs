@@ -2,7 +2,7 @@
 
 use super::{cells, entries, literals, searches};
 use crate::formula::{number_or_time, points};
-use crate::{Class, Conjunction, Constraint, FormulaTest, Test};
+use crate::{Class, Conjunction, Constraint, FormulaTest, Test, ValueSet};
 use std::fmt::Display;
 
 /// Returns the conditions by which an index can find a conjunction. The choice among them depends on the events.
@@ -46,7 +46,14 @@ pub fn is_computed_key(test: &FormulaTest) -> bool {
     let formula = test.formula();
     (formula.is_without_constants() || is_computed_equality(test))
         && formula.class() != Some(Class::Bool)
-        && is_selective(&Test::In(test.values().clone()))
+        && (has_upper_end(test.values()) || is_selective(&Test::In(test.values().clone())))
+}
+
+/// Recognises most [selective](is_selective) sets without computing a complement.
+fn has_upper_end(set: &ValueSet) -> bool {
+    !set.has_patterns()
+        && (set.strings().intervals().last().is_some_and(|(_, end)| end.is_some())
+            || set.numbers().intervals().last().is_some_and(|(_, last)| last.to_f64_rounded() < f64::MAX))
 }
 
 /// Returns whether a test lists the values of an expression, as `COALESCE(a, b) = 1` does, and has no bounds.

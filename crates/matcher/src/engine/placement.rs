@@ -11,6 +11,8 @@ use super::postings::cells::{CellKey, is_coarse};
 use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, as_search, equality_slot, view};
 use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
+use super::predicates::dictionary::UNKNOWN;
+use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::statistics::{Histogram, MIN_SAMPLE};
 use super::text::NODES_PER_ROW;
@@ -94,10 +96,11 @@ impl Enindex {
         let has_outline = predicates.last().is_some_and(|predicate| predicate.kind == Kind::Outline);
         let predicates = &predicates[..predicates.len() - usize::from(has_outline)];
         let mut rated = self.rate(predicates);
-        let rank = |it: &RatedPredicate| {
-            2 * u8::from(it.predicate.kind == Kind::Formula) + u8::from(it.predicate.kind == Kind::Search)
-        };
-        rated.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.probability().total_cmp(&b.probability())));
+        // Positive floats have the order of their bits.
+        rated.sort_by_key(|it| {
+            let rank = 2 * u64::from(it.predicate.kind == Kind::Formula) + u64::from(it.predicate.kind == Kind::Search);
+            rank << 32 | u64::from(it.probability().to_bits())
+        });
         rated
     }
 
@@ -166,15 +169,21 @@ impl Enindex {
         predicates
             .iter()
             .map(|&predicate| {
+                let prior = users_of_attribute(&self.slots, &predicate) as f32 / rows;
                 let slot = &mut self.slots[predicate.slot];
                 let seen = observations.slots.get(predicate.slot as usize);
-                let prior = slot.users as f32 / rows;
                 let present = observations.present(predicate.slot, prior).clamp(0.0001, 1.0);
                 if slot.histograms[parity as usize].generation != current {
                     let mut codes = seen.map_or_else(Vec::new, |seen| seen.sample.codes().to_vec());
                     if codes.len() < MIN_SAMPLE {
                         codes.extend_from_slice(slot.operands.codes());
+                        // Values that no filter names need their own bucket, or they would share that of all later
+                        // operands. The last bucket takes two codes of a full sample.
+                        if matches!(slot.aspect, Aspect::Word | Aspect::Numeral) {
+                            codes.extend([1, UNKNOWN, UNKNOWN]);
+                        }
                     }
+                    let present = observations.present(predicate.slot, slot.users as f32 / rows).clamp(0.0001, 1.0);
                     slot.histograms[parity as usize] = Histogram::new(current, present, codes);
                 }
                 let histogram = &slot.histograms[parity as usize];
@@ -192,14 +201,20 @@ impl Enindex {
     /// Returns the best key among the codes and buckets of an entry, and the least probability of any of them.
     fn choose_key(&self, rated: &[RatedPredicate]) -> (Choice, f32) {
         let parity = self.generations.parity() as usize;
-        let keys = rated.iter().enumerate().filter_map(|(index, rated)| {
-            let (placement, probability) = rated.key(&self.slots[rated.predicate.slot].histograms[parity])?;
-            Some(Choice { index, placement, probability })
-        });
-        let mut least_probability = 1.0_f32;
-        let keys = keys.inspect(|choice| least_probability = least_probability.min(choice.probability));
+        let (mut best, mut least_probability) = (None::<Choice>, 1.0_f32);
+        for (index, rated) in rated.iter().enumerate() {
+            // The key of a range is at least as probable as the range, and looking it up is a cache miss.
+            let is_hopeless = |best: Choice| rated.is_range() && rated.probability() > best.cost();
+            if !best.is_some_and(is_hopeless)
+                && let Some((placement, probability)) = rated.key(&self.slots[rated.predicate.slot].histograms[parity])
+            {
+                let choice = Choice { index, placement, probability };
+                least_probability = least_probability.min(probability);
+                best = best.filter(|best| best.cost() <= choice.cost()).or(Some(choice));
+            }
+        }
         let unkeyed = Choice { index: usize::MAX, placement: Placement::Unkeyed, probability: 1.0 };
-        (keys.min_by(|a, b| a.cost().total_cmp(&b.cost())).unwrap_or(unkeyed), least_probability)
+        (best.unwrap_or(unkeyed), least_probability)
     }
 
     /// Returns a key from cells, if the `usual` key is crowded and that key is better.
@@ -222,36 +237,76 @@ impl Enindex {
         if !is_frequent && !has_search && self.lists.len_of(usual.placement.key()) < CROWDED_LIST_ROWS {
             return None;
         }
+        // The length of a list says nothing if its entries go under cells, into bitmaps or under their searches.
+        let has_list = || {
+            rated.get(usual.index).is_some_and(|it| self.has_exact_key(it))
+                && !self.is_dense(rated, usual.probability, 0.0)
+                && self.choose_search(rated, usual, None).is_none()
+        };
+        let usual_load = || self.load_of(rated, usual);
         let choices = coarse.filter_map(|(index, rated)| {
             let slot = &self.slots[rated.predicate.slot];
             let key = CellKey::of(&rated.predicate, slot.aspect, &self.sets)?;
             let load = self.cells.load(&key, &self.lists);
-            let share = (load + 1) as f32 / slot.users as f32;
+            let share = (load.entries + load.sets.max(1)) as f32 / slot.users as f32;
             let probability = rated.present * share.min(1.0);
             // A sample overrates each of very many values, which the length of its list reveals.
-            let is_shorter = is_frequent
-                || !matches!(usual.placement, Placement::Equality(..))
-                || load <= self.lists.len_of(usual.placement.key());
-            let is_better = index == usual.index || probability < usual.cost() && is_shorter;
-            is_better.then_some((Choice { index, placement: Placement::Cells(key.key), probability }, key))
+            let is_shorter = || load.further_rows() <= usual_load() || !has_list();
+            let is_better = index == usual.index || probability < usual.cost() && is_shorter();
+            let cost = rated.present * (load.rows() + 1) as f32 / slot.users as f32;
+            is_better.then_some((cost, (Choice { index, placement: Placement::Cells(key.key), probability }, key)))
         });
-        choices.min_by(|(a, _), (b, _)| a.cost().total_cmp(&b.cost()))
+        choices.min_by(|(a, _), (b, _)| a.total_cmp(b)).map(|(_, best)| best)
+    }
+
+    /// Returns whether few events have the usual key of a predicate without satisfying it.
+    fn has_exact_key(&self, rated: &RatedPredicate) -> bool {
+        let histogram = &self.slots[rated.predicate.slot].histograms[self.generations.parity() as usize];
+        rated.names_values() && rated.predicate.kind != Kind::Formula && !is_coarse(rated, histogram)
+    }
+
+    /// Estimates the entries that an event meets under a key.
+    fn load_of(&self, rated: &[RatedPredicate], choice: Choice) -> usize {
+        let length = self.lists.len_of(choice.placement.key());
+        match rated.get(choice.index).filter(|it| !it.is_equality()) {
+            None => length,
+            // Masks that are newer than their histogram share one list, whose columns rule out those with other values.
+            Some(it) if it.names_values() => {
+                length.min((it.truth * self.slots[it.predicate.slot].users as f32) as usize)
+            }
+            Some(_) => RANGE_KEY_PENALTY as usize * length,
+        }
+    }
+
+    /// Returns the key of another predicate that has a shorter list, if other sets share these cells.
+    fn avoid_cells(&self, rated: &[RatedPredicate], cells: &CellKey) -> Option<Choice> {
+        let parity = self.generations.parity() as usize;
+        let lengths = rated.iter().enumerate().filter_map(|(index, it)| {
+            let histogram = &self.slots[it.predicate.slot].histograms[parity];
+            let (placement, probability) = self.has_exact_key(it).then(|| it.key(histogram))??;
+            // The entries of a frequent key may be in bitmaps instead.
+            let choice = Choice { index, placement, probability };
+            (!self.is_dense(rated, probability, 0.0)).then(|| (self.load_of(rated, choice), choice))
+        });
+        let (length, choice) = lengths.min_by_key(|(length, _)| *length)?;
+        let load = self.cells.load(cells, &self.lists);
+        (load.sets > 1 && length < load.further_rows()).then_some(choice)
     }
 
     /// Returns the best search of an entry, if it is a better key than the `other`.
     fn choose_search(&self, rated: &[RatedPredicate], other: Choice, cells: Option<&CellKey>) -> Option<Choice> {
         let searches = rated.iter().enumerate().filter(|(_, it)| it.predicate.kind == Kind::Search);
         let ratings = searches.map(|(index, it)| (index, self.sets.searches.rate(it.predicate.words[2])));
-        let (index, rating) = ratings.min_by_key(|(_, rating)| rating.cost)?;
+        let (index, rating) = ratings.min_by_key(|(_, it)| it.cost * (SHARERS_PER_SEARCH + it.sharers) as u64)?;
         let met = rating.popularity + rating.sharers / SHARERS_PER_SEARCH;
         let probability = (met as f32 / self.row_count as f32).min(1.0);
         let is_better = rated.get(other.index).is_none_or(|key| {
             // That few filters name an attribute does not show that few events have it, so shares are per attribute.
             let share =
                 (rating.popularity + rating.sharers) as f32 / self.slots[rated[index].predicate.slot].users as f32;
-            let is_frequent = cells.is_none() && other.cost() / key.present >= share.clamp(DENSE_PROBABILITY, 1.0);
-            let load =
-                cells.map_or_else(|| self.lists.len_of(other.placement.key()), |it| self.cells.load(it, &self.lists));
+            let other_share = if key.names_values() { key.truth } else { other.cost() / key.present };
+            let is_frequent = cells.is_none() && other_share >= share.clamp(DENSE_PROBABILITY, 1.0);
+            let load = cells.map_or_else(|| self.load_of(rated, other), |it| self.cells.load(it, &self.lists).rows());
             is_frequent || load * rating.nodes.div_ceil(NODES_PER_ROW) > SEARCH_KEY_PENALTY * met
         });
         is_better.then_some(Choice {
@@ -267,8 +322,10 @@ impl Enindex {
         let (usual, least_probability) = self.choose_key(rated);
         let (finer, cell_key) = self.choose_cells(rated, usual).unzip();
         let choice = finer.unwrap_or(usual);
-        let Choice { index: key_index, placement, probability: key_probability } =
-            self.choose_search(rated, choice, cell_key.as_ref()).unwrap_or(choice);
+        let Choice { index: key_index, placement, probability: key_probability } = self
+            .choose_search(rated, choice, cell_key.as_ref())
+            .or_else(|| self.avoid_cells(rated, cell_key.as_ref()?))
+            .unwrap_or(choice);
         let least_probability = least_probability.min(key_probability);
         // These predicates remain to be tested, each with its probability given the key.
         let rest = rated.iter().enumerate().filter_map(|(index, rated)| match placement {
@@ -446,6 +503,19 @@ impl Enindex {
             observations.add_further(slot, code);
         }
     }
+}
+
+/// Counts the predicates that are like this one. Only an attribute's first lists become masks, so their slot alone would
+/// make the attribute seem rare.
+#[inline]
+fn users_of_attribute(slots: &Slots, predicate: &Predicate) -> u32 {
+    let slot = &slots[predicate.slot];
+    if !matches!(predicate.kind, Kind::Mask | Kind::WideMask) {
+        return slot.users;
+    }
+    let aspect = if slot.aspect == Aspect::Word { Aspect::Order } else { Aspect::Number };
+    let later = slots.attribute_at(slot.attribute).slot(aspect);
+    slot.users + if later == NO_SLOT { 0 } else { slots[later].users }
 }
 
 /// Returns whether a code is the end of an unbounded range.

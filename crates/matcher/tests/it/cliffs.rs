@@ -1,6 +1,7 @@
 //! Shapes whose work must not grow with the number of filters, and the exactness of the keys that serve them.
 
 use crate::checked::CheckedIndex;
+use enroute_filter::keys::entries;
 use enroute_filter::{Event, Filter};
 use enroute_testkit::{Random, seed};
 
@@ -10,6 +11,11 @@ fn joined(count: usize, separator: &str, part: impl FnMut(usize) -> String) -> S
 
 /// Checks that an event matches some of `count` filters, with little work.
 fn assert_cheap(count: usize, filter: impl Fn(usize) -> String, json: &str) {
+    let work = work_for(count, &filter, json);
+    assert!(work < 60, "{work} for {}", filter(0));
+}
+
+fn work_for(count: usize, filter: impl Fn(usize) -> String, json: &str) -> usize {
     let mut checked = CheckedIndex::default();
     for number in 0..count {
         checked.insert(number as u64, number as u64, &Filter::parse(&filter(number)).unwrap());
@@ -17,8 +23,7 @@ fn assert_cheap(count: usize, filter: impl Fn(usize) -> String, json: &str) {
     let event = Event::from_document(json).unwrap();
     assert!(!checked.matches(&event).is_empty(), "{}", filter(0));
     checked.observe(&event);
-    let work = checked.index.work(&checked.scratch);
-    assert!(work < 60, "{work} for {}", filter(0));
+    checked.index.work(&checked.scratch)
 }
 
 #[test]
@@ -132,4 +137,44 @@ fn two_alternatives_may_become_the_same_entry() {
     let event = Event::from_document(r#"{"a":"AB"}"#).unwrap();
     assert!((0..100).all(|id| checked.insert(id, id, &filter)));
     assert!((0..100).all(|id| checked.remove(id * 7 % 100) && checked.matches(&event).len() as u64 == 99 - id));
+}
+
+#[test]
+fn common_values_in_many_lists_do_not_replace_a_tenant_as_the_key() {
+    let folders = |it: usize| format!("(p PREFIX 'uploads/{}/' OR p PREFIX 'uploads/own{it}/')", it % 3);
+    let filter = |it: usize| format!("COALESCE(t, '') IN ('a{0}', 'b{0}') AND {1}", it / 10, folders(it));
+    assert_cheap(1_000, filter, r#"{"t":"a99","p":"uploads/1/a.png"}"#);
+}
+
+#[test]
+fn values_that_no_filter_names_do_not_meet_the_latest_lists() {
+    let filter = |it: usize| match it {
+        0 => "t = 'x' OR u".to_owned(),
+        _ => format!("t IN ('a{0}', 'b{0}') AND n <> {it}", it / 10),
+    };
+    assert_cheap(600, filter, r#"{"t":"other","n":0,"u":true}"#);
+}
+
+#[test]
+fn few_values_are_computed_for_every_event() {
+    let filter = |it| format!("id = {it} AND COALESCE(a{it}, body) = 'x'");
+    let work = work_for(1_000, filter, r#"{"id":777,"body":"x"}"#);
+    assert!(work < 150, "{work}");
+}
+
+#[test]
+fn the_entries_of_a_nested_filter_are_linear_in_its_size() {
+    let exceptions = joined(40, " AND ", |it| format!("(b{it} <> 1 OR b{it} IS NULL)"));
+    for (count, expected) in [(30, 30), (120, 1)] {
+        let alternatives = joined(count, " OR ", |it| format!("a{it} = 1"));
+        let filter = Filter::parse(&format!("({alternatives}) AND {exceptions}")).unwrap();
+        assert_eq!(entries(filter.conjunctions()).len(), expected);
+    }
+}
+
+#[test]
+fn a_prefix_stays_the_key_beside_a_common_search_and_a_common_element() {
+    let filter =
+        |it: usize| format!("t PREFIX 'tenant/{}/' AND 'x' IN tags AND s CONTAINS 'the' AND n <> {it}", it / 10);
+    assert_cheap(1_000, filter, r#"{"t":"tenant/77/a","tags":["x"],"s":"the","n":0}"#);
 }

@@ -19,6 +19,8 @@ use smallvec::{SmallVec, smallvec};
 
 /// A range of more codes is left to the histogram. These are about 1 % of a number, or 20 hours.
 const MAX_NARROW_CODES: u32 = 1 << 14;
+/// A set has its own list and test, whose cache misses cost as much as this many entries of one list.
+const ROWS_PER_SET: usize = 12;
 /// The distance between the positions of events that are next to each other.
 const POSITION_STEP: u16 = 2;
 
@@ -76,6 +78,25 @@ impl CellKey {
     }
 }
 
+/// The entries that an event meets if it has a key's most popular cell.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    pub(crate) entries: usize,
+    pub(crate) sets: usize,
+}
+
+impl Load {
+    /// Returns the length of a single list that would cost as much.
+    pub(crate) fn rows(self) -> usize {
+        self.entries + ROWS_PER_SET * self.sets
+    }
+
+    /// The same without the first set, which may be the entry's own.
+    pub(crate) fn further_rows(self) -> usize {
+        Load { sets: self.sets.saturating_sub(1), ..self }.rows()
+    }
+}
+
 /// Leads from the cells of a value to the keys of entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cells {
@@ -86,9 +107,11 @@ pub(crate) struct Cells {
 }
 
 impl Cells {
-    /// Counts the entries that have this key, and the sets that have its most popular cell.
-    pub(crate) fn load(&self, key: &CellKey, lists: &Lists) -> usize {
-        lists.len_of(key.key) + key.keys_of_cells().map(|cell| self.sets.get(cell).len()).max().unwrap_or(0)
+    /// Counts the entries that have this key, and the sets that would have its most popular cell if it were used.
+    pub(crate) fn load(&self, key: &CellKey, lists: &Lists) -> Load {
+        let entries = lists.len_of(key.key);
+        let sets = key.keys_of_cells().map(|cell| self.sets.get(cell).len()).max().unwrap_or(0);
+        Load { entries, sets: sets + usize::from(entries == 0 && key.cells.len() > 1) }
     }
 
     /// Lets events find a key. Call this before an entry is posted under it.

@@ -222,6 +222,13 @@ impl RatedPredicate {
         }
     }
 
+    /// Returns whether the predicate allows a single code, or a list with few other codes between its ends.
+    pub(crate) fn names_values(&self) -> bool {
+        let is_narrow = |mask: u128| u128::BITS - mask.leading_zeros() - mask.trailing_zeros() <= 2 * mask.count_ones();
+        self.is_equality()
+            || matches!(self.predicate.kind, Kind::Mask | Kind::WideMask) && is_narrow(self.predicate.mask())
+    }
+
     /// Returns the bucket range that contains the predicate, which is the whole slot if it wraps around.
     fn bucket_range(&self) -> BucketRange {
         let last = u16::from(self.first) + u16::from(self.span);

@@ -12,7 +12,8 @@
 //! evaluated only if a candidate needs it.
 //!
 //! A computed attribute costs only the events that have its *source*, the attribute that its formula requires. Their
-//! number has no limit, but the more an attribute has, the more entries must share a further one.
+//! number has no limit, but the more an attribute has, the more entries must share a further one. Those without
+//! a source cost every event, and count together.
 //!
 //! The [derived bounds](FormulaTest::derived_bounds) of a test count as further tests. That is how array elements,
 //! longitudes and addresses become computed attributes. Tests on text are [searches](crate::engine::text) instead, and
@@ -54,7 +55,7 @@ pub(crate) struct Formulas {
     attributes: BTreeMap<u32, ComputedAttribute>,
     /// The formula and the number of each, listed by [`source_index`].
     by_source: Vec<Vec<(Formula, u32)>>,
-    /// Their count for each attribute that comes first in a formula.
+    /// Their count for the name of each source.
     counts: BTreeMap<Option<Arc<str>>, usize>,
     /// The slot of the tests that need no attribute, such as `COALESCE(a, 0) = 0`. Every event has it.
     universal_slot: Option<u32>,
@@ -111,11 +112,17 @@ impl Formulas {
     pub(crate) fn is_promoted(&self, test: &FormulaTest, promotion: Promotion) -> bool {
         let number = self.formulas.find(test.formula());
         let uses = 1 + number.map_or(0, |number| self.formulas.references(number) as usize);
-        let others = || self.counts.get(&test.formula().attributes().next().cloned()).copied().unwrap_or(0);
+        number.is_some_and(|number| self.attributes.contains_key(&number)) || self.is_due(test, promotion, uses)
+    }
+
+    /// Returns whether a formula with this many uses becomes a computed attribute.
+    fn is_due(&self, test: &FormulaTest, promotion: Promotion, uses: usize) -> bool {
+        let others = || self.counts.get(&test.formula().required_attribute().cloned()).copied().unwrap_or(0);
         match promotion {
-            _ if number.is_some_and(|number| self.attributes.contains_key(&number)) => true,
             Promotion::Never => false,
-            Promotion::WhenShared => uses >= PROMOTION_THRESHOLD * (1 + others() / EARLY_FORMULAS),
+            Promotion::WhenShared => {
+                uses >= PROMOTION_THRESHOLD && uses / PROMOTION_THRESHOLD > others() / EARLY_FORMULAS
+            }
             Promotion::Early if test.is_on_simple_value() => uses > others() / EARLY_SIMPLE_VALUES,
             Promotion::Early => uses > others() / EARLY_FORMULAS,
         }
@@ -123,13 +130,13 @@ impl Formulas {
 
     /// Adds a reference to a test's formula, and decides how the test is evaluated.
     pub(crate) fn acquire(&mut self, test: &FormulaTest, promotion: Promotion, slots: &mut Slots) -> Evaluation {
-        let (is_promoted, number) = (self.is_promoted(test, promotion), self.formulas.acquire(test.formula()));
-        if !is_promoted {
+        let number = self.formulas.acquire(test.formula());
+        let known = self.attributes.get(&number).map(|computed| computed.attribute);
+        if known.is_none() && !self.is_due(test, promotion, self.formulas.references(number) as usize) {
             let stored =
                 StoredTest { test: test.clone(), formula: number, steps_per_kib: test.cost(1 << 10) - test.cost(0) };
             return Evaluation::Test(self.tests.acquire(&stored));
         }
-        let known = self.attributes.get(&number).map(|computed| computed.attribute);
         let attribute = known.unwrap_or_else(|| self.promote(test.formula(), number, slots));
         Evaluation::Attribute(Arc::clone(&slots.attribute_at(attribute).name))
     }
@@ -144,7 +151,7 @@ impl Formulas {
         }
         self.by_source.resize_with(self.by_source.len().max(source_index(source) + 1), Vec::new);
         self.by_source[source_index(source)].push((formula.clone(), attribute));
-        *self.counts.entry(formula.attributes().next().cloned()).or_default() += 1;
+        *self.counts.entry(formula.required_attribute().cloned()).or_default() += 1;
         self.attributes.insert(number, ComputedAttribute { attribute, source });
         attribute
     }
@@ -205,15 +212,15 @@ impl Formulas {
 
     /// Drops a reference to a formula. Call this after releasing the slot of its computed attribute.
     pub(crate) fn release(&mut self, number: u32, slots: &mut Slots) {
-        let first = self.formulas[number].attributes().next().cloned();
         if self.formulas.release(number)
             && let Some(ComputedAttribute { attribute, source }) = self.attributes.remove(&number)
         {
+            let name = source.map(|source| Arc::clone(&slots.attribute_at(source).name));
             self.by_source[source_index(source)].retain(|(_, other)| *other != attribute);
             source.into_iter().chain([attribute]).for_each(|it| slots.release_attribute(it));
-            match self.counts.get_mut(&first) {
+            match self.counts.get_mut(&name) {
                 Some(count @ 2..) => *count -= 1,
-                Some(_) | None => _ = self.counts.remove(&first),
+                Some(_) | None => _ = self.counts.remove(&name),
             }
         }
     }

@@ -150,8 +150,15 @@ impl Translator<'_> {
         let bounds = formulas.iter().flat_map(|test| test.bounds());
         let bounds: Vec<_> = bounds.filter(|bound| is_key(bound) && !arrays.contains(&bound.attribute())).collect();
         let is_bounded = |constraint: &&Constraint| bounds.iter().any(|it| it.attribute() == constraint.attribute());
-        predicates.extend(conjunction.own_constraints().filter(|it| !is_bounded(it)).map(|it| self.acquire(it)));
-        if !bounds.is_empty() {
+        let mut has_bounded = false;
+        for constraint in conjunction.own_constraints() {
+            if is_bounded(&constraint) { has_bounded = true } else { predicates.push(self.acquire(constraint)) }
+        }
+        // Bounds have to be intersected only where an attribute has several conditions.
+        let is_repeated = |at: usize| bounds[..at].iter().any(|it| it.attribute() == bounds[at].attribute());
+        if !has_bounded && !(0..bounds.len()).any(is_repeated) {
+            predicates.extend(bounds.iter().map(|it| self.acquire(it)));
+        } else {
             predicates
                 .extend(conjunction.with_bounds().constraints().iter().filter(is_bounded).map(|it| self.acquire(it)));
         }

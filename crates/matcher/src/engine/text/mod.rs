@@ -21,6 +21,8 @@ use std::ops::Range;
 
 /// Evaluating this many nodes of a tree takes about as long as testing a row.
 pub(super) const NODES_PER_ROW: usize = 16;
+/// The cost of a literal of seven bytes that one search uses.
+const WORD_COST: u64 = 8;
 
 /// All searches in use.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +86,7 @@ pub(crate) struct Rating {
     pub(crate) popularity: usize,
     /// The number of other entries that have the search itself.
     pub(crate) sharers: usize,
-    /// Orders the searches of one entry.
+    /// The cost of its most expensive literal.
     pub(crate) cost: u64,
     /// The size of its tree.
     pub(crate) nodes: usize,
@@ -125,13 +127,10 @@ impl Searches {
         let (Stored { program, users, .. }, mut keys) = (&self.searches[number], Vec::new());
         program::choose_keys(program, 0, &|literal| self.literals.cost_as_key(literal), &mut keys);
         let popularity = keys.iter().map(|key| self.literals.users(*key)).max().unwrap_or(1);
-        let cost = keys.iter().map(|key| self.literals.cost_as_key(*key)).max().unwrap_or(1);
-        Rating {
-            popularity: popularity as usize,
-            sharers: *users as usize - 1,
-            cost: cost.saturating_mul(u64::from(*users)),
-            nodes: program.len(),
-        }
+        // Between searches, only the shortest literals count as frequent by their length.
+        let cost_of = |key: &u32| (self.literals.cost_as_key(*key) / WORD_COST).max(self.literals.users(*key).into());
+        let cost = keys.iter().map(cost_of).max().unwrap_or(1);
+        Rating { popularity: popularity as usize, sharers: *users as usize - 1, cost, nodes: program.len() }
     }
 
     /// Posts each alternative of a search under its cheapest literals, unless the search is posted already.
