@@ -6,8 +6,8 @@
 use crate::clock::thread_time;
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, RequestId,
-    Role, Time,
+    Broker, BrokerId, ClientId, Command, Config, ConfigExt, ControlBatch, Identity, Input, LinkId, Message, Neighbour,
+    RequestId, Role, RunConfig, Time, extended_start_nonce,
 };
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
 use std::collections::VecDeque;
@@ -124,12 +124,16 @@ impl Core {
             id: BrokerId::of_peer(name),
             peer_id: name.into(),
             incarnation: 1,
-            start_nonce: 1,
+            start_nonce: extended_start_nonce(1),
             addresses: Vec::new(),
             invitation: None,
             letter_key: None,
         };
-        Core { broker: Broker::new(identity, Config::default(), Time(0)), now: Time(0) }
+        let (mut broker, mut extension) = (Broker::new(identity, Config::default(), Time(0)), ConfigExt::default());
+        // Without this, the broker states no capabilities, and its peers widen their filters for it.
+        extension.run = Some(RunConfig::default());
+        broker.configure(extension);
+        Core { broker, now: Time(0) }
     }
 
     pub(crate) fn handle(&mut self, input: Input) {
@@ -144,15 +148,11 @@ impl Core {
         outputs.iter().any(|output| matches!(output, Output::Deliver { .. }))
     }
 
-    /// Handles an input and returns the messages for neighbours.
-    fn answers(&mut self, input: Input) -> Vec<Message> {
+    /// Handles an input and returns its outputs.
+    fn answers(&mut self, input: Input) -> Vec<Output> {
         let mut outputs = Vec::new();
         self.broker.process(input, self.now, &mut outputs);
-        let messages = outputs.into_iter().filter_map(|output| match output {
-            Output::Send { message, .. } => Some(message),
-            _ => None,
-        });
-        messages.collect()
+        outputs
     }
 
     /// Disconnects the client and runs timers until its subscriptions are removed. Returns the steps.
@@ -205,7 +205,7 @@ pub(crate) fn link_brokers(announcer: &mut Core, listener: &mut Core) -> [Steps;
             role: Role::Core,
             peer_id: if side == 0 { "publisher" } else { "core" }.into(),
             incarnation: 1,
-            start_nonce: 1,
+            start_nonce: extended_start_nonce(1),
             dialled_by: ids[0],
             dial: 1,
             cost: 1,
@@ -223,8 +223,7 @@ fn exchange_messages(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, In
     loop {
         while let Some((side, input)) = inputs.pop_front() {
             let answers = steps[side].time(|| cores[side].answers(input));
-            let messages = answers.into_iter().flat_map(split_batch);
-            inputs.extend(messages.map(|message| (1 - side, Input::Message { link: LINK, message })));
+            inputs.extend(answers.into_iter().flat_map(arrivals).map(|input| (1 - side, input)));
         }
         let next = cores.iter().filter_map(|core| core.broker.wake_at()).min();
         let Some(now) = next.filter(|now| *now < settled) else { return steps };
@@ -253,6 +252,18 @@ fn toggle_covering_filter(announcer: &mut Core, above: &Filter) -> [Steps; 2] {
         }
     }
     all
+}
+
+/// Returns the inputs that an output causes at the other end of the link.
+fn arrivals(output: Output) -> Vec<Input> {
+    match output {
+        Output::Send { message, .. } => {
+            split_batch(message).into_iter().map(|message| Input::Message { link: LINK, message }).collect()
+        }
+        // Brokers state their capabilities in frames.
+        Output::Forward { frame, .. } => vec![Input::Event { link: LINK, frame }],
+        _ => Vec::new(),
+    }
 }
 
 /// Splits a batch of control messages into single ones, as a node does for its core.

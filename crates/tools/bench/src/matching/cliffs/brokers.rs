@@ -29,23 +29,23 @@ pub(super) struct Outcome {
 }
 
 impl Subject {
-    pub(super) fn new(measure: Measure, filters: &[Filter]) -> Subject {
-        if measure == Measure::Set {
-            return Subject::with_set(filters);
-        }
+    pub(super) fn with_subscriptions(filters: &[Filter]) -> Subject {
         let mut core = Core::new();
         for (number, filter) in filters.iter().enumerate() {
             // A client has a limit on the bytes of its filters.
             core.subscribe_as(10 + number as u64 / 100, number, filter.clone());
         }
-        if measure == Measure::Remote {
-            let mut subscribers = std::mem::replace(&mut core, Core::named("publisher"));
-            link_brokers(&mut subscribers, &mut core);
-        }
-        Subject { core, measure }
+        Subject { core, measure: Measure::Subscriptions }
     }
 
-    fn with_set(filters: &[Filter]) -> Subject {
+    /// Returns another core, to which this one has announced its filters.
+    pub(super) fn into_remote(mut self) -> Subject {
+        let mut core = Core::named("publisher");
+        link_brokers(&mut self.core, &mut core);
+        Subject { core, measure: Measure::Remote }
+    }
+
+    pub(super) fn with_set(filters: &[Filter]) -> Subject {
         let mut new = Subject { core: Core::starting("core"), measure: Measure::Set };
         new.handle(Input::Recovered(Recovered::default()));
         new.handle_ext(InputExt::LogFormat(LOG_FORMAT));

@@ -1,6 +1,8 @@
 //! The kinds of test in the filter language. Each turns numbers into a test, and a number into a value that passes if
 //! the test has that number.
 
+use std::iter::successors;
+
 /// One kind of test. In its templates, `@` is the attribute, and the other placeholders are those of [`fill`].
 pub(super) struct Kind {
     pub(super) name: &'static str,
@@ -112,9 +114,10 @@ impl Kind {
 /// degrees for `$x` and `$y`.
 fn fill(template: &str, number: usize) -> String {
     let scattered = number as u64 * 2_654_435_761;
-    let word = |first: u8| (0..7).map(move |place| char::from(first + (scattered / 26_u64.pow(place) % 26) as u8));
+    let digits = successors(Some(scattered), |rest| Some(rest / 26)).take(7);
+    let word = |first: u8| digits.clone().map(move |rest| char::from(first + (rest % 26) as u8));
     let mut parts = template.split('$');
-    let mut text = parts.next().unwrap_or_default().to_owned();
+    let mut text = String::with_capacity(template.len() + 16) + parts.next().unwrap_or_default();
     for (placeholder, rest) in parts.map(|part| part.split_at(1)) {
         match placeholder {
             "w" => text.extend(word(b'a')),

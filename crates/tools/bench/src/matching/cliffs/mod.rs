@@ -8,6 +8,7 @@ mod shape;
 use crate::Failure;
 use crate::clock::thread_time;
 use crate::driver::count;
+use brokers::Subject;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use kinds::Role;
@@ -132,17 +133,29 @@ fn measure(row: &mut Row, options: &Options) -> Result<(), Failure> {
     if expected[0].is_empty() {
         return Err("the first event matches nothing".into());
     }
-    let (sizes, mut indexes) = ([&filters[..FEW], &filters], None);
+    let (sizes, mut indexes, mut subscribed) = ([&filters[..FEW], &filters], None, None);
     for measure in &options.measures {
-        let costs = if let Measure::Work | Measure::Index = measure {
-            let indexes = indexes.get_or_insert_with(|| sizes.map(Index::new));
-            let work = [indexes[0].work(&events, &expected)?, indexes[1].work(&events, &expected)?];
-            if *measure == Measure::Work { work } else { times(&events, |side, event| indexes[side].matches(event)) }
-        } else {
-            let mut brokers = sizes.map(|filters| brokers::Subject::new(*measure, filters));
+        let subscribe = || sizes.map(Subject::with_subscriptions);
+        let mut check_and_time = |brokers: &mut [Subject; 2]| {
             brokers[0].check(&events, &expected)?;
             row.unwanted += brokers[1].check(&events, &expected)?;
-            times(&events, |side, event| _ = brokers[side].publish(event))
+            Ok::<_, Failure>(times(&events, |side, event| _ = brokers[side].publish(event)))
+        };
+        let costs = match measure {
+            Measure::Work | Measure::Index => {
+                let indexes = indexes.get_or_insert_with(|| sizes.map(Index::new));
+                let work = [indexes[0].work(&events, &expected)?, indexes[1].work(&events, &expected)?];
+                if *measure == Measure::Work {
+                    work
+                } else {
+                    times(&events, |side, event| indexes[side].matches(event))
+                }
+            }
+            Measure::Subscriptions => check_and_time(subscribed.get_or_insert_with(subscribe))?,
+            Measure::Set => check_and_time(&mut sizes.map(Subject::with_set))?,
+            Measure::Remote => {
+                check_and_time(&mut subscribed.take().unwrap_or_else(subscribe).map(Subject::into_remote))?
+            }
         };
         row.costs.push(costs);
     }
@@ -208,6 +221,13 @@ mod tests {
     #[test]
     fn ten_times_the_filters_cause_little_more_work() {
         assert_eq!(run(&Options { max: Some(3), ..options(16, 1_000, vec![Measure::Work]) }), Ok(()));
+    }
+
+    #[test]
+    fn more_tests_than_an_older_broker_gets_cause_nothing_unwanted() {
+        let mut row = Row { number: 4, shape: Shape::draw(1, 4, Role::Key), costs: Vec::new(), unwanted: 0 };
+        measure(&mut row, &options(1, 1_000, vec![Measure::Remote])).unwrap();
+        assert_eq!(row.unwanted, 0, "{}", row.shape);
     }
 
     #[test]
