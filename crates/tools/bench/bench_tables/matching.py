@@ -47,7 +47,7 @@ def shapes(run: Runner) -> list[str]:
 
 @table()
 def cliffs(run: Runner) -> list[str]:
-    return run.printed_table("cliffs --seed 20270102 --worst 3 " + run.size("--events 100", "--shapes 1 --filters 100"))
+    return run.printed_table("cliffs --seed 20270103 --worst 3 " + run.size("--events 100", "--shapes 1 --filters 100"))
 
 
 @table("enroute-bench-peers")
