@@ -9,7 +9,7 @@ from .runner import Runner, extract, table, table_in
 
 @table()
 def parallel(run: Runner) -> list[str]:
-    return run.printed_table("parallel " + run.size("--events 20000 --rounds 3", "agents --events 200 --rounds 1"))
+    return run.printed_table("parallel " + run.size("--events 4000 --rounds 3", "gaps --events 200 --rounds 1"))
 
 
 @table()

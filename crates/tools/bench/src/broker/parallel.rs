@@ -8,6 +8,7 @@ use crate::driver::count;
 use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::network::free_port;
 use crate::forward::servers::{data_directory, start_in_chain};
+use crate::random::Random;
 use crate::report::median;
 use crate::table::with_spread;
 use crate::workload::rule_sets::{Fields, Group, Kind, generate};
@@ -27,14 +28,40 @@ const END: &str = "end";
 #[derive(clap::Args)]
 pub struct Options {
     /// Rule sets to measure
-    #[arg(value_enum, default_values = ["agents", "substrings", "detection"])]
-    sets: Vec<Kind>,
-    /// Number of events
-    #[arg(long, default_value_t = 20_000, value_parser = count(1..))]
+    #[arg(value_enum, default_values = ["searches", "classes", "gaps"])]
+    sets: Vec<Rules>,
+    /// Number of events. The cheap set `searches` gets ten times as many
+    #[arg(long, default_value_t = 4_000, value_parser = count(1..=1_000_000))]
     events: usize,
     /// Number of pairs of runs
     #[arg(long, default_value_t = 3, value_parser = count(1..=100))]
     rounds: usize,
+}
+
+/// Rules for prose of about 2 kB.
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Rules {
+    /// 380 searches with ILIKE, which the index decides in one pass
+    Searches,
+    /// 50 regular expressions without literals, each of which reads the text
+    Classes,
+    /// 300 regular expressions with short literals and a counted gap
+    Gaps,
+}
+
+impl Rules {
+    fn texts(self, searches: &[Vec<Group>]) -> Vec<String> {
+        let mut random = Random::new(1, 0);
+        let mut letters = |count| String::from_iter((0..count).map(|_| char::from(*random.pick(b"aeioutrnscldmp"))));
+        let search = |rule: &Vec<Group>| Vec::from_iter(rule.iter().map(|it| format!("({})", it.filter))).join(" AND ");
+        match self {
+            Rules::Searches => searches.iter().map(search).collect(),
+            Rules::Classes => (0..50).map(|_| format!("text MATCHES '.*[{}]{{7}}[^a-z ].*'", letters(8))).collect(),
+            Rules::Gaps => {
+                (0..300).map(|_| format!("text MATCHES '.*{}.{{0,20}}{}[^a-z ].*'", letters(2), letters(2))).collect()
+            }
+        }
+    }
 }
 
 /// The way in which the rules are registered and the events are published.
@@ -64,16 +91,15 @@ pub fn run(options: &Options) -> Result<(), String> {
     options.sets.iter().try_for_each(|kind| compare(*kind, options).map_err(|error| format!("{kind:?}: {error}")))
 }
 
-fn compare(kind: Kind, options: &Options) -> Result<(), Failure> {
+fn compare(kind: Rules, options: &Options) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let set = generate(kind, options.events, 1);
-    let text = |rule: &Vec<Group>| Vec::from_iter(rule.iter().map(|it| format!("({})", it.filter))).join(" AND ");
+    let set = generate(Kind::Substrings, options.events * if kind == Rules::Searches { 10 } else { 1 }, 1);
     let event =
         |fields: &Fields| fields.iter().fold(Event::builder(), |event, it| event.attribute(*it.0, it.1)).build();
     let mut events = set.events.iter().map(event).collect::<Result<Vec<_>, _>>()?;
     events.push(Event::builder().attribute("last", true).build()?);
     let mut rules = vec![(END.to_owned(), Filter::parse("last = TRUE")?)];
-    for (number, text) in set.rules.iter().map(text).enumerate() {
+    for (number, text) in kind.texts(&set.rules).iter().enumerate() {
         rules.push((number.to_string(), text.parse()?));
     }
     let (name, mut expected) = (kind.to_possible_value().ok_or("the set has no name")?, None);

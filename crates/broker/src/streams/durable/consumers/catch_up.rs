@@ -108,11 +108,23 @@ impl CatchUp {
         self.queues.remove_unclaimed();
     }
 
-    /// Starts a read if a consumer waits for one, and none is under way. The others take their turns first, because
-    /// a full queue would miss the read.
+    /// Starts a read if a consumer waits for one. While others wait for their turn, the end of the slice decides.
     pub(super) fn read_backlogs(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
+        if !self.slices.has_waiting() {
+            self.start_read(schedule, journal, cx);
+        }
+    }
+
+    /// Reads on between two slices. With many consumers, one read has few events for each, and delivering those of
+    /// several reads together saves system calls and acknowledgements.
+    pub(super) fn end_slice(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
+        if self.current.is_none() && self.queues.has_room_before(|name| self.slices.is_waiting(name)) {
+            self.start_read(schedule, journal, cx);
+        }
+    }
+
+    fn start_read(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
         if self.current.is_none()
-            && !self.slices.has_waiting()
             && let Some(after) = self.queues.next_start()
         {
             let number = journal.start_read(ReadOwner::Consumers, After::Position(after), READ_BYTES, cx);

@@ -78,7 +78,7 @@ impl Consumers {
         while let Some(name) = self.catch_up.slices.next_turn(stores.schedule, &mut net.cx) {
             self.dispatch(&name, stores, journal, net);
         }
-        self.catch_up.read_backlogs(stores.schedule, journal, &mut net.cx);
+        self.catch_up.end_slice(stores.schedule, journal, &mut net.cx);
     }
 
     /// Delivers, drops or dead-letters one ready event. Returns false if none can be handled now.

@@ -17,6 +17,8 @@ use std::sync::Arc;
 const MAX_QUEUE_BYTES: usize = READ_BYTES;
 /// The same limit for the sum of all queues that have no consumer yet.
 const MAX_UNCLAIMED_BYTES: usize = 32 << 20;
+/// Reads do not run further ahead of the consumers that wait for their turn.
+const MAX_LEAD_BYTES: usize = 32 << 20;
 /// A queue takes part in a read that starts at most this many positions before its end. The filters of queues that the
 /// read cannot reach would only keep it from skipping blocks.
 const MAX_LEAD: u64 = 65_536;
@@ -125,6 +127,15 @@ impl ReadAhead {
     fn room_test(&self) -> impl Fn(&Queue) -> bool + use<> {
         let unclaimed: usize = self.queues.values().filter(|it| !it.is_claimed).map(|it| it.bytes).sum();
         move |queue| queue.bytes < MAX_QUEUE_BYTES && (queue.is_claimed || unclaimed < MAX_UNCLAIMED_BYTES)
+    }
+
+    /// Whether another read may start before some consumers have had their turn. A full queue would miss it.
+    pub(super) fn has_room_before(&self, awaits_turn: impl Fn(&str) -> bool) -> bool {
+        let mut total = 0;
+        self.queues.iter().filter(|(name, _)| awaits_turn(name)).all(|(_, queue)| {
+            total += queue.bytes;
+            queue.bytes < MAX_QUEUE_BYTES / 2 && total < MAX_LEAD_BYTES
+        })
     }
 
     /// Chooses the queues that take part in a read.
@@ -263,6 +274,17 @@ mod tests {
         let slow = drain(&mut ahead, "slow", 0);
         assert!((2_000..10_000).contains(&slow), "{slow}");
         assert_eq!(read(&mut ahead, 1), slow);
+    }
+
+    #[test]
+    fn reads_run_ahead_of_a_turn_until_its_queue_fills() {
+        let mut ahead = ReadAhead::default();
+        let has_room = [10, 10_000].map(|length| {
+            drain(&mut ahead, "a", 0);
+            read(&mut ahead, length);
+            [true, false].map(|awaits_turn| ahead.has_room_before(|_| awaits_turn))
+        });
+        assert_eq!(has_room, [[true, true], [false, true]]);
     }
 
     #[test]

@@ -40,6 +40,10 @@ impl Slices {
         !self.turns.is_empty()
     }
 
+    pub(super) fn is_waiting(&self, name: &str) -> bool {
+        self.waiting.contains(name)
+    }
+
     /// Takes a step for a subscription. If none is left, it returns false, and the subscription waits for its turn.
     pub(super) fn take_step(&mut self, name: &Arc<str>, schedule: &mut Schedule, cx: &mut Context) -> bool {
         if !self.has_waiting() && self.next_at <= cx.now {
