@@ -52,7 +52,7 @@ impl Office {
         let revoked = self.run("network revoke operator").succeeds();
         self.0.write("revocation", &revoked.stdout);
         fs::remove_dir_all(self.0.join("clients/operator")).unwrap();
-        self.run("fleet replace-client operator").succeeds();
+        assert!(self.run("fleet replace-client operator").succeeds().stderr.contains("until you publish"));
         self.run_as("operator", hub, "pub revocation").succeeds();
         revoked.stderr
     }
@@ -318,7 +318,8 @@ fn a_fleet_of_release_0_1_4_gets_a_new_operator_and_a_new_hub() {
     office.install_tokens(&first);
 
     let add = format!("fleet add-hub 127.0.0.1:{}", reserve_port().unwrap());
-    assert!(office.run(&add).succeeds().stderr.contains("existing sites dial only"));
+    let notes = office.run(&add).succeeds().stderr;
+    assert!(notes.contains("existing sites dial only") && notes.contains("every revocation"), "{notes}");
     assert!(office.run(&add).stderr.contains("two hubs"));
     assert_eq!(office.read("hubs/hub-2/data/revocations"), office.read("enroute-network/revocations"));
     let second = office.start("hubs/hub-2");
@@ -340,6 +341,7 @@ fn a_site_shows_its_status_and_its_retirement_reports_the_waiting_commands() {
     assert!(status("north").succeeds().stdout.starts_with("north ("));
     status("south").fails("token");
     office.run("status --site sites/north").fails("--http");
+    office.run("status --site north").fails("a site's directory");
     north.broker.run(&["status"], "").fails("--site");
 
     north.broker.running.kill();

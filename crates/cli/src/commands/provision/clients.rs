@@ -40,7 +40,8 @@ pub(super) fn replace(options: &Options) -> Result<(), Failure> {
     Fleet::read(key_dir)?;
     if records::invitations(key_dir)?.iter().any(|it| it.name.as_ref() == Some(name) && !it.is_revoked) {
         return Err(Failure::new(format!("'{name}' is not revoked, so nothing was written")).hint(format!(
-            "run `enroute network revoke {name} > {name}.revocation` first; it has no effect until you publish it"
+            "run `enroute network revoke {name} > {name}.revocation` first; it takes effect when you publish it, \
+             or add a hub"
         )));
     }
     let mut tokens = known_tokens(key_dir, output)?;
@@ -54,6 +55,7 @@ pub(super) fn replace(options: &Options) -> Result<(), Failure> {
         "the key works now. For the token, copy {} to each hub's directory, and run `enroute access reload` there",
         file.display()
     ));
+    tell("the old key and token work until you publish their revocation with `enroute pub`");
     Ok(())
 }
 
@@ -116,8 +118,8 @@ pub(crate) fn report_token(key_dir: &Path, peer: PeerId) {
     let tokens = ClientTokens::read(key_dir).ok().flatten().unwrap_or_default();
     if tokens.clients.iter().any(|client| client.peer == peer) {
         tell(format_args!(
-            "this also ends the token of the gateway user '{name}', except at a hub that lacks the current \
-             {TOKENS_FILE} or is older than 0.1.5"
+            "this also ends the token of the gateway user '{name}', once you publish it, except at a hub that lacks \
+             the current {TOKENS_FILE} or is older than 0.1.5"
         ));
     } else {
         tell(format_args!(

@@ -207,6 +207,12 @@ pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
              its port, and you add its IP address to that name. Otherwise change their setting `leaf`"
         ));
     }
+    if !revocations.is_empty() {
+        tell(format_args!(
+            "the hub will spread every revocation in {} to the fleet, even one that you have not published",
+            record.display()
+        ));
+    }
     Ok(())
 }
 

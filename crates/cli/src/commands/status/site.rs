@@ -34,7 +34,9 @@ impl SiteOptions {
             return Err(Failure::usage("--site and --broker both select a broker: pass only one"));
         }
         let file = directory.join(DEVICE_TOKEN_FILE);
-        let (token, address) = (read_text(&file)?, self.address(directory)?);
+        let hint = "--site takes a site's directory, such as sites/van-7; for a hub, use --broker and --identity";
+        let token = read_text(&file).map_err(|failure| if file.exists() { failure } else { failure.hint(hint) })?;
+        let address = self.address(directory)?;
         if !token.trim().bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Failure::new(format!("{} does not contain a token", file.display())));
         }
