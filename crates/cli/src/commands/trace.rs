@@ -23,7 +23,7 @@ const MAX_CHECKED_FILTERS: usize = 1_000;
 #[derive(Args)]
 pub(crate) struct Options {
     /// The event as a JSON object, such as '{"dest":"SFO","dep_delay":75}', a file, or - for standard input
-    #[arg(value_name = "EVENT")]
+    #[arg(value_name = "EVENT", allow_negative_numbers = true)]
     event: String,
     #[command(flatten)]
     reading: EventOptions,

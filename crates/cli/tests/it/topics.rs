@@ -19,6 +19,13 @@ fn a_topic_combines_with_a_filter_and_keeps_its_payload() {
     }
     let trace = broker.run(&["trace", "--topic", "home/a/celsius", "21.5", "--json"], "").succeeds();
     assert!(trace.json().to_string().contains(r#""wants":true"#), "{trace:?}");
+    broker.run(&["trace", "--topic", "home/a/celsius", "-5.5"], "").succeeds();
+    // The invalid second pattern ends the command.
+    for (pattern, warns) in [("home/*", true), ("orders.>", true), ("$share/g/home", true), ("home/+", false)] {
+        let refused = broker.run(&["sub", "--topic", pattern, "--topic", "#/a"], "");
+        assert!(refused.stderr.contains("invalid topic filter"), "{refused:?}");
+        assert_eq!(refused.stderr.contains("literally"), warns, "{refused:?}");
+    }
     let published = broker.run(&["pub"], "{\"topic\":\"news\"}\n{\"topic\":\"van/command\"}").succeeds();
     assert!(published.stderr.contains("line 2: the event has a `topic` without"), "{published:?}");
 }

@@ -5,7 +5,7 @@ use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::{Context, Failure};
 use crate::input::json_argument;
 use crate::output::Output;
-use enroute_filter::keys::{describe_keys, is_scanned};
+use enroute_filter::keys::{describe_keys, entries, is_scanned};
 use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Hint, Test, ValueSet};
 use serde::Serialize;
 use std::io::{self, Read};
@@ -40,6 +40,9 @@ struct Part {
     keys: Vec<String>,
     /// Whether its expressions or patterns are evaluated without a key.
     scanned: bool,
+    /// Whether the index stores several alternatives, each under its own key.
+    #[serde(skip)]
+    has_alternatives: bool,
 }
 
 pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
@@ -114,6 +117,7 @@ impl Part {
             tested: tested.join(" AND "),
             keys: describe_keys(conjunction),
             scanned: is_scanned(conjunction),
+            has_alternatives: entries(std::slice::from_ref(conjunction)).len() > 1,
         }
     }
 
@@ -122,6 +126,7 @@ impl Part {
             [] if self.scanned => "none, so it is scanned; add a selective comparison with AND".to_owned(),
             [] => "none".to_owned(),
             [key] => key.clone(),
+            keys if self.has_alternatives => format!("one for each alternative, from {}", keys.join("; ")),
             keys => format!("the most selective of {}", keys.join("; ")),
         }
     }
@@ -154,4 +159,19 @@ fn read_all() -> Result<String, Failure> {
     input.read_to_string(&mut text).context("cannot read the filter from standard input")?;
     // Strip a byte-order mark.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Part;
+    use enroute_filter::Filter;
+
+    #[test]
+    fn alternatives_are_not_described_as_a_choice_of_one_key() {
+        let key = |text: &str| Part::of(&text.parse::<Filter>().unwrap().conjunctions()[0]).key();
+        assert_eq!(key("a = 1 AND b = 2"), "the most selective of a = 1; b = 2");
+        let exceptions = Vec::from_iter((0..10).map(|n| format!("NOT (p ILIKE '%/p{n}' AND c ILIKE '%c{n}%')")));
+        let rule = format!("(image SUFFIX '.exe' OR k = 1) AND {}", exceptions.join(" AND "));
+        assert_eq!(key(&rule), "one for each alternative, from image SUFFIX '.exe'; k = 1");
+    }
 }

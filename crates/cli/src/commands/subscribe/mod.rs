@@ -273,9 +273,23 @@ impl Subscriber<'_> {
     }
 }
 
+/// Parses a topic filter, and warns if it is valid but probably does not mean what the user intends.
+fn parse_topic(pattern: &str) -> Result<Filter, Failure> {
+    let filter = enroute_client::topic::filter(pattern).map_err(|error| Failure::usage(error.to_string()))?;
+    if pattern.starts_with("$share/") {
+        tell("warning: --topic matches $share literally; to share messages between subscribers, use --group NAME");
+    } else if pattern.split(['/', '.']).any(|level| matches!(level, "*" | "**" | ">")) {
+        tell(
+            "warning: --topic matches * and > literally; its wildcards are + and #, as in 'home/+/celsius' or 'home/#'",
+        );
+    }
+    Ok(filter)
+}
+
 /// Restricts each filter to any of the topics, if there are some. Without a filter, the topics are the only one.
-fn within_topics(filters: Vec<Filter>, topics: &[Filter]) -> Result<Vec<Filter>, Failure> {
-    let Some(topics) = any_of(topics)? else { return Ok(filters) };
+fn within_topics(filters: Vec<Filter>, patterns: &[String]) -> Result<Vec<Filter>, Failure> {
+    let topics = patterns.iter().map(|pattern| parse_topic(pattern)).collect::<Result<Vec<_>, _>>()?;
+    let Some(topics) = any_of(&topics)? else { return Ok(filters) };
     if filters.is_empty() {
         return Ok(vec![topics]);
     }

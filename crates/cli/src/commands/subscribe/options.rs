@@ -7,7 +7,6 @@ use crate::filter_text::Parameters;
 use crate::output::EventFormat;
 use crate::values::{self, Since};
 use clap::Args;
-use enroute_filter::Filter;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,8 +25,8 @@ pub(crate) struct Options {
     /// Print only the messages of this MQTT topic filter, such as 'home/+/celsius' or 'home/#'. Repeatable
     ///
     /// With a filter too, a message must match both.
-    #[arg(long = "topic", value_name = "PATTERN", value_parser = enroute_client::topic::filter)]
-    pub(super) topics: Vec<Filter>,
+    #[arg(long = "topic", value_name = "PATTERN")]
+    pub(super) topics: Vec<String>,
     #[command(flatten)]
     pub(super) parameters: Parameters,
     #[command(flatten)]
