@@ -3,19 +3,21 @@
 use super::{Endpoint, EventLoop};
 use crate::queues::backlog::{PushOutcome, Queued, WakeUp};
 use crate::queues::outbox::{Outbox, Receipts};
-use crate::queues::shared_queue::{share_with_age, shared_delivery};
+use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, EventFrame, EventId, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
-use enroute_filter::Event;
+use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
+use enroute_session::consumer::PublishTime;
+use enroute_session::in_process::SharedEvent;
 use enroute_wire::{CLIENT_VERSIONS, ServerFrame, ServerFrameExt, can_encode};
-use std::time::Duration;
+use std::sync::Arc;
 
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
         let mut outputs = std::mem::take(&mut self.outputs);
         // Consecutive receipts are merged before they are queued.
         let mut held: Option<(ClientId, Receipts)> = None;
+        let mut now = None;
         for output in &mut outputs {
             // The common outputs are read in place, because moving one takes as long as queueing it.
             match output {
@@ -31,11 +33,14 @@ impl EventLoop {
                 }
                 Output::FanOut { id, event, recipients } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
-                    self.deliver_to_all(*id, event, None, std::mem::take(recipients));
+                    self.deliver_to_all(share(*id, event), std::mem::take(recipients));
                 }
                 Output::FanOutWithAge { id, event, recipients, age } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
-                    self.deliver_to_all(*id, event, Some(*age), std::mem::take(recipients));
+                    let published = now.get_or_insert_with(PublishTime::now).earlier_by(*age);
+                    // The core has already copied a local durable event out of its read buffer.
+                    let event = if id.origin == self.context.local.broker { event.clone() } else { event.unshared() };
+                    self.deliver_to_all(Arc::new((*id, event, Some(published))), std::mem::take(recipients));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -79,16 +84,10 @@ impl EventLoop {
     }
 
     #[inline(never)]
-    fn deliver_to_all(
-        &mut self,
-        id: EventId,
-        event: &Event,
-        age: Option<Duration>,
-        recipients: Vec<(ClientId, MatchedSubscriptions)>,
-    ) {
-        let is_wide = !can_encode(CLIENT_VERSIONS.min, event.as_bytes());
+    fn deliver_to_all(&mut self, event: SharedEvent, recipients: Vec<(ClientId, MatchedSubscriptions)>) {
+        let is_wide = !can_encode(CLIENT_VERSIONS.min, event.1.as_bytes());
         // The references are taken first, because each atomic operation would wait for the store to the previous list.
-        let events = vec![share_with_age(id, event, age); recipients.len()];
+        let events = vec![event; recipients.len()];
         for ((client, subscriptions), event) in recipients.into_iter().zip(events) {
             if let Some(queued) = self.fan_out.deliver(client, shared_delivery(event, subscriptions), is_wide) {
                 self.on_delivered(queued, client);
@@ -166,6 +165,9 @@ impl EventLoop {
             Output::ReplyExt { client, request, reply: reply @ ReplyExt::SourceComplete(_) } => {
                 let frame = ServerFrameExt::Reply { request, reply }.into();
                 self.enqueue(client, |outbox| outbox.push_end_of_delay(frame));
+            }
+            Output::ReplyExt { client, request, reply: ReplyExt::FilterPage(page) } => {
+                self.enqueue(client, |outbox| outbox.send_filter_page(request, page));
             }
             Output::ReplyExt { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());

@@ -4,12 +4,10 @@
 use bytes::BytesMut;
 use enroute_broker::{EventId, MatchedSubscriptions};
 use enroute_filter::Event;
-use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The size of a delivery frame without its event and subscription names.
 const DELIVERY_HEADER_BYTES: usize = 30;
@@ -102,13 +100,7 @@ impl SharedQueue {
 
 /// Copies an event for its recipients, because it may be a small part of a large read buffer.
 pub(crate) fn share(id: EventId, event: &Event) -> SharedEvent {
-    share_with_age(id, event, None)
-}
-
-/// As [`share`]. The age keeps growing while the event is queued.
-#[inline]
-pub(crate) fn share_with_age(id: EventId, event: &Event, age: Option<Duration>) -> SharedEvent {
-    Arc::new((id, event.unshared(), age.map(PublishTime::ago)))
+    Arc::new((id, event.unshared(), None))
 }
 
 #[inline(always)]

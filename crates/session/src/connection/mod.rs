@@ -39,6 +39,9 @@ use task::SessionState;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use writer::Writer;
 
+/// The feature that an error names if a broker knows no extension commands.
+pub(crate) const ANY_EXTENSION: &str = "this operation";
+
 /// The time limit for the broker's hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a closing session waits for outstanding replies.

@@ -202,6 +202,7 @@ impl Reader<'_> {
         batch: &mut ReadBatch,
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
+        let mut now = None;
         while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
             if let Some(frame) = HandleDelivery::decode(&frame).map_err(ClientError::protocol)? {
                 if let Some(delivery) = self.handles.resolve(frame, || self.pending.lock().next().0)? {
@@ -210,7 +211,7 @@ impl Reader<'_> {
                 continue;
             }
             if let Some((id, age)) = decode_age(&frame).map_err(ClientError::protocol)? {
-                batch.announced = Some((id, PublishTime::ago(age)));
+                batch.announced = Some((id, now.get_or_insert_with(PublishTime::now).earlier_by(age)));
                 continue;
             }
             match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {

@@ -150,7 +150,7 @@ impl<S: AsyncWrite> Writer<S> {
                         .and_then(|()| wire::encode_command_ext(number, command, &mut self.buffer))
                 }
                 Request::Extension { .. } | Request::Reattach { .. } => {
-                    Err(WireError::Older { what: "this operation" })
+                    Err(WireError::Older { what: super::ANY_EXTENSION })
                 }
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)

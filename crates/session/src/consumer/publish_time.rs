@@ -15,14 +15,30 @@ const FIRST_READING: u64 = 1 << 63;
 pub struct PublishTime(NonZeroU64);
 
 impl PublishTime {
+    /// The time of an event that is published now. A batch reads the clock only once, with this function.
+    pub fn now() -> PublishTime {
+        PublishTime(NonZeroU64::new(now()).unwrap_or(NonZeroU64::MIN))
+    }
+
     /// The time of an event that has this age now.
     pub fn ago(age: Duration) -> PublishTime {
-        PublishTime(NonZeroU64::new(now().saturating_sub(micros(age))).unwrap_or(NonZeroU64::MIN))
+        PublishTime::now().earlier_by(age)
+    }
+
+    /// The time of an event that is older than this one by `age`.
+    #[must_use]
+    pub fn earlier_by(self, age: Duration) -> PublishTime {
+        PublishTime(NonZeroU64::new(self.0.get().saturating_sub(micros(age))).unwrap_or(NonZeroU64::MIN))
     }
 
     /// The event's age now.
     pub fn age(self) -> Duration {
-        Duration::from_micros(now().saturating_sub(self.0.get()))
+        self.age_at(PublishTime::now())
+    }
+
+    /// The event's age at a later time.
+    pub fn age_at(self, now: PublishTime) -> Duration {
+        Duration::from_micros(now.0.get().saturating_sub(self.0.get()))
     }
 
     /// The age in whole milliseconds. It is at least 1, so that no program mistakes it for an absent one.

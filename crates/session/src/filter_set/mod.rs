@@ -19,6 +19,7 @@ mod replace;
 pub use enroute_protocol::{FilterPage, NamedFilter, RefusedFilter};
 pub use replace::ReplaceReport;
 
+use crate::connection::ANY_EXTENSION;
 use crate::consume::handle::{count, mismatch, subscribed};
 use crate::consumer::ConsumerBuilder;
 use crate::{Client, ClientError, DurableHandle, Response, Subscribed};
@@ -216,7 +217,8 @@ fn is_unknown_command(error: &ClientError, quoted: &str) -> bool {
 }
 
 pub(crate) fn explain_older_broker(error: ClientError) -> ClientError {
-    let lacks_extensions = matches!(error, ClientError::Unsendable(enroute_wire::WireError::Older { .. }));
+    let lacks_extensions =
+        matches!(error, ClientError::Unsendable(enroute_wire::WireError::Older { what: ANY_EXTENSION }));
     let message = if lacks_extensions || is_unknown_command(&error, "`filter_set`") {
         "this broker does not support filter sets; upgrade it to release 0.1.3 or later"
     } else if is_unknown_command(&error, "variant `fail`") {

@@ -14,13 +14,17 @@ pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
-use enroute_broker::{Delivery, EventId, Gap, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
+use enroute_broker::{
+    Delivery, EventId, FilterPage, Gap, Handles, MatchedSubscriptions, NamedFilter, RejectionKind, Reply, ReplyExt,
+    RequestId,
+};
 use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
+use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
-    encode_age, encode_delivery, encode_handle_delivery, handle_delivery_size, refusal_for, supports_ages,
+    encode_age, encode_delivery, encode_handle_delivery, filter_for, handle_delivery_size, refusal_for, supports_ages,
     supports_handles, supports_loss_reports, supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -102,12 +106,13 @@ impl WriteBatch {
     fn encode_shared(mut self, version: u16) -> Result<WriteBatch, WireError> {
         let shared = std::mem::take(&mut self.shared);
         self.deliveries.reserve(shared.iter().map(|delivery| delivery.size).sum());
+        let mut now = None;
         // The references are released afterwards, because each atomic operation would wait for the copy before it.
         for delivery in &shared {
             if let (id, _, Some(published)) = &*delivery.event
                 && supports_ages(version)
             {
-                encode_age(*id, published.age(), &mut self.deliveries);
+                encode_age(*id, published.age_at(*now.get_or_insert_with(PublishTime::now)), &mut self.deliveries);
             }
             encode_shared(delivery, &mut self.deliveries)?;
         }
@@ -327,6 +332,17 @@ impl Outbox {
     pub(crate) fn push_with_permit(&self, frame: ServerFrame, permit: OwnedSemaphorePermit) {
         self.state.lock().push_reply(frame, Some(permit));
         self.wake();
+    }
+
+    /// Queues a page of a filter set. A client that cannot decode one of its filters gets a refusal, because it might
+    /// store a widened copy in place of the original.
+    pub(crate) fn send_filter_page(&self, request: RequestId, page: FilterPage) -> bool {
+        let is_unreadable = |it: &&NamedFilter| filter_for(self.version, it.filter.clone()) != it.filter;
+        if let Some(NamedFilter { name, .. }) = page.filters.iter().find(is_unreadable) {
+            let message = format!("this client is too old to read the filter '{name}'; upgrade it");
+            return self.reply(request, Reply::Refused(RejectionKind::Unsupported.refusal(message)));
+        }
+        self.send(ServerFrameExt::Reply { request, reply: ReplyExt::FilterPage(page) }.into())
     }
 
     /// Whether the client understands deliveries with handles.

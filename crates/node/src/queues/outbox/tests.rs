@@ -338,7 +338,7 @@ fn an_event_that_waits_for_many_replays_counts_once() {
 #[tokio::test]
 async fn only_a_client_of_version_6_gets_the_age_of_a_plain_delivery() {
     let (event, age) = (Event::builder().build().unwrap(), Duration::from_hours(72));
-    let event = crate::queues::shared_queue::share_with_age(delivery(1).id, &event, Some(age));
+    let event = Arc::new((delivery(1).id, event, Some(PublishTime::ago(age))));
     for version in [5, 6] {
         let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 10, 1 << 20);
         outbox.add_credit(1);
@@ -350,5 +350,18 @@ async fn only_a_client_of_version_6_gets_the_age_of_a_plain_delivery() {
             assert!(enroute_wire::decode_age(&next()).unwrap().unwrap().1 >= age);
         }
         assert!(matches!(ServerFrame::decode(next()), Ok(ServerFrame::Delivery(_))));
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_cannot_decode_a_listed_filter_gets_a_refusal() {
+    for (version, filter, is_refused) in
+        [(5, "n > 1", false), (5, "CAST(n AS DOUBLE) > 1", true), (6, "CAST(n AS DOUBLE) > 1", false)]
+    {
+        let (outbox, mut page) = (Outbox::new(version, SlowSubscriber::DropOldest, 10, 1 << 20), FilterPage::default());
+        page.filters.push(NamedFilter::new("a", filter.parse().unwrap()));
+        outbox.send_filter_page(RequestId(1), page);
+        let bytes = outbox.take().await.unwrap().unwrap().replies;
+        assert_eq!(String::from_utf8_lossy(&bytes).contains("too old to read the filter 'a'"), is_refused);
     }
 }
