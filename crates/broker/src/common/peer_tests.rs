@@ -10,6 +10,7 @@
 //! 2. Every other test is evaluated only if the rest of its conjunction matches. It is charged for the strings and
 //!    arrays that it reads, up to [`MAX_STEPS_PER_EVENT`] for all tests.
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
+//!    Further conjunctions lose only those tests, and keep the keys that the other rules give them.
 //! 4. For each attribute, up to [`MAX_SIMPLE_VALUES`] values such as `UPPER(text)` or `point[0]` are computed at most
 //!    once per event. A test of such a value, or a bound that another test implies for it, then costs what a constraint
 //!    on an attribute does, and goes into a matcher. The other tests of its conjunction fall under rule 2. Values that
@@ -194,15 +195,13 @@ struct Entry {
 impl Contents {
     fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> Vec<SubscriptionId> {
         let plain = plain_part(conjunction);
-        // Decoding compiles regular expressions. That is wasted if there is no room, and their literals are known.
-        let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
-        let tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
+        let tests: Vec<FormulaTest> = all_tests(conjunction).collect();
         if self.held_weight >= MAX_HELD_WEIGHT || !tests.iter().any(FormulaTest::is_nested) {
-            return vec![self.insert_entry(owner, plain, tests, 0, is_widened)];
+            return vec![self.insert_entry(owner, plain, tests, 0)];
         }
         let insert = |it: &Conjunction| {
             let weight = ENTRY_WEIGHT + BYTE_WEIGHT * it.to_bytes().len() as u64;
-            self.insert_entry(owner, plain_part(&it.with_bounds()), it.formulas().to_vec(), weight, false)
+            self.insert_entry(owner, plain_part(&it.with_bounds()), it.formulas().to_vec(), weight)
         };
         entries(&[as_written(&plain, tests)]).iter().map(insert).collect()
     }
@@ -213,7 +212,6 @@ impl Contents {
         mut plain: Conjunction,
         mut tests: Vec<FormulaTest>,
         weight: u64,
-        is_widened: bool,
     ) -> SubscriptionId {
         let memberships: Vec<FormulaTest> = tests.extract_if(.., |test| test.membership().is_some()).collect();
         let (searches, searched) = searches(&tests);
@@ -227,7 +225,7 @@ impl Contents {
         }
         let (mut indexed, values) = self.values.acquire(those(Searched::No));
         indexed.extend(memberships);
-        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), weight, is_widened };
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), weight, is_widened: false };
         self.held_weight += weight;
         for costed in those(Searched::No).chain(those(Searched::Partly)).map(CostedTest::new) {
             let weight = costed.weight;

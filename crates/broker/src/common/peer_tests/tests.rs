@@ -85,6 +85,18 @@ fn tests_beyond_the_held_weight_are_not_kept() {
 }
 
 #[test]
+fn a_filter_beyond_the_held_weight_keeps_its_keys() {
+    let marked = with_marks(&conjunction(r"'a' IN tags AND a - b = 7 AND text MATCHES '.*bridge \d+.*'"));
+    let mut index = index_of([marked.clone()]);
+    index.contents.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
+    index.insert(SubscriptionId(1), Owner(1), &[marked]);
+    for (tag, a, expected) in [("a", 7, 2), ("a", 8, 0), ("b", 7, 0)] {
+        let json = format!(r#"{{"tags":["{tag}"],"a":{a},"b":0,"text":"bridge 1"}}"#);
+        assert_eq!(owners(&mut index, &Event::from_document(&json).expect("an event")).len(), expected, "{json}");
+    }
+}
+
+#[test]
 fn tests_of_simple_values_are_not_charged_one_by_one() {
     for shape in ["text ILIKE '%W#X%'", "text MATCHES '(?i).*w#x.*'"] {
         let marked = |number: u64| with_marks(&conjunction(&shape.replace('#', &number.to_string())));
