@@ -256,7 +256,10 @@ impl Broker {
         let Broker { net, local, streams, retained, .. } = self;
         match input {
             InputExt::Leaving => self.on_leaving(),
-            InputExt::Idle => streams.durables.run_slice(&mut streams.journal, net),
+            InputExt::Idle => {
+                net.cx.is_offered_idle_time = true;
+                streams.durables.run_slice(&mut streams.journal, net)
+            }
             InputExt::Stopping => self.on_stopping(),
             InputExt::FixedCosts(costs) => net.router.set_fixed_costs(costs),
             InputExt::PlacedLinkState { link, record, placement } => {

@@ -49,6 +49,8 @@ pub(crate) struct Context {
     pub(crate) suspended: Duration,
     /// The driver's limit on memory, while it has none for new stored state.
     pub(crate) reached_memory_limit: Option<u64>,
+    /// Whether the driver sends [`InputExt::Idle`](crate::InputExt::Idle).
+    pub(crate) is_offered_idle_time: bool,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
     pub(crate) statements: Statements,
@@ -91,6 +93,7 @@ impl Context {
             last_suspend: None,
             suspended: Duration::ZERO,
             reached_memory_limit: None,
+            is_offered_idle_time: false,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
             statements: Statements::default(),

@@ -109,7 +109,7 @@ fn timeout_fails_only_with_a_pending_count() {
 
 #[test]
 fn unreachable_broker_is_an_error() {
-    for command in [&["sub", "a"][..], &["pub"], &["advertise", "a"], &["status"]] {
+    for command in [&["sub", "a = 1"][..], &["pub"], &["advertise", "a = 1"], &["status"]] {
         // Nothing listens on loopback port 1.
         let ended = run(&[command, &["--broker", "/ip4/127.0.0.1/tcp/1"]].concat(), "");
         assert_eq!(ended.code, Some(1), "{command:?}: {}", ended.stderr);

@@ -240,6 +240,8 @@ impl EventLoop {
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
         let mut last_yield = Instant::now();
+        // From the first call on, the core leaves the pace of that work to this loop.
+        self.do_idle_work();
         while !self.has_left() {
             let awaits_disk = self.awaits_disk();
             let wake = self.wake_at().into_iter().chain(self.disk_deadline.filter(|_| awaits_disk)).min();

@@ -203,6 +203,7 @@ fn each_consumer_gets_its_events_in_order_or_a_gap() {
 #[test]
 fn a_long_catch_up_runs_in_slices_when_the_driver_is_idle_or_after_a_pause() {
     let mut home = Home::new();
+    home.world.input_ext(home.id, InputExt::Idle);
     for (tenant, n) in (0..150).flat_map(|n| (0..TENANTS).map(move |tenant| (tenant, n))) {
         let x = tenant as i64 * 1_000 + n;
         home.published[tenant as usize].push(x);

@@ -1,7 +1,8 @@
 //! Divides the catch-up of all consumers into slices, between which the core handles other inputs.
 //!
 //! 1. A slice has [`SLICE_STEPS`] steps through the backlogs. When they are used up, subscriptions wait in turn.
-//! 2. The next slice begins when the driver has time for it, and after [`MAX_PAUSE`] at the latest.
+//! 2. The next slice begins when the driver has time for it, and after [`MAX_PAUSE`] at the latest. A driver that
+//!    has never offered time gets a slice after each [`DEFAULT_PAUSE`] instead.
 //! 3. Each new event for a consumer that is behind adds a step to the next slice. Consumers therefore gain on
 //!    publishers even if those leave the driver no idle time.
 
@@ -17,6 +18,7 @@ const SLICE_STEPS: usize = 512;
 /// The limit of rule 3.
 const MAX_EXTRA_STEPS: usize = 16_384;
 const MAX_PAUSE: Duration = Duration::from_millis(20);
+const DEFAULT_PAUSE: Duration = Duration::from_millis(1);
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
@@ -67,7 +69,7 @@ impl Slices {
 
     pub(super) fn begin(&mut self, schedule: &mut Schedule, cx: &mut Context) {
         schedule.cancel(self.next_at, Task::NextSlice, cx);
-        self.next_at = cx.now + MAX_PAUSE;
+        self.next_at = cx.now + if cx.is_offered_idle_time { MAX_PAUSE } else { DEFAULT_PAUSE };
         self.steps_left = SLICE_STEPS + std::mem::take(&mut self.extra_steps);
     }
 
