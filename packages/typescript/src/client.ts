@@ -68,7 +68,7 @@ export class Client {
   }
 
   /** Publishes an object as one event, or as JSON to an MQTT `topic`. Concurrent calls can overtake each other. */
-  publish(event: object, options: PublishOptions & { topic?: string } = {}): Promise<Receipt> {
+  publish(event: object, options: PublishOptions = {}): Promise<Receipt> {
     return this.#publisher.publish(event, options);
   }
 

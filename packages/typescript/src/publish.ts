@@ -17,6 +17,8 @@ export interface DeliveryOptions extends Abortable, TraceContext {
 }
 
 export interface PublishOptions extends DeliveryOptions {
+  /** The MQTT topic to which `publish` sends the object as JSON. The other methods refuse this option. */
+  topic?: string;
   /** Attributes whose strings or numbers are timestamps. An attribute that holds a `Date` is added automatically. */
   times?: readonly string[];
 }
@@ -174,7 +176,7 @@ export class Publisher {
     this.#requests = new Semaphore(() => Math.min(MAX_CONCURRENT_REQUESTS, Math.max(1, transport.freeConnections + 1)));
   }
 
-  async publish(event: object, options: PublishOptions & { topic?: string }): Promise<Receipt> {
+  async publish(event: object, options: PublishOptions): Promise<Receipt> {
     checkOptions(options, [...DELIVERY_OPTIONS, "times", "topic"]);
     const { text, times } = stringifyEvent(event);
     const { topic, ...others } = options;
