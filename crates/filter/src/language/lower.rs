@@ -25,7 +25,7 @@ struct Work<'a> {
     alternatives: Alternatives,
 }
 
-/// What an AND does with the alternatives in its operands.
+/// The treatment of the alternatives in the operands of an AND.
 #[derive(Clone, Copy)]
 enum Alternatives {
     Multiply,

@@ -44,7 +44,7 @@ struct Stored {
     users: u32,
 }
 
-/// What is known about the strings of the current event.
+/// The results for the strings of the current event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TextScratch {
     /// The texts that have been read, one after the other, and the place of each by its number.
@@ -79,7 +79,7 @@ impl TextScratch {
     }
 }
 
-/// What a search would cost as a key.
+/// The cost of a search as a key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rating {
     /// The number of searches that have its most popular literal.

@@ -20,7 +20,7 @@ pub(super) struct Subject {
     measure: Measure,
 }
 
-/// What a core has done with an event.
+/// The outcome of one event at a core.
 #[derive(Default)]
 pub(super) struct Outcome {
     /// The numbers of the filters for which it was delivered.

@@ -35,7 +35,7 @@ pub struct Options {
     /// Number of events
     #[arg(long, default_value_t = 200, value_parser = count(1..))]
     events: usize,
-    /// What to measure, separated by commas
+    /// Measures to take, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "work,index,subscriptions,set,remote")]
     measures: Vec<Measure>,
     /// Draw shapes whose selective test has no equality, list or literal
