@@ -48,6 +48,19 @@ fn long_lists_for_arrays_have_keys() {
 }
 
 #[test]
+fn a_long_list_is_a_better_key_than_a_value_that_all_filters_share() {
+    for (test, item) in [
+        ("ANY(s IN a WHERE s.id IN (…) AND s.qty = 3)", "#"),
+        ("t CONTAINS WORD (…) AND t CONTAINS WORD 'discount'", "'item#'"),
+    ] {
+        let list = |number: usize| joined(100, ", ", |it| item.replace('#', &(10_000 + 100 * number + it).to_string()));
+        let json = r#"{"a":[{"id":10007,"qty":3}],"t":"A discount on item10007"}"#;
+        let [few, many] = [20, 200].map(|count| work_for(count, |number| test.replace('…', &list(number)), json));
+        assert!(many < 2 * few, "{few} and {many} for {test}");
+    }
+}
+
+#[test]
 fn computed_values_have_keys_on_any_number_of_attributes() {
     for test in ["@ ILIKE 'v#'", "LOWER(@) IN ('v#', 'w#')", "UPPER(@) = 'V#'", "b AND UPPER(@) PREFIX 'V#'"] {
         let filter = |it: usize| test.replace('@', &format!("a{}", it % 24)).replace('#', &it.to_string());

@@ -73,20 +73,24 @@ pub(super) fn holds(program: &[Node], start: usize, found: &Found) -> bool {
     }
 }
 
-/// Appends the cheapest literals of which one occurs if a subtree holds. Returns their cost, which is `u64::MAX` if
+/// Appends the cheapest literals of which one occurs if a subtree holds. Returns their cost, which is infinite if
 /// there are no such literals.
-pub(super) fn choose_keys(program: &[Node], start: usize, cost_of: &dyn Fn(u32) -> u64, keys: &mut Vec<u32>) -> u64 {
+///
+/// The cost is a sum of squares. With a plain sum, 500 rare literals would cost as much as one that 500 searches share,
+/// and an event with that one would evaluate all of those searches.
+pub(super) fn choose_keys(program: &[Node], start: usize, cost_of: &dyn Fn(u32) -> u64, keys: &mut Vec<u32>) -> f64 {
     let parts = siblings(program, start + 1, end(program, start));
     match program[start] {
         Node::Literal(number) => {
             keys.push(number);
-            cost_of(number)
+            let cost = cost_of(number) as f64;
+            cost * cost
         }
-        Node::Not { .. } => u64::MAX,
-        Node::Any { .. } => parts.map(|part| choose_keys(program, part, cost_of, keys)).fold(0, u64::saturating_add),
+        Node::Not { .. } => f64::INFINITY,
+        Node::Any { .. } => parts.map(|part| choose_keys(program, part, cost_of, keys)).sum(),
         Node::All { .. } => {
             let first = keys.len();
-            parts.fold(u64::MAX, |least, part| {
+            parts.fold(f64::INFINITY, |least, part| {
                 let middle = keys.len();
                 let cost = choose_keys(program, part, cost_of, keys);
                 keys.drain(if cost < least { first..middle } else { middle..keys.len() });
