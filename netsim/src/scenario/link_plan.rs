@@ -152,6 +152,14 @@ mod tests {
     }
 
     #[test]
+    fn the_step_slow_takes_a_rate_as_a_link_does() {
+        for (written, expected) in [(r#""1 Mbit/s""#, Some(125_000)), ("125000", Some(125_000)), ("null", None)] {
+            let step = serde_json::from_str(&format!(r#"{{"do":"slow","link":["a","b"],"bandwidth":{written}}}"#));
+            assert!(matches!(step, Ok(crate::Step::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
+        }
+    }
+
+    #[test]
     fn a_link_has_three_forms_and_no_fourth() {
         assert_eq!(links(r#"["a", "b"], ["a", "c", 4100]"#).as_deref(), Ok("[(None, None), (Some(4100), None)]"));
         let table = r#"{ ends = ["a", "b"], delay_us = 4.1e3, bandwidth = 1e8 }"#;

@@ -249,7 +249,9 @@ pub enum Step {
         /// The extra delay per event, in microseconds.
         #[serde(default, skip_serializing_if = "crate::is_default")]
         events_us: u64,
-        /// Bytes per second, for events and for control messages each. Default: the link's bandwidth.
+        /// Bytes per second or a string such as `"1 Mbit/s"`, for events and for control messages each. Default: the
+        /// link's bandwidth.
+        #[serde(default, deserialize_with = "super::units::rate")]
         bandwidth: Option<u64>,
     },
     /// Block a link for a while without closing it.

@@ -59,7 +59,8 @@ pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
 
 /// Reads bytes per second, or a string with a unit.
 pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    match Written::deserialize(deserializer)? {
+    let Some(written) = Option::deserialize(deserializer)? else { return Ok(None) };
+    match written {
         Written::Number(number) => round_non_negative(number),
         Written::Text(text) => match parse_rate(&text) {
             Some(rate) => Ok(Some(rate)),

@@ -111,7 +111,7 @@ impl Description {
             let (delay, [there, back]) = (format!("{:.1} ms", it.delay_us as f64 / 1e3), it.wire_bytes);
             [it.ends.join(" - "), delay, it.state[0].into(), it.state[1].into(), there.to_string(), back.to_string()]
         });
-        let head = ["link", "delay", "forward", "reverse", "bytes forward", "bytes reverse"];
+        let head = ["link", "normal delay", "forward", "reverse", "bytes forward", "bytes reverse"];
         format!("{}\n{}", self.broker_table(), table(head, rows))
     }
 
