@@ -111,7 +111,8 @@ function memoryOwners({ memory }) {
 function showResources(resources, now) {
   byId("resources").hidden = !resources;
   if (!resources) return;
-  const { cpu_time_us: cpuTime, memory_bytes: memory, disk } = resources;
+  const { cpu_time_us: cpuTime, disk } = resources;
+  const memory = resources.memory?.own_bytes ?? resources.memory_bytes;
   resourceCards.cpu.show(cpuTime == null ? null : perSecond("cpu", cpuTime, now) / 10_000, "100 % is one core");
   const limit = resources.memory?.limit_bytes ?? resources.memory?.container_limit_bytes;
   const resident = limit ? `resident, of ${byteSize(limit).join(" ")}` : "resident";

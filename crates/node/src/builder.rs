@@ -548,6 +548,14 @@ mod tests {
         let memory = report.resources.unwrap().memory.unwrap();
         assert_eq!([memory.limit_bytes, memory.container_limit_bytes], [Some(10_000_000_000); 2]);
         assert_eq!(memory.stored_limit_bytes, Some(2_000_000_000));
+        assert_eq!(memory.own_bytes, None);
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn a_small_limit_adds_the_own_memory_to_the_status() {
+        let report = start(Some(MemoryLimit::Bytes(32 << 20))).await.unwrap().status_report().await.unwrap();
+        assert!(report.resources.unwrap().memory.unwrap().own_bytes > Some(0));
     }
 
     #[cfg(target_os = "linux")]

@@ -28,6 +28,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_PERCENT: u64 = 90;
 /// The number of clients that are visited before other work gets a turn.
 const CLIENTS_PER_PAGE: usize = 256;
+/// The fields of `/proc/self/status` for the resident memory without mapped files, such as the program's code.
+const OWN_MEMORY: &[&str] = &["RssAnon:", "RssShmem:"];
 
 /// The node's account, and the shares of its limit.
 #[derive(Default)]
@@ -57,8 +59,7 @@ impl Memory {
     /// Measures the process until the node stops. Only a node with a limit needs that.
     pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
         let (mut next_sweep, mut steady_samples) = (Instant::now(), 0);
-        let fields: &[_] =
-            if self.shares.is_none_or(|it| it.counts_code()) { &["VmRSS:"] } else { &["RssAnon:", "RssShmem:"] };
+        let fields: &[_] = if self.shares.is_none_or(|it| it.counts_code()) { &["VmRSS:"] } else { OWN_MEMORY };
         while let Some(resident) = process_memory(fields) {
             let was_short = self.account.is_short();
             let is_steady = resident <= self.account.resident() && !was_short;
@@ -89,6 +90,7 @@ impl Memory {
         let mut usage = MemoryUsage::default();
         (usage.limit_bytes, usage.container_limit_bytes) = (self.account.limit(), cgroup::limit());
         usage.stored_limit_bytes = self.shares.map(|shares| shares.stored as u64);
+        usage.own_bytes = self.shares.filter(|it| !it.counts_code()).and_then(|_| process_memory(OWN_MEMORY));
         usage.input_bytes = self.account.input_bytes() as u64;
         usage.connection_bytes = self.account.buffered_bytes() as u64;
         (usage.client_queue_bytes, usage.link_queue_bytes) = (client_queues as u64, link_queues as u64);

@@ -20,14 +20,15 @@ pub(crate) fn resource_usage(now: &Resources, earlier: Option<(&Resources, f64)>
     values.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
 }
 
-/// Describes the resident memory, its limit, and the owners that hold at least 1 MiB, beginning with the largest.
+/// Describes the memory that counts towards the limit, the limit, and the owners that hold at least 1 MiB, beginning
+/// with the largest.
 fn memory(resident: u64, usage: Option<MemoryUsage>) -> String {
     let usage = usage.unwrap_or_default();
     let limit = usage.limit_bytes.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
     let mut owners: Vec<_> = usage.owners().filter(|(_, bytes)| *bytes >= 1 << 20).collect();
     owners.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let owners = owners.iter().map(|(owner, bytes)| format!(", {} {}", owner.replace('_', " "), size(*bytes)));
-    format!("{}{limit}{}", size(resident), owners.collect::<String>())
+    format!("{}{limit}{}", size(usage.own_bytes.unwrap_or(resident)), owners.collect::<String>())
 }
 
 /// Formats a number of bytes in a binary unit: 1.5 GiB.
@@ -43,6 +44,13 @@ fn size(bytes: u64) -> String {
 mod tests {
     use super::*;
     use enroute_client::DiskUsage;
+
+    #[test]
+    fn a_limit_that_leaves_out_the_code_is_compared_with_the_own_memory() {
+        let mut usage = MemoryUsage::default();
+        (usage.limit_bytes, usage.own_bytes) = (Some(32 << 20), Some(7 << 20));
+        assert_eq!(memory(36 << 20, Some(usage)), "7.0 MiB of 32.0 MiB");
+    }
 
     #[test]
     fn only_measured_resources_are_shown() {
