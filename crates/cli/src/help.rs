@@ -13,6 +13,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 const OTHER: &str = "Other commands";
 
+const MANUAL: &str =
+    "The manual begins at docs/README.md in the repository. `enroute help COMMAND` explains a command.";
 const EXAMPLES: &str = r#"  enroute run                            # Start a broker on this machine
   enroute sub 'temp > 30'                # In a second terminal, print matching events
   echo '{"temp":31.5}' | enroute pub     # In a third, publish one"#;
@@ -34,7 +36,7 @@ pub(crate) fn grouped(program: Command) -> Command {
         }
     }
     template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    program.help_template(template).after_help(format!("{header}Examples:{header:#}\n{EXAMPLES}"))
+    program.help_template(template).after_help(format!("{MANUAL}\n\n{header}Examples:{header:#}\n{EXAMPLES}"))
 }
 
 fn describe(command: &Command) -> String {

@@ -66,7 +66,7 @@ pub(crate) struct Options {
     /// Store the identity, durable events and durable subscriptions in this directory, creating it if needed
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Accept broker links only from this peer id and from the configured peers or parents; repeatable
+    /// Accept broker links only from this peer id and from the configured peers or hubs; repeatable
     #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id)]
     allow: Vec<PeerId>,
     /// Join a closed network with this output of `enroute invite`. It is stored in the data directory, so later

@@ -45,7 +45,7 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
         None => {
             let reachable = broker.brokers.iter().filter(|other| other.reachable).count() as u64;
             let links = counted(broker.links.len() as u64, "link", "links");
-            lines.add("network", format!("{}, {links}", counted(reachable, "core broker", "core brokers")));
+            lines.add("network", format!("{}, {links} from here", counted(reachable, "core broker", "core brokers")));
         }
     }
     if let Some(own) = report.extension.iter().flat_map(|extension| &extension.regions).find(|region| region.is_own) {
