@@ -96,6 +96,7 @@ fn allow_list_refusal_is_visible_at_both_ends() {
 }
 
 /// The regions in a broker's status, each with its numbers of brokers and of standby links.
+#[cfg(unix)]
 fn regions(broker: &Broker) -> Vec<(String, usize, u64)> {
     let row = |it: &Value| {
         Some((it["name"].as_str()?.into(), it["brokers"].as_array()?.len(), it["standby_links"].as_u64()?))
@@ -103,6 +104,7 @@ fn regions(broker: &Broker) -> Vec<(String, usize, u64)> {
     broker.status()["extension"]["regions"].as_array().into_iter().flatten().filter_map(row).collect()
 }
 
+#[cfg(unix)]
 #[test]
 fn two_regions_get_a_standby_and_a_broker_leaves_without_a_loss() {
     let first = Broker::start(&["--region", "eu"]);
