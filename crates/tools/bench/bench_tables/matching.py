@@ -47,7 +47,12 @@ def shapes(run: Runner) -> list[str]:
 
 @table()
 def cliffs(run: Runner) -> list[str]:
-    return run.printed_table("cliffs --seed 20270103 --worst 3 " + run.size("--events 100", "--shapes 1 --filters 100"))
+    def search(shapes: int, measures: str) -> list[str]:
+        size = run.size(f"--shapes {shapes} --events 100", "--shapes 1 --filters 100")
+        return run.printed_table(f"cliffs --seed 20270104 --worst 3 {size} --measures {measures}")
+
+    # Announcing the filters to another broker takes several seconds for each shape.
+    return [*search(200, "work,index,subscriptions,set"), "", *search(40, "remote")]
 
 
 @table("enroute-bench-peers")
