@@ -1,6 +1,8 @@
 //! Broker processes that form a mesh from the address of one member.
 
-use crate::support::{Broker, TempDir, lines, run, until};
+#[cfg(unix)]
+use crate::support::lines;
+use crate::support::{Broker, TempDir, run, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
