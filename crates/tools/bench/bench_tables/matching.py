@@ -47,12 +47,9 @@ def shapes(run: Runner) -> list[str]:
 
 @table()
 def cliffs(run: Runner) -> list[str]:
-    def search(shapes: int, measures: str) -> list[str]:
-        size = run.size(f"--shapes {shapes} --events 100", "--shapes 1 --filters 100")
-        return run.printed_table(f"cliffs --seed 20270104 --worst 3 {size} --measures {measures}")
-
-    # Announcing the filters to another broker takes several seconds for each shape.
-    return [*search(200, "work,index,subscriptions,set"), "", *search(40, "remote")]
+    # A shape takes about seven seconds on a slow machine, so the default of 200 would exceed the time limit.
+    size = run.size("--shapes 50 --events 100", "--shapes 1 --filters 100")
+    return run.printed_table(f"cliffs --seed 20270104 --worst 3 {size}")
 
 
 @table("enroute-bench-peers")
