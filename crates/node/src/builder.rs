@@ -548,7 +548,7 @@ mod tests {
         let memory = report.resources.unwrap().memory.unwrap();
         assert_eq!([memory.limit_bytes, memory.container_limit_bytes], [Some(10_000_000_000); 2]);
         assert_eq!(memory.stored_limit_bytes, Some(2_000_000_000));
-        assert_eq!(memory.own_bytes, None);
+        assert_eq!(serde_json::to_value(memory).unwrap().get("own_bytes"), Some(&serde_json::Value::Null));
     }
 
     #[tokio::test]

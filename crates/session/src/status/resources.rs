@@ -56,11 +56,10 @@ pub struct MemoryUsage {
     pub durable_cache_bytes: u64,
     /// The rows, readers and indexes of the tables in the broker's process, including those of HTTP queries.
     pub live_query_bytes: u64,
-    /// The resident memory without the program's code, if `memory_limit` applies only to that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub own_bytes: Option<u64>,
     /// The idempotency keys that the broker remembers.
     pub idempotency_key_bytes: u64,
+    /// The resident memory without the program's code, if `memory_limit` applies only to that.
+    pub own_bytes: Option<u64>,
 }
 
 impl MemoryUsage {
