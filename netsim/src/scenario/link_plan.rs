@@ -153,7 +153,12 @@ mod tests {
 
     #[test]
     fn the_step_slow_takes_a_rate_as_a_link_does() {
-        for (written, expected) in [(r#""1 Mbit/s""#, Some(125_000)), ("125000", Some(125_000)), ("null", None)] {
+        for (written, expected) in [
+            (r#""1 Mbit/s""#, Some(125_000)),
+            ("125000", Some(125_000)),
+            ("18446744073709551615", Some(u64::MAX)),
+            ("null", None),
+        ] {
             let step = serde_json::from_str(&format!(r#"{{"do":"slow","link":["a","b"],"bandwidth":{written}}}"#));
             assert!(matches!(step, Ok(crate::Step::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
         }

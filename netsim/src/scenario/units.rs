@@ -6,6 +6,7 @@ use std::fmt;
 
 /// A number or a string in a file.
 enum Written {
+    Unsigned(u64),
     Number(f64),
     Text(String),
 }
@@ -21,11 +22,11 @@ impl<'de> Deserialize<'de> for Written {
             }
 
             fn visit_i64<E: Error>(self, number: i64) -> Result<Written, E> {
-                Ok(Written::Number(number as f64))
+                Ok(u64::try_from(number).map_or(Written::Number(number as f64), Written::Unsigned))
             }
 
             fn visit_u64<E: Error>(self, number: u64) -> Result<Written, E> {
-                Ok(Written::Number(number as f64))
+                Ok(Written::Unsigned(number))
             }
 
             fn visit_f64<E: Error>(self, number: f64) -> Result<Written, E> {
@@ -52,6 +53,7 @@ pub(crate) fn round_non_negative<E: Error>(number: f64) -> Result<Option<u64>, E
 /// Reads an integer, which may be written as `4.1e3`.
 pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match Written::deserialize(deserializer)? {
+        Written::Unsigned(number) => round_non_negative(number as f64),
         Written::Number(number) => round_non_negative(number),
         Written::Text(text) => Err(D::Error::invalid_type(Unexpected::Str(&text), &"a number")),
     }
@@ -61,6 +63,7 @@ pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
 pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let Some(written) = Option::deserialize(deserializer)? else { return Ok(None) };
     match written {
+        Written::Unsigned(rate) => Ok(Some(rate)),
         Written::Number(number) => round_non_negative(number),
         Written::Text(text) => match parse_rate(&text) {
             Some(rate) => Ok(Some(rate)),
