@@ -47,7 +47,7 @@ def shapes(run: Runner) -> list[str]:
 
 @table()
 def cliffs(run: Runner) -> list[str]:
-    # A shape takes about seven seconds on a slow machine, so the default of 200 would exceed the time limit.
+    # A shape takes about seven seconds on a slow machine, so the default of 200 would take over 20 minutes.
     size = run.size("--shapes 50 --events 100", "--shapes 1 --filters 100")
     return run.printed_table(f"cliffs --seed 20270104 --worst 3 {size}")
 
