@@ -12,7 +12,7 @@ pub(crate) enum Release {
     V0_1_1,
     /// Signals, relays, stored sessions and retained messages.
     V0_1_2,
-    /// Stated capabilities and the current log format, as in 0.1.3, 0.1.4 and this release.
+    /// Stated capabilities and the current log format, as in all releases since 0.1.3.
     Current,
 }
 
