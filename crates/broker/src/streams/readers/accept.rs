@@ -122,10 +122,14 @@ impl Readers {
         let is_other_run =
             !is_same_run(prompt, cursor.prompt) && (proxy == origin.0 || cursor.proxy.is_none_or(|it| it == proxy));
         let is_lower = prompt.incarnation < cursor.prompt.incarnation || prompt < cursor.prompt && is_other_run;
+        let listed = journal.roster_record(origin.0).map(|record| &record.entry);
         if is_lower && present.is_none_or(|it| it == prompt.incarnation) {
-            // No link state confirms the incarnation of a leaf broker.
+            // No link state confirms the incarnation of a leaf broker, and a hub of an earlier release lists none.
             let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
-            cursor.note_lower_prompt(prompt, net.cx.now, timeout);
+            let has_persisted = cursor.note_lower_prompt(prompt, net.cx.now) >= timeout;
+            if has_persisted || listed.is_some_and(|entry| cursor.is_reset_listed(entry, proxy, prompt)) {
+                cursor.forget_prompt();
+            }
         }
         if prompt <= cursor.prompt {
             let ended = Position::start_of(cursor.prompt.incarnation);
@@ -140,6 +144,8 @@ impl Readers {
             return Prompted::Already;
         }
         let known = std::mem::replace(&mut cursor.prompt, prompt);
+        cursor.lower_prompt = None;
+        cursor.roster_revision = listed.map(|entry| entry.revision).unwrap_or_default();
         cursor.resync();
         if cursor.trail.is_empty() && origin.1 == Stream::Durable && (has_lineage || cursor.offset.is_set()) {
             cursor.trail = journal.positions(&net.cx).lineage.trails.get(&origin.0).cloned().unwrap_or_default();

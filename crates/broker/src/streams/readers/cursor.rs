@@ -5,7 +5,7 @@
 
 use super::interruptions::{Interruption, Interruptions};
 use crate::common::Backoff;
-use crate::envelope::{PositionKind, Trail, is_same_run};
+use crate::envelope::{PositionKind, Revision, RosterEntry, RosterState, Trail, is_same_run};
 use crate::interest::Network;
 use crate::streams::fetch::Fetch;
 use crate::streams::signals::Margin;
@@ -49,6 +49,8 @@ pub(crate) struct Cursor {
     pub(super) downtime: Downtime,
     pub(super) leaf_delay: LeafDelay,
     pub(super) lower_prompt: Option<LowerPrompt>,
+    /// The revision of the source's entry in the roster when `prompt` arrived.
+    pub(super) roster_revision: Revision,
     pub(super) completion: Completion,
     pub(super) start: Start,
     pub(super) presence: Presence,
@@ -183,16 +185,30 @@ impl Cursor {
         self.prompt
     }
 
-    /// Forgets the known prompt if a lower one has kept arriving for `timeout`. Such a prompt is not a
-    /// delayed message: the source has lost its data directory's state and started with an earlier clock.
-    pub(super) fn note_lower_prompt(&mut self, prompt: Position, now: Time, timeout: Duration) {
-        match self.lower_prompt.filter(|known| known.prompt == prompt) {
-            Some(known) if now.since(known.first_seen_at) >= timeout => {
-                (self.prompt, self.verified_in) = Default::default()
-            }
-            Some(_) => {}
-            None => self.lower_prompt = Some(LowerPrompt { prompt, first_seen_at: now }),
-        }
+    /// Whether the roster shows that a lower prompt is no delayed message: the leaf has connected to that proxy with
+    /// that incarnation, after it has had all that have prompted this broker.
+    pub(super) fn is_reset_listed(&self, entry: &RosterEntry, proxy: BrokerId, prompt: Position) -> bool {
+        let is_current = entry.is_leaf()
+            && entry.state == RosterState::Connected
+            && entry.hub == proxy
+            && entry.incarnation == prompt.incarnation;
+        let is_newer = entry.revision > self.roster_revision && entry.revision.incarnation >= self.prompted_in;
+        // The roster may not know yet of the incarnation that has ended a reliable stream without a prompt.
+        let has_other_prompt = self.prompt.is_entry() || prompt.incarnation < self.prompted_in;
+        is_current && is_newer && has_other_prompt
+    }
+
+    /// Notes a lower prompt, and returns the time for which such prompts have kept arriving in ascending order.
+    pub(super) fn note_lower_prompt(&mut self, prompt: Position, now: Time) -> Duration {
+        let first_seen_at = self.lower_prompt.filter(|known| known.prompt <= prompt).map_or(now, |it| it.first_seen_at);
+        self.lower_prompt = Some(LowerPrompt { prompt, first_seen_at });
+        now.since(first_seen_at)
+    }
+
+    /// Forgets the known prompt, because the source has lost its data directory's state and started with an earlier clock.
+    pub(super) fn forget_prompt(&mut self) {
+        self.prompt = Position::default();
+        self.verified_in = 0;
     }
 
     pub(crate) fn has_caught_up(&self) -> bool {
