@@ -52,6 +52,8 @@ pub(crate) enum Capability {
     Inquiries = 19,
     /// New events that list a predecessor for each of their readers.
     ListedPredecessors = 20,
+    /// The question of how far a leaf's durable events are stored, and its answer.
+    StoredPositions = 21,
 }
 
 /// A set of capabilities.

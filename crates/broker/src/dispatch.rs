@@ -180,7 +180,7 @@ impl Broker {
             | Timer::RecordContacts
             | Timer::SendRoster(..)
             | Timer::ReportBacklog
-            | Timer::ConfirmBacklog
+            | Timer::AskStored
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
             | Timer::StandIn

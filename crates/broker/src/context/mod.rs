@@ -137,6 +137,7 @@ impl Context {
                 .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)
                 .with(Capability::ListedPredecessors)
+                .with(Capability::StoredPositions)
         } else {
             own
         }

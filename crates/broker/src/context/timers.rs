@@ -87,8 +87,8 @@ pub(crate) enum Timer {
     SendRoster(BrokerId),
     /// This leaf reports its backlog to its hub.
     ReportBacklog,
-    /// This leaf checks whether its readers have finished fetching.
-    ConfirmBacklog,
+    /// This leaf asks again how far its durable events are stored.
+    AskStored,
     /// A hub that follows the archive is asked for its position.
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.
@@ -192,6 +192,13 @@ impl<T: Copy + Ord> Timers<T> {
             self.set(timer, Some(at));
         }
         starts
+    }
+
+    /// Starts or reschedules a timer, unless it expires earlier already.
+    pub(crate) fn hasten(&mut self, timer: T, at: Time) {
+        if self.by_timer.get(&timer).is_none_or(|scheduled| at < *scheduled) {
+            self.set(timer, Some(at));
+        }
     }
 
     pub(crate) fn is_running(&self, timer: T) -> bool {

@@ -21,6 +21,7 @@ mod roster;
 mod run_scope;
 pub(crate) mod session;
 mod signal;
+mod stored;
 mod stream;
 mod test_marks;
 mod trail;
@@ -48,9 +49,10 @@ pub use retained::without_retained;
 pub(crate) use retained::{
     ChangeCursor, Forgotten, HorizonSummary, Lacking, MapSummary, Occasion, Offer, RetainedMessage,
 };
-pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
+pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Inquiry, Missed, Recheck, Reported, Request, Signal};
+pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
     StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,

@@ -7,6 +7,14 @@ use crate::{BrokerId, Position};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The most characters of a name.
+const MAX_NAME_CHARS: usize = 256;
+
+/// Limits a name, and removes the characters that could control a terminal.
+pub(crate) fn printable(name: &str) -> String {
+    name.chars().filter(|it| !it.is_control()).take(MAX_NAME_CHARS).collect()
+}
+
 /// A broker's last message before a clean stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Goodbye {

@@ -20,13 +20,15 @@
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
+//! | ask stored | offer, target, 1 if the leaf refuses |
+//! | stored | offer, position, 1 if a broker is awaited; then that broker, 1 if it is absent, and its name |
 //! | roster | none; a [`RosterMessage`] follows |
 //! | archive | none; an [`ArchiveMessage`] follows |
 
 use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
-use super::{ArchiveMessage, content};
+use super::{ArchiveMessage, AskStored, Stored, content};
 use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventId, Gap, Position};
@@ -214,6 +216,8 @@ pub(crate) enum Signal {
     },
     Witness(Witness),
     Verdict(Verdict),
+    AskStored(AskStored),
+    Stored(Box<Stored>),
     Roster(Box<RosterMessage>),
     Archive(Box<ArchiveMessage>),
 }
@@ -246,6 +250,8 @@ impl Signal {
             Signal::Capabilities { hop, capabilities } => (ECHO, smallvec![NO_PROBE, hop.0, capabilities.bits()]),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
+            Signal::AskStored(question) => (ASK_STORED, question.numbers().collect()),
+            Signal::Stored(answer) => (STORED, answer.numbers().collect()),
             Signal::Archive(_) => (ARCHIVE, SmallVec::new()),
             Signal::Roster(_) => (ROSTER, SmallVec::new()),
             Signal::Standby(number) => (STANDBY, smallvec![number.unwrap_or(UNASKED)]),
@@ -283,6 +289,8 @@ impl Signal {
             },
             WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
+            ASK_STORED => Signal::AskStored(AskStored::read(&mut numbers)?),
+            STORED => Signal::Stored(Box::new(Stored::read(numbers)?)),
             ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
             ARCHIVE => Signal::Archive(content::decode(&numbers.rest)?),
             STANDBY => Signal::Standby(Some(numbers.number()?).filter(|number| *number != UNASKED)),

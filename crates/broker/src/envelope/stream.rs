@@ -493,6 +493,7 @@ impl StreamMessage {
                 let (kind, numbers) = signal.numbers();
                 let rest = match signal {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
+                    Signal::Stored(answer) => answer.rest(),
                     Signal::Roster(message) => message.to_bytes(),
                     Signal::Archive(message) => content::encode(message),
                     Signal::Recheck(request) => FeedStart::write_all(&request.starts),

@@ -77,6 +77,13 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Audited(a, None),
         Signal::Standby(Some(3)),
         Signal::Standby(None),
+        Signal::AskStored(crate::envelope::AskStored { offer: a, target: c, refuses: true }),
+        Signal::Stored(Box::new(crate::envelope::Stored { offer: a, position: Some(b), awaited: None })),
+        Signal::Stored(Box::new(crate::envelope::Stored {
+            offer: a,
+            position: None,
+            awaited: Some(crate::envelope::Awaited { broker: BrokerId(1), name: "köln".into(), is_absent: true }),
+        })),
         Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
         Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),

@@ -153,7 +153,7 @@ impl Streams {
         if self.leaf_streams.unaudited_since(net).is_none() {
             self.retrieval.join_path(net);
         }
-        self.sources.on_path_lost(&net.cx);
+        self.sources.on_path_lost(&mut self.journal, &mut net.cx);
         self.leaf_streams.on_path_lost(net);
         self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }

@@ -28,7 +28,7 @@ impl Streams {
 
     /// Offers the streams and requests the feed and the relays on a new path to the core.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
-        self.sources.forget_path(&mut self.pacer, &net.cx);
+        self.sources.forget_path(&mut self.pacer, &mut self.journal, &mut net.cx);
         self.leaf_streams.drop_feed_requests(net);
         self.leaf_streams.inquiries = Default::default();
         self.journal.forget_bounds_from_parent();

@@ -73,10 +73,10 @@ impl Streams {
         self.journal.record_sources(&mut net.cx);
         self.journal.record_roster(&mut net.cx);
         self.journal.expire_keys(&mut net.cx);
-        if net.cx.config.leaf {
-            self.sources.review_upload(is_full, &mut self.pacer, &mut self.journal, net);
-        }
         if is_full {
+            if net.cx.config.leaf {
+                self.sources.on_leaf_checkpoint(&mut self.pacer, &mut self.journal, net);
+            }
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);
             // Retention must not overtake the bookmark of an idle reader.
@@ -96,6 +96,7 @@ impl Streams {
                 OnCommit::Verdict(to, verdict) => {
                     send_verdict(to, net.cx.own_stream(Stream::Durable), *verdict, &mut self.pacer, net)
                 }
+                OnCommit::StoredAnswer(answer) => self.send_stored_answer(*answer, net),
                 OnCommit::Milestone(loss) => {
                     if loss.is_some() {
                         // The lost branch may have had the first events of the stream.

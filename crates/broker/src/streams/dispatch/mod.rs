@@ -12,6 +12,7 @@ mod recovery;
 mod stand_in;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use super::auditor::Auditor;
 use super::base::{Base, Fetcher, base};
@@ -140,7 +141,7 @@ impl Streams {
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
-            Timer::ConfirmBacklog => self.sources.confirm_backlog(&mut self.pacer, net),
+            Timer::AskStored => self.sources.on_question_due(&mut self.pacer, &mut self.journal, net),
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
@@ -286,7 +287,7 @@ impl Streams {
                     self.sources.release((from, stream), outlets!(self), net);
                 }
                 if is_leaf && stream == Stream::Durable {
-                    self.sources.on_durable_echo(number, &mut self.pacer, &mut self.journal, net);
+                    self.sources.on_durable_echo(number, &mut self.journal, net);
                 }
                 if is_leaf {
                     self.publish_queued(local, net);
@@ -345,6 +346,7 @@ impl Streams {
                 on_statement_from_core(from, capabilities, net);
                 self.leaf_streams.on_path_statement(net);
                 say_hello(&mut self.pacer, &self.journal, net);
+                self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
                 self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
             }
             Signal::Capabilities { capabilities, .. } => {
@@ -369,6 +371,8 @@ impl Streams {
                 send_verdict(verdict.reader, theirs, verdict, &mut self.pacer, net)
             }
             Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),
+            Signal::AskStored(question) => self.on_ask_stored(from, theirs, question, net),
+            Signal::Stored(answer) => self.on_stored_answer(from, requested, *answer, net),
             Signal::Archive(_)
             | Signal::Hold(_)
             | Signal::Standby(_)

@@ -20,7 +20,7 @@ use crate::output::Output;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Entry, Eviction, Journal};
-use crate::streams::sources::Sources;
+use crate::streams::sources::{Holdup, Sources};
 use crate::subscribers::ANY_TIME;
 use crate::{Position, Problem, Refusal, RejectionKind, RetentionPolicy, Time};
 use enroute_filter::Event;
@@ -55,8 +55,10 @@ pub(super) struct Retention {
     /// Whether the log exceeds its size limit and nothing may be deleted.
     is_full: bool,
     last_eviction: Option<LastEviction>,
-    /// The last time at which a leaf broker deleted events that it may not have sent.
-    last_unsent_eviction: Option<Time>,
+    /// At a leaf broker: why the events of the segment that is due are not known to be stored elsewhere.
+    holdup: Option<Holdup>,
+    /// The last time at which it deleted such events, and the reason then.
+    last_unsent_eviction: Option<(Time, Holdup)>,
     copier: Copier,
     /// See [`full_sets`].
     full_sets: BTreeSet<Arc<str>>,
@@ -113,15 +115,25 @@ impl Retention {
         blockers.iter().any(|blocker| sets.contains(&blocker.name)).then_some(*upto)
     }
 
-    /// The cause of a full log, for a message.
-    fn describe_blocker(&self) -> String {
-        match self.kept.as_ref().and_then(|kept| kept.blockers.first()) {
-            Some(Blocker { name, .. }) => {
+    /// Notes what a leaf waits for before it may delete the segment that ends at `upto`.
+    pub(super) fn note_holdup(&mut self, upto: Position, lower: &Lower, net: &Network) {
+        self.holdup = lower.sources.lacks_upload(upto, lower.journal, &net.cx).then(|| lower.sources.holdup(net));
+    }
+
+    /// The cause of a full log and its remedy, for a message.
+    fn describe_blocker(&self) -> Holdup {
+        let cause = match (self.kept.as_ref().and_then(|kept| kept.blockers.first()), &self.holdup) {
+            (Some(Blocker { name, .. }), _) => {
                 format!("the durable subscription '{name}' has not acknowledged its oldest events")
             }
-            None => {
+            (None, Some(holdup)) => return holdup.clone(),
+            (None, None) => {
                 "an MQTT session or another broker, which may be down, has not received its oldest events".to_owned()
             }
+        };
+        Holdup {
+            cause,
+            remedy: "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
         }
     }
 
@@ -132,8 +144,8 @@ impl Retention {
         }
         cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
-            "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when they are consumed",
-            self.describe_blocker()
+            "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when it has room",
+            self.describe_blocker().cause
         )))
     }
 
@@ -279,7 +291,7 @@ impl Retention {
             && lower.journal.ledger().publishes
             && lower.sources.has_reader_before(upto, lower.journal, net)
         {
-            self.last_unsent_eviction = Some(net.cx.now);
+            self.last_unsent_eviction = Some((net.cx.now, lower.sources.holdup(net)));
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
         }
         sessions.evict_queued(upto, lower.journal, &mut net.cx);
@@ -298,7 +310,7 @@ impl Retention {
         let was_full = std::mem::replace(&mut self.is_full, is_full);
         journal.set_blocked(self.holds_back_sources());
         if is_full && !was_full {
-            let blocker = self.describe_blocker();
+            let blocker = self.describe_blocker().cause;
             cx.out.push(Output::Warning(format!("the log is full and refuses durable events: {blocker}")));
         }
     }
@@ -313,20 +325,18 @@ impl Retention {
             )
         });
         let full = self.is_full.then(|| {
-            Problem::new(
-                "log_full",
-                format!("the log is full and refuses durable events: {}", self.describe_blocker()),
-                "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
-            )
+            let Holdup { cause, remedy } = self.describe_blocker();
+            Problem::new("log_full", format!("the log is full and refuses durable events: {cause}"), remedy)
         });
         let full = full.or_else(|| {
             let remedy = "add workers, purge the set, or raise retention_size";
             Some(Problem::new("log_full", describe_full_set(self.full_sets.first()?), remedy))
         });
-        let unsent = self.last_unsent_eviction.filter(|at| cx.now < *at + EVICTION_ALERT_TIME).map(|_| {
-            let remedy =
-                "restore the uplink, raise retention_size or retention_age, or set retention_policy = \"refuse\"";
-            Problem::new("events_evicted", UNSENT_EVICTION, remedy)
+        let unsent = self.last_unsent_eviction.as_ref().filter(|(at, _)| cx.now < *at + EVICTION_ALERT_TIME);
+        let unsent = unsent.map(|(_, Holdup { cause, remedy })| {
+            let prevention = "raise retention_size or retention_age, or set retention_policy = \"refuse\"";
+            let cause = format!("{UNSENT_EVICTION}; at that time, {cause}");
+            Problem::new("events_evicted", cause, format!("{remedy}; to keep events for longer, {prevention}"))
         });
         evicted.into_iter().chain(unsent).chain(full)
     }
@@ -359,8 +369,8 @@ pub(super) fn is_needed_elsewhere(
     update_remote_homes(homes, lower.sources, lower.journal, net);
     let ledger = lower.journal.ledger();
     let is_behind = |at: &Position| *at < upto && !lower.journal.has_nothing_published(*at, upto);
-    let has_absent_home = ledger.remote_homes.values().any(is_behind);
+    // The proxy of a leaf knows the homes, and includes them in its answer.
+    let has_absent_home = net.interest.uplink.is_none() && ledger.remote_homes.values().any(is_behind);
     sessions.has_queued_upto(upto)
-        || lower.sources.has_unconfirmed_push(upto)
         || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.journal, net))
 }

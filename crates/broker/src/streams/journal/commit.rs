@@ -36,6 +36,8 @@ pub(crate) enum OnCommit {
     Respond,
     /// Sends the verdict on a trail to its reader, or to this leaf's proxy.
     Verdict(BrokerId, Box<Verdict>),
+    /// Tells the proxy of a leaf how far this broker has stored that leaf's events.
+    StoredAnswer(Box<StoredAnswer>),
     /// Moves the durable stream to the record of a run or a branch, which may report a loss.
     Milestone(Option<LostRange>),
     /// Publishes the reliable events that wait for their marker.
@@ -43,6 +45,15 @@ pub(crate) enum OnCommit {
     /// Passes the archive's next entry, whose event has this size, to its readers.
     Archived(usize),
     Nothing,
+}
+
+/// See [`OnCommit::StoredAnswer`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StoredAnswer {
+    pub(crate) proxy: BrokerId,
+    pub(crate) leaf: BrokerId,
+    pub(crate) prompt: Position,
+    pub(crate) position: Position,
 }
 
 impl OnCommit {

@@ -51,7 +51,7 @@ mod unlogged;
 
 pub(crate) use acked::before;
 pub(crate) use bundles::Carried;
-pub(crate) use commit::{Deferral, OnCommit};
+pub(crate) use commit::{Deferral, OnCommit, StoredAnswer};
 pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, expected_time, is_retired};
 pub(crate) use delays::{DelayChange, is_table};
 pub use entry::LOG_FORMAT;

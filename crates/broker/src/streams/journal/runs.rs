@@ -72,6 +72,11 @@ impl Journal {
             && self.ledger.history.gaps.values().all(|end| *end <= after)
     }
 
+    /// Whether a sealed segment that ends by `until` has events that were published after `after`.
+    pub(crate) fn has_sealed_between(&self, after: Position, until: Position) -> bool {
+        self.ledger.lineage.published.has_sealed_between(after, until)
+    }
+
     /// Stores this broker's trail in another broker's log, unless that alone would begin this log.
     pub(crate) fn store_trail(&mut self, source: BrokerId, trail: &Trail, cx: &mut Context) {
         let is_news = self.ledger.lineage.trails.get(&source) != Some(trail);

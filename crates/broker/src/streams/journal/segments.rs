@@ -43,6 +43,11 @@ impl LastEntries {
         self.by_segment_end.values().nth(self.by_segment_end.len() / 2).copied().unwrap_or_default()
     }
 
+    /// Whether a segment that ends by `until` has such an entry after `after`.
+    pub(super) fn has_sealed_between(&self, after: Position, until: Position) -> bool {
+        self.by_segment_end.range(..=until).next_back().is_some_and(|(_, last)| after < *last)
+    }
+
     /// Whether such an entry may lie after `after` and up to `until`.
     pub(crate) fn may_lie_between(&self, after: Position, until: Position) -> bool {
         after < self.by_segment_end.range(until..).next().map_or(self.last, |(_, last)| *last)

@@ -295,11 +295,13 @@ impl Pacer {
         }
     }
 
-    /// Counts a message with a body of this size against the window. Returns the number of a probe that follows it.
-    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) -> Option<u64> {
-        let outbox = self.outbox_mut(destination)?;
+    /// Counts a message with a body of this size against the window.
+    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
+        let Some(outbox) = self.outbox_mut(destination) else { return };
         outbox.window.on_sent(bytes + FRAME_OVERHEAD_BYTES);
-        outbox.window.needs_probe().then(|| self.send_probe(destination, net))
+        if outbox.window.needs_probe() {
+            self.send_probe(destination, net);
+        }
     }
 
     pub(super) fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) -> u64 {

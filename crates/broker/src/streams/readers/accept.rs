@@ -285,6 +285,9 @@ impl Readers {
             // The response has ended, or an earlier message is missing.
             _ => FollowUp::FetchMore,
         };
+        if moved.is_some() || follow_up == FollowUp::GoLive {
+            cursor.validated_under = cursor.prompt;
+        }
         Some((moved, follow_up))
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct Cursor {
     pub(super) trail: Trail,
     /// The incarnation that has last given its verdict on the trail, or that needed none.
     pub(super) verified_in: u64,
+    /// The prompt under which a response has last moved or confirmed `offset`.
+    pub(super) validated_under: Position,
     /// The last gap, so that the source's record of the same loss is not reported again.
     pub(super) last_gap: Option<Gap>,
     /// When the cursor last moved, or its source was given up.
@@ -209,6 +211,12 @@ impl Cursor {
     pub(super) fn forget_prompt(&mut self) {
         self.prompt = Position::default();
         self.verified_in = 0;
+    }
+
+    /// The position, if the source has validated it under this prompt of this proxy.
+    pub(crate) fn validated_offset(&self, proxy: BrokerId, prompt: Position) -> Option<Position> {
+        let is_current = self.proxy == Some(proxy) && self.prompt == prompt;
+        (is_current && self.validated_under == prompt && !self.awaits_verdict()).then_some(self.offset)
     }
 
     pub(crate) fn has_caught_up(&self) -> bool {

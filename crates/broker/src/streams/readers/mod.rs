@@ -54,6 +54,8 @@ pub(crate) struct Readers {
     last_filtered_fetch: u64,
     /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster).
     pub(super) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
+    /// The leaves for which an answer about their stored events waits for a commit.
+    pub(super) uncommitted_answers: BTreeSet<BrokerId>,
     /// Set at a core broker that has had leaves.
     hub: Option<stored::Hub>,
 }

@@ -111,6 +111,7 @@ impl Replays {
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         let number = base.readers.next_fetch_number();
         (progress.fetching, progress.downtime) = (Fetching::Open(Fetch::with_filter(number)), Duration::ZERO);
+        progress.active_at = net.cx.now;
         self.fetches.insert(number, (key.clone(), source));
         let retry = net.retry_delay(proxy, progress.retry.advance());
         let margin = transit_margin(progress.margin.length, source, net);
@@ -127,6 +128,9 @@ impl Replays {
         let since = if source == net.cx.identity.id { window } else { window + margin };
         let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
         let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
+        if proxy != source && replay.target.has_subscribers() {
+            self.fetching_from_leaves.insert(source, key, &self.replays, net.cx.now);
+        }
         base.send_fetch(self, FilteredFetch { origin, number, after, since, filter }, net);
     }
 
@@ -208,6 +212,7 @@ impl Replays {
         let has_bookmark = replay.has_bookmark_for(source, base.journal, &net.cx);
         let has_margin = replay.target.has_subscribers() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
+        progress.active_at = net.cx.now;
         if progress.barrier != Barrier::Done {
             self.overdue.remove(&source);
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
@@ -323,7 +328,9 @@ impl Replays {
             if is_all {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
-            if is_all && !progress.is_live {
+            if progress.is_live {
+                self.fetching_from_leaves.remove(source, key);
+            } else if is_all {
                 return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + progress.retry.delay()));
             }
             self.reattach(key, source, base);

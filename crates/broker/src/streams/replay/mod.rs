@@ -16,6 +16,7 @@ mod begin;
 mod catch_up;
 mod feed;
 mod fetch;
+mod fetching_from_leaves;
 mod invariants;
 mod key;
 mod options;
@@ -57,6 +58,7 @@ use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, Time};
 use archived::Reading;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
+use fetching_from_leaves::FetchingFromLeaves;
 use read_ahead::ReadAhead;
 use relay::Relays;
 use standby::Standby;
@@ -79,6 +81,7 @@ pub(crate) struct Replays {
     behind: BTreeSet<Key>,
     /// The pending fetches, by number.
     fetches: BTreeMap<u64, (Key, BrokerId)>,
+    fetching_from_leaves: FetchingFromLeaves,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
     unsent: Vec<Outgoing>,
     read_ahead: ReadAhead,
@@ -239,6 +242,8 @@ impl Replay {
 struct Progress {
     offset: Position,
     fetching: Fetching,
+    /// The time of the last fetch, or of the last message of its response.
+    active_at: Time,
     /// The margin of the last fetch beyond the window.
     margin: Margin,
     retry: Backoff,

@@ -30,7 +30,7 @@ use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{
     Goodbye, PositionKind, Profile, PublishBound, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream,
-    StreamMessage,
+    StreamMessage, printable,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -40,8 +40,6 @@ use exchange::Exchange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The most characters of a name.
-const MAX_NAME_CHARS: usize = 256;
 /// A duplicate key is reported for this long after its last sign.
 const DUPLICATE_KEY_TIME: Duration = Duration::from_secs(600);
 
@@ -93,11 +91,6 @@ fn send_down(link: LinkId, leaf: BrokerId, message: RosterMessage, net: &mut Net
         let body = signal(message).to_bytes(Stream::Durable, Some(leaf));
         leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
-}
-
-/// Limits a name, and removes the characters that could control a terminal.
-fn printable(name: &str) -> String {
-    name.chars().filter(|it| !it.is_control()).take(MAX_NAME_CHARS).collect()
 }
 
 /// The next revision of a broker's entry.

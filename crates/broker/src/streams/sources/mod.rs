@@ -16,6 +16,7 @@ mod requests;
 mod response;
 mod run_scopes;
 mod source;
+mod storage_poll;
 #[cfg(test)]
 mod tests;
 mod unconfirmed;
@@ -25,6 +26,7 @@ mod waiting;
 
 pub(crate) use outlets::{LocalRequester, Outlets};
 pub(crate) use response::Response;
+pub(crate) use upload::Holdup;
 pub(crate) use upstream::is_same_offer;
 
 use super::journal::Journal;
@@ -157,11 +159,11 @@ impl Sources {
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(super) fn has_reader_before(&self, upto: Position, journal: &Journal, net: &Network) -> bool {
+        if net.interest.uplink.is_some() {
+            return self.lacks_upload(upto, journal, &net.cx);
+        }
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let is_behind = |at| at < upto.min(source.head()) && !journal.has_nothing_published(at, upto);
-        if net.interest.uplink.is_some() {
-            return is_behind(self.unsent_after(&net.cx));
-        }
         source.readers.values().any(|reader| reader.is_due() && is_behind(reader.acked))
     }
 

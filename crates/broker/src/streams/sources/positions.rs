@@ -158,7 +158,7 @@ impl Sources {
                 loss.until
             }
         };
-        self.read_for_response(response, After::Position(after), READ_BYTES, outlets.journal, &mut net.cx);
+        self.read_for_response(response, After::Position(after), READ_BYTES, outlets.journal, net);
         None
     }
 }

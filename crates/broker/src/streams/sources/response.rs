@@ -279,7 +279,7 @@ impl Sources {
         }
         if is_evicted && response.origin.1 == Stream::Durable {
             let after = begin.map_or(After::Position(response.at), After::Ran);
-            self.read_for_response(response, after, READ_BYTES, outlets.journal, &mut net.cx);
+            self.read_for_response(response, after, READ_BYTES, outlets.journal, net);
             return;
         }
         if is_evicted {
@@ -407,7 +407,7 @@ impl Sources {
         if is_sparse && last > next + MAX_SCANNED_EVENTS && response.origin == net.cx.own_stream(Stream::Durable) {
             self.send_progress(&mut response, outlets, net);
             let after = After::Position(response.at);
-            self.read_for_response(response, after, SKIP_READ_BYTES, outlets.journal, &mut net.cx);
+            self.read_for_response(response, after, SKIP_READ_BYTES, outlets.journal, net);
             return;
         }
         let is_all = next >= last;
@@ -501,6 +501,9 @@ impl Sources {
         self.reminders.set((to, origin), Some(net.cx.now + delay));
         if is_live && std::mem::take(&mut self.streams[origin].is_held) {
             outlets.pacer.send_signal(origin.0, origin, Signal::Hold(false), net);
+        }
+        if is_live {
+            self.ask_again(to, origin, outlets.pacer, net);
         }
     }
 
@@ -619,7 +622,7 @@ impl Sources {
         let at = response.at;
         self.send_progress(&mut response, outlets, net);
         if response.origin.0 == net.cx.identity.id {
-            self.read_for_response(response, After::Position(at), READ_BYTES, outlets.journal, &mut net.cx);
+            self.read_for_response(response, After::Position(at), READ_BYTES, outlets.journal, net);
         } else {
             self.fetch_from_leaf(response, Duration::ZERO, outlets, net);
         }

@@ -1,5 +1,6 @@
 //! The state of one stream at its source: the retained events, and the progress of each reader.
 
+use super::storage_poll::Poll;
 use crate::common::Backoff;
 use crate::envelope::{Origin, Pushes, Stream};
 use crate::{BrokerId, Position, ReliableStatus, Time};
@@ -75,6 +76,8 @@ pub(super) struct Reader {
     /// The time at which messages were last seen to be on their way to the reader.
     pub(super) sent_at: Time,
     pub(super) acked: Position,
+    /// At a proxy: the reader's last answer to a [poll](super::storage_poll).
+    pub(super) stored: Option<Position>,
     /// The acknowledged position when the last reminder was due.
     pub(super) reminded: Position,
     pub(super) retry: Backoff,
@@ -138,6 +141,8 @@ pub(super) struct Source {
     pub(super) has_new_loss: bool,
     /// Whether that leaf has been asked to hold back its new events.
     pub(super) is_held: bool,
+    /// Set once that leaf has asked how far its events are stored.
+    pub(super) poll: Option<Poll>,
     /// The time of the last event or response from that leaf.
     pub(super) heard_at: Time,
     pub(super) prompted: u64,

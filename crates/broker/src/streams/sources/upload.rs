@@ -1,209 +1,277 @@
-//! The part of a leaf's log that the core may still need, although the leaf has offered or pushed it.
+//! The position up to which other brokers have stored a leaf's durable events. Retention, the problem `events_evicted`
+//! and the record in the log all use this one position.
 //!
-//! 1. Readers fetch a **backlog** without acknowledging it. It is needed until the leaf has had a path for
-//!    [`BACKLOG_TIMEOUT`] after the offer, the last request or its last read. The proxy must then echo a probe, because
-//!    the path may have been dead.
-//! 2. A pushed event is **unconfirmed** until the proxy has echoed a later probe. On a new path, it becomes a backlog.
-//! 3. The log records the position before both, so that a leaf which restarts offline can still make room.
+//! 1. Only the answers of the [proxy](super::storage_poll) change the position. One for the current offer replaces it
+//!    even if it is lower, because a reader may have been restored.
+//! 2. The leaf asks when it has events after the position: at an offer, at a checkpoint, and when a segment is due. The
+//!    end of its log is then the **target**, and it repeats the question until that is reached.
+//! 3. It also asks after a fetch from before the position, which shows that a reader needs more than the last answer said.
+//! 4. The log records the position, so that a leaf which restarts offline can still make room.
+//!
+//! A proxy of an earlier release cannot be asked, so the leaf [estimates](super::compat::Backlogs) its answer.
 
 use super::Sources;
+use super::compat::Backlogs;
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{AskStored, Awaited, Origin, Signal, Stored, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::core_of;
-use crate::{Position, Time};
-use std::collections::VecDeque;
+use crate::{Position, Problem, RetentionPolicy, Time};
 use std::time::Duration;
 
-const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The least time that readers get to repeat their requests on a new path, and the interval of checks during a response.
-const MIN_BACKLOG_TIME: Duration = Duration::from_secs(5);
-/// The position is confirmed and recorded whenever the log has grown by a quarter of its smallest segment.
-const REVIEW_BYTES: u64 = 256 << 10;
-/// It is also recorded when it has advanced by this many entries, as it does after a catch-up.
-const RECORD_ENTRIES: u64 = 1_024;
-
-/// A reader needs the events after a position.
-#[derive(Clone, Copy, Debug)]
-struct Backlog {
-    after: Position,
-    expires_at: Time,
-}
+/// The delay before a question is repeated. It doubles while the position does not advance.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
+/// The longest delay while a segment waits for its deletion.
+const MAX_URGENT_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The status names the awaited broker after this time without progress.
+const HOLDUP_ALERT_DELAY: Duration = Duration::from_secs(60);
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Upload {
-    /// At most two, in ascending order. The second stands for all later positions that were needed during the first.
-    backlogs: Vec<Backlog>,
-    /// The number and the time of the probe whose echo ends the backlogs that had expired.
-    final_probe: Option<(u64, Time)>,
-    /// The time at which the path was lost. No backlog expires while no reader can fetch.
-    paused_at: Option<Time>,
-    /// The position before the unconfirmed events, and that of the last one.
-    unconfirmed: Option<(Position, Position)>,
-    /// The number of each open probe, and the last event before it.
-    probes: VecDeque<(u64, Position)>,
-    /// The bytes that had been appended to the log at the last review.
-    reviewed_bytes: u64,
+    /// No other broker needs the events up to here.
+    pub(super) uploaded: Position,
+    /// It is never below `uploaded`.
+    target: Position,
+    /// The prompt of the offer on the current path.
+    offer: Option<Position>,
+    /// Set while the leaf has a path, and has not reached its target.
+    wait: Option<Wait>,
+    pub(super) backlogs: Backlogs,
 }
 
-impl Upload {
-    pub(super) fn note_backlog(&mut self, after: Position, cx: &mut Context) {
-        self.backlogs.retain(|it| it.after < after);
-        let expires_at = self.paused_at.unwrap_or(cx.now) + BACKLOG_TIMEOUT;
-        match self.backlogs.get_mut(1) {
-            Some(later) => later.expires_at = expires_at,
-            None => self.backlogs.push(Backlog { after, expires_at }),
-        }
-        self.schedule(cx);
-    }
+/// A leaf's wait for its target.
+#[derive(Debug)]
+struct Wait {
+    /// The start of the wait, or its last progress.
+    since: Time,
+    retry_delay: Duration,
+    awaited: Option<Awaited>,
+}
 
-    fn schedule(&self, cx: &mut Context) {
-        if self.paused_at.is_none() && self.final_probe.is_none() {
-            cx.timers.set(Timer::ConfirmBacklog, self.backlogs.first().map(|it| it.expires_at.max(cx.now)));
-        }
-    }
+/// The reason why a leaf's events are not known to be stored, for messages.
+#[derive(Clone, Debug)]
+pub(crate) struct Holdup {
+    pub(crate) cause: String,
+    pub(crate) remedy: &'static str,
+}
 
-    fn expire(&mut self, until: Time, cx: &mut Context) {
-        self.backlogs.retain(|it| until < it.expires_at);
-        self.schedule(cx);
-    }
-
-    /// An echo on another path says nothing about this one.
-    pub(super) fn on_path_lost(&mut self, now: Time) {
-        self.paused_at.get_or_insert(now);
-        (self.probes, self.final_probe) = Default::default();
-    }
-
-    pub(super) fn on_offer(&mut self, cx: &mut Context) {
-        let paused_at = self.paused_at.take().unwrap_or(cx.now);
-        for backlog in &mut self.backlogs {
-            backlog.expires_at = cx.now + backlog.expires_at.since(paused_at).max(MIN_BACKLOG_TIME);
-        }
-        match self.unconfirmed.take() {
-            Some((after, _)) => self.note_backlog(after, cx),
-            None => self.schedule(cx),
-        }
-    }
-
-    /// Notes a push to a proxy that echoes probes.
-    pub(super) fn on_push(&mut self, previous: Position, at: Position) {
-        self.unconfirmed.get_or_insert((previous, at)).1 = at;
-    }
-
-    pub(super) fn on_probe(&mut self, number: u64) {
-        self.probes.extend(self.unconfirmed.map(|(_, last)| (number, last)));
-    }
-
-    fn on_echo(&mut self, number: u64, cx: &mut Context) {
-        if let Some((_, sent_at)) = self.final_probe.take_if(|(probe, _)| *probe <= number) {
-            self.expire(sent_at, cx);
-        }
-        while let Some((_, confirmed)) = self.probes.pop_front_if(|(probe, _)| *probe <= number) {
-            self.unconfirmed = self.unconfirmed.map(|(_, last)| (confirmed, last)).filter(|(after, last)| after < last);
-        }
+impl Wait {
+    fn since(since: Time) -> Wait {
+        Wait { since, retry_delay: FIRST_RETRY_DELAY, awaited: None }
     }
 }
 
-/// Whether the proxy is known to echo probes, but has left the first ones of this path unanswered. The pacer then
-/// takes it for one of an earlier release.
-pub(super) fn is_silent(pacer: &Pacer, net: &Network) -> bool {
-    let is_parent = || net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core_of(net)));
-    !pacer.is_paced(core_of(net)) && is_parent() && net.parent_supports(Capability::Signals)
+/// Whether the path of this leaf ends at a proxy that answers its questions.
+fn can_ask(net: &Network) -> bool {
+    net.supports(core_of(net), Capability::StoredPositions)
 }
 
 impl Sources {
-    /// The position before the durable events that this leaf has not sent, or that a reader is still fetching.
-    pub(super) fn unsent_after(&self, cx: &Context) -> Position {
-        let sent_up = self.streams[cx.own_stream(Stream::Durable)].sent_up;
-        self.upload.backlogs.first().map_or(sent_up, |it| it.after.min(sent_up))
-    }
-
-    /// Notes that a response of this leaf continues after a position.
-    pub(super) fn note_reader(&mut self, origin: Origin, after: Position, cx: &mut Context) {
-        if cx.config.leaf && origin == cx.own_stream(Stream::Durable) && after < self.streams[origin].sent_up {
-            self.upload.note_backlog(after, cx);
-        }
-    }
-
-    /// Keeps the log for the readers whose catch-up the loss of the path has interrupted.
-    pub(crate) fn on_path_lost(&mut self, cx: &Context) {
-        self.upload.on_path_lost(cx.now);
-    }
-
-    /// Sends the probe that ends a backlog, after all that its readers have asked for.
-    pub(crate) fn confirm_backlog(&mut self, pacer: &mut Pacer, net: &mut Network) {
-        if self.upload.paused_at.is_some() {
-            return;
-        }
-        let (core, now) = (core_of(net), net.cx.now);
-        let is_reading = self.reads.values().any(|response| response.to == core);
-        let is_sending = pacer.outbox((core, Stream::Durable)).is_some_and(|it| it.is_busy());
-        if is_reading || is_sending || pacer.is_assumed(core) || is_silent(pacer, net) {
-            net.cx.timers.set(Timer::ConfirmBacklog, Some(now + MIN_BACKLOG_TIME));
-        } else if pacer.is_paced(core) {
-            let number = pacer.send_probe((core, Stream::Durable), net);
-            self.upload.on_probe(number);
-            self.upload.final_probe.get_or_insert((number, now));
-            net.cx.timers.set(Timer::ConfirmBacklog, Some(now + BACKLOG_TIMEOUT));
-        } else {
-            self.upload.expire(now, &mut net.cx);
-        }
-    }
-
-    /// Whether an event up to a position may have gone into a dead link.
-    pub(crate) fn has_unconfirmed_push(&self, upto: Position) -> bool {
-        self.upload.unconfirmed.is_some_and(|(after, _)| after < upto)
-    }
-
-    /// Asks for the confirmation of such an event. No probe follows the last events of a quiet leaf by itself.
-    pub(crate) fn confirm_pushes(&mut self, upto: Position, pacer: &mut Pacer, net: &mut Network) {
-        if !self.has_unconfirmed_push(upto) || self.upload.paused_at.is_some() || is_silent(pacer, net) {
-            return;
-        }
-        if !pacer.is_paced(core_of(net)) {
-            // The proxy has turned out to be of a release that echoes nothing.
-            self.upload.unconfirmed = None;
-        } else if self.upload.probes.is_empty() {
-            self.upload.on_probe(pacer.send_probe((core_of(net), Stream::Durable), net));
-        }
-    }
-
-    pub(crate) fn on_durable_echo(&mut self, number: u64, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        self.upload.on_echo(number, &mut net.cx);
-        self.review_upload(false, pacer, journal, net);
-    }
-
     /// Continues after the position that the log has recorded.
     pub(crate) fn restore_upload(&mut self, journal: &Journal, net: &Network) {
-        self.streams[net.cx.own_stream(Stream::Durable)].sent_up = journal.ledger().uploaded;
+        let recorded = journal.ledger().uploaded;
+        self.streams[net.cx.own_stream(Stream::Durable)].sent_up = recorded;
+        self.upload.uploaded = recorded;
+        self.upload.target = recorded;
     }
 
-    /// Confirms and records the position as the log grows. A checkpoint needs no entry for it.
-    pub(crate) fn review_upload(
+    /// Whether this leaf has events up to a position that are not known to be stored elsewhere.
+    pub(crate) fn lacks_upload(&self, upto: Position, journal: &Journal, cx: &Context) -> bool {
+        // The stream reaches an event only when the event is committed.
+        let is_uncommitted = journal.last_stored() < upto && upto <= journal.last_appended();
+        let end = if is_uncommitted { upto } else { upto.min(self.head(cx.own_stream(Stream::Durable))) };
+        self.upload.uploaded < end && !journal.has_nothing_published(self.upload.uploaded, upto)
+    }
+
+    /// Handles the offer of the durable stream up to `head`.
+    pub(super) fn begin_upload(
         &mut self,
-        is_checkpoint_due: bool,
+        offer: Position,
+        head: Position,
         pacer: &mut Pacer,
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        self.upload.unconfirmed.take_if(|(_, last)| *last <= journal.evicted_upto());
-        let has_grown = journal.appended_bytes() >= self.upload.reviewed_bytes + REVIEW_BYTES;
-        if has_grown {
-            self.upload.reviewed_bytes = journal.appended_bytes();
-            self.confirm_pushes(journal.last_stored(), pacer, net);
+        self.upload.offer = Some(offer);
+        self.upload.backlogs.on_offer(self.upload.uploaded, head, net.cx.now);
+        self.ask_about_whole_log(pacer, journal, net);
+    }
+
+    /// Handles a checkpoint, which stores the position without an entry.
+    pub(crate) fn on_leaf_checkpoint(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        journal.set_uploaded(self.upload.uploaded);
+        self.ask_about_whole_log(pacer, journal, net);
+    }
+
+    /// Handles the driver's regular request to delete the segment that ends at a position.
+    pub(crate) fn on_segment_due(
+        &mut self,
+        upto: Position,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if self.upload.offer.is_none() || !self.lacks_upload(upto, journal, &net.cx) {
+            return;
         }
-        let unsent_after = self.unsent_after(&net.cx);
-        let uploaded = self.upload.unconfirmed.map_or(unsent_after, |(after, _)| after.min(unsent_after));
-        let recorded = journal.ledger().uploaded;
-        let is_far = has_grown || uploaded.number.abs_diff(recorded.number) >= RECORD_ENTRIES;
-        if is_checkpoint_due {
-            journal.set_uploaded(uploaded);
-        } else if uploaded < recorded || uploaded > recorded && is_far {
-            journal.record_uploaded(uploaded, &mut net.cx);
+        if self.upload.wait.is_none() || self.upload.target < upto {
+            self.ask_about_whole_log(pacer, journal, net);
         }
+        net.cx.timers.hasten(Timer::AskStored, net.cx.now + MAX_URGENT_RETRY_DELAY);
+    }
+
+    /// Notes that a response of this leaf to its proxy continues after a position.
+    pub(super) fn note_reader(&mut self, origin: Origin, after: Position, journal: &mut Journal, net: &mut Network) {
+        if self.upload.offer.is_none() || origin != net.cx.own_stream(Stream::Durable) {
+            return;
+        }
+        if !can_ask(net) && after < self.streams[origin].sent_up {
+            self.upload.backlogs.note(after, net.cx.now);
+            self.set_uploaded(after.min(self.upload.uploaded), journal, net);
+        }
+        if let Some(wait) = &mut self.upload.wait {
+            wait.retry_delay = FIRST_RETRY_DELAY;
+        }
+        if self.upload.wait.is_some() || after < self.upload.uploaded {
+            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
+        }
+    }
+
+    fn ask_about_whole_log(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        self.upload.target = self.upload.target.max(journal.last_appended());
+        if self.upload.offer.is_some() && self.lacks_upload(self.upload.target, journal, &net.cx) {
+            self.upload.wait.get_or_insert(Wait::since(net.cx.now));
+            self.ask_stored(pacer, journal, net);
+        }
+    }
+
+    /// Handles the statement of the path's capabilities. A question could not be sent if the offer has preceded it.
+    pub(crate) fn on_path_statement(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if self.upload.wait.is_some() {
+            self.ask_stored(pacer, journal, net);
+        }
+    }
+
+    pub(crate) fn on_question_due(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if let Some(wait) = &mut self.upload.wait {
+            wait.retry_delay = (2 * wait.retry_delay).min(MAX_RETRY_DELAY);
+        }
+        self.ask_stored(pacer, journal, net);
+    }
+
+    fn ask_stored(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        let Some(offer) = self.upload.offer else { return };
+        let own = net.cx.own_stream(Stream::Durable);
+        let target = self.upload.target.min(self.head(own));
+        let retry = self.upload.wait.as_ref().map(|wait| self.time_of_retry(wait.retry_delay, net));
+        net.cx.timers.set(Timer::AskStored, retry);
+        self.report_skipped_events(target, pacer, net);
+        if can_ask(net) {
+            let refuses = net.cx.config_ext.retention == RetentionPolicy::Refuse;
+            let question = Signal::AskStored(AskStored { offer, target, refuses });
+            pacer.send_message(core_of(net), own, &StreamMessage::Signal(question), net);
+        } else if let Some(position) = self.ask_by_probe(pacer, net) {
+            self.set_uploaded(position, journal, net);
+        }
+    }
+
+    fn time_of_retry(&self, delay: Duration, net: &Network) -> Time {
+        let retry = net.cx.now + net.retry_delay(core_of(net), delay);
+        self.upload.backlogs.next_expiry().filter(|_| !can_ask(net)).map_or(retry, |expiry| expiry.max(retry))
+    }
+
+    /// Handles an answer of the proxy.
+    pub(crate) fn on_stored_above(&mut self, answer: Stored, journal: &mut Journal, net: &mut Network) {
+        if self.upload.offer != Some(answer.offer) {
+            return;
+        }
+        // A position that this leaf has not revealed belongs to another copy of its log.
+        let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
+        if let Some(position) = answer.position.filter(|it| *it <= sent_up) {
+            self.upload.backlogs = Backlogs::default();
+            self.set_uploaded(position, journal, net);
+        }
+        if let Some(wait) = &mut self.upload.wait {
+            wait.awaited = answer.awaited;
+        }
+    }
+
+    /// Handles an echo, which is the answer of a proxy that cannot be asked.
+    pub(crate) fn on_durable_echo(&mut self, number: u64, journal: &mut Journal, net: &mut Network) {
+        if let Some(position) = self.upload.backlogs.on_echo(number).filter(|_| !can_ask(net)) {
+            self.set_uploaded(position, journal, net);
+        }
+    }
+
+    fn set_uploaded(&mut self, position: Position, journal: &mut Journal, net: &mut Network) {
+        let before = std::mem::replace(&mut self.upload.uploaded, position);
+        self.upload.target = self.upload.target.max(position);
+        let is_reached = !self.lacks_upload(self.upload.target, journal, &net.cx);
+        // A device that is switched off during a long upload must not forget whole segments.
+        let has_passed_segment = journal.has_sealed_between(journal.ledger().uploaded, position)
+            && journal.has_sealed_between(position, self.upload.target);
+        if is_reached || position < before || has_passed_segment {
+            self.record_upload(journal, &mut net.cx);
+        }
+        if is_reached {
+            self.upload.wait = None;
+            net.cx.timers.set(Timer::AskStored, None);
+        } else if position > before || self.upload.wait.is_none() {
+            self.upload.wait = Some(Wait::since(net.cx.now));
+            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
+        }
+    }
+
+    /// Appends the position, if an event lies between it and the recorded one.
+    pub(super) fn record_upload(&self, journal: &mut Journal, cx: &mut Context) {
+        let lower = self.upload.uploaded.min(journal.ledger().uploaded);
+        let higher = self.upload.uploaded.max(journal.ledger().uploaded);
+        if lower < higher && !journal.has_nothing_published(lower, higher) {
+            journal.record_uploaded(self.upload.uploaded, cx);
+        }
+    }
+
+    /// Ends the questions of a path. An answer on it says nothing about the next one.
+    pub(crate) fn on_path_lost(&mut self, journal: &mut Journal, cx: &mut Context) {
+        self.upload.offer = None;
+        self.upload.wait = None;
+        self.upload.backlogs.on_path_lost(cx.now);
+        cx.timers.set(Timer::AskStored, None);
+        self.record_upload(journal, cx);
+    }
+
+    /// Describes what this leaf waits for.
+    pub(crate) fn holdup(&self, net: &Network) -> Holdup {
+        if self.upload.offer.is_none() {
+            return Holdup { cause: "this leaf is not connected to a hub".into(), remedy: "restore the uplink" };
+        }
+        let awaited = self.upload.wait.as_ref().and_then(|wait| wait.awaited.as_ref());
+        let broker = match awaited {
+            Some(Awaited { broker, name, .. }) if !name.is_empty() => format!("{name} ({broker})"),
+            Some(Awaited { broker, .. }) => broker.to_string(),
+            None => core_of(net).to_string(),
+        };
+        match awaited.is_some_and(|it| it.is_absent) {
+            true => Holdup {
+                cause: format!("broker {broker} is absent, and may need this leaf's events"),
+                remedy: "start that broker, or remove it with `enroute fleet retire` at a hub",
+            },
+            false => Holdup {
+                cause: format!("broker {broker} has not stored this leaf's events"),
+                remedy: "read that broker's status; if its disk or its log is full, free space or run its consumers",
+            },
+        }
+    }
+
+    /// Reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`].
+    pub(super) fn holdup_problem(&self, net: &Network) -> Option<Problem> {
+        self.upload.wait.as_ref().filter(|it| it.awaited.is_some() && net.cx.now >= it.since + HOLDUP_ALERT_DELAY)?;
+        let Holdup { cause, remedy } = self.holdup(net);
+        Some(Problem::new("uplink_backlog", format!("durable events wait in the log: {cause}"), remedy))
     }
 }

@@ -13,7 +13,6 @@ use super::lower_readers::LowerReaders;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::{AnnouncedDelay, Moment, Retained};
-use super::upload::is_silent;
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
@@ -22,7 +21,7 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::journal::{Journal, before, hidden_from_maps};
+use crate::streams::journal::{Journal, hidden_from_maps};
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
 use crate::streams::signals::send_standby;
@@ -115,8 +114,8 @@ fn is_partial(stream: Stream, net: &Network) -> bool {
 
 impl Sources {
     /// Discards the offers and the responses that belong to this leaf's previous path.
-    pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
-        self.on_path_lost(cx);
+    pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, journal: &mut Journal, cx: &mut Context) {
+        self.on_path_lost(journal, cx);
         self.lower_readers = Default::default();
         // Readers that were behind still are. New events would take the start of a brief connection from them.
         let held_until = std::mem::take(&mut self.upstreams)[Stream::Durable as usize].held_until;
@@ -138,6 +137,7 @@ impl Sources {
         self.upstreams[Stream::Reliable as usize].held_until = None;
         self.flush_reliable(outlets, net);
         self.confirm_reliable_stream(outlets.pacer, outlets.journal, net);
+        self.record_upload(outlets.journal, &mut net.cx);
         // Readers that wanted none of the last events must still reach the positions of the goodbye.
         self.report_skipped_events(self.head(net.cx.own_stream(Stream::Durable)), outlets.pacer, net);
         for stream in Stream::ALL {
@@ -168,17 +168,18 @@ impl Sources {
         Unsent { events, is_late }
     }
 
-    /// Reports those events, unless they are only briefly queued.
+    /// Reports those events, unless they are only briefly queued. Without any, it reports a broker that stores nothing.
     pub(crate) fn backlog_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
         net.interest.uplink.as_ref()?;
         let Unsent { events, is_late } = self.unsent(pacer, net);
-        (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
+        let unsent = (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
             Problem::new(
                 "uplink_backlog",
                 format!("this leaf has not sent all its reliable and durable events yet: at least {events} wait"),
                 "keep the leaf running until this clears; durable events survive a restart, and reliable ones do not",
             )
-        })
+        });
+        unsent.or_else(|| self.holdup_problem(net))
     }
 
     /// The position of the last event of this leaf that is still in memory.
@@ -216,7 +217,7 @@ impl Sources {
             return 0;
         }
         if !self.upstreams[stream as usize].is_offered() {
-            self.offer_stream(stream, outlets.pacer, net);
+            self.offer_stream(stream, outlets.pacer, outlets.journal, net);
         }
         self.release((core_of(net), stream), outlets, net);
         let is_skipped = is_partial(stream, net)
@@ -225,16 +226,10 @@ impl Sources {
         usize::from(!is_skipped)
     }
 
-    fn offer_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+    fn offer_stream(&mut self, stream: Stream, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
         let (own, core) = (net.cx.own_stream(stream), core_of(net));
         let source = &mut self.streams[own];
         let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
-        if stream == Stream::Durable {
-            self.upload.on_offer(&mut net.cx);
-            if source.sent_up < head {
-                self.upload.note_backlog(source.sent_up, &mut net.cx);
-            }
-        }
         (source.sent_up, source.evicted_unsent) = (head, 0);
         let is_first = !self.upstreams.iter().any(Upstream::is_offered);
         let upstream = &mut self.upstreams[stream as usize];
@@ -251,6 +246,9 @@ impl Sources {
         let offer = StreamMessage::Offer { prompt, head, scope: self.run_scopes.get(net.cx.own_stream(stream)) };
         net.interest.send_stream_message_up(offer.to_bytes(stream, None), &mut net.cx);
         pacer.measure_base((core, stream), net);
+        if stream == Stream::Durable {
+            self.begin_upload(prompt, head, pacer, journal, net);
+        }
     }
 
     /// Pushes or skips the next event of a stream. Returns false if there is none, or it has to wait.
@@ -271,7 +269,7 @@ impl Sources {
         if source.sent_up < evicted {
             // The proxy sees that events are missing, and its readers fetch them.
             if stream == Stream::Durable {
-                self.upload.note_backlog(source.sent_up, &mut net.cx);
+                self.upload.backlogs.note(source.sent_up, net.cx.now);
             }
             (source.sent_up, upstream.pushed.at, source.evicted_unsent) = (evicted, evicted, 0);
         }
@@ -300,15 +298,7 @@ impl Sources {
     pub(super) fn push(&mut self, stream: Stream, at: Position, event: Bytes, pacer: &mut Pacer, net: &mut Network) {
         let previous =
             std::mem::replace(&mut self.upstreams[stream as usize].pushed, Moment { at, time: net.cx.now }).at;
-        let is_tracked =
-            stream == Stream::Durable && !event.is_empty() && (pacer.is_paced(core_of(net)) || is_silent(pacer, net));
-        let probe = send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
-        if is_tracked {
-            self.upload.on_push(before(at), at);
-            if let Some(number) = probe {
-                self.upload.on_probe(number);
-            }
-        }
+        send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
     }
 
     /// Tells the proxy how far the stream has advanced without an event for it.
@@ -319,7 +309,7 @@ impl Sources {
     }
 
     /// Moves the readers past the skipped events up to a position, so that deleting those causes no gap.
-    pub(crate) fn report_skipped_events(&mut self, upto: Position, pacer: &mut Pacer, net: &mut Network) {
+    pub(super) fn report_skipped_events(&mut self, upto: Position, pacer: &mut Pacer, net: &mut Network) {
         let (upstream, own) = (&self.upstreams[Stream::Durable as usize], net.cx.own_stream(Stream::Durable));
         if upstream.is_offered() && upstream.pushed.at < upto.min(self.streams[own].sent_up) {
             self.push_position(Stream::Durable, pacer, net);
@@ -397,7 +387,7 @@ impl Sources {
             }
             return self.answer_barriers(own.1, outlets, net);
         }
-        self.note_reader(own, after, &mut net.cx);
+        self.note_reader(own, after, outlets.journal, net);
         if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
             // The proxy fetches for its readers without a filter.
             response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
@@ -433,18 +423,11 @@ impl Sources {
     }
 }
 
-/// Returns the number of the probe that follows the message, if one does.
-fn send_pushed(
-    stream: Stream,
-    id: EventId,
-    message: &StreamMessage,
-    pacer: &mut Pacer,
-    net: &mut Network,
-) -> Option<u64> {
+fn send_pushed(stream: Stream, id: EventId, message: &StreamMessage, pacer: &mut Pacer, net: &mut Network) {
     let core = core_of(net);
     pacer.measure_base((core, stream), net);
     let body = message.encode(stream, None, pacer.is_paced(core) && net.parent_supports(Capability::Signals));
     let bytes = body.len();
     net.interest.send_stream_frame_up(id, body, &mut net.cx);
-    pacer.count_sent((core, stream), bytes, net)
+    pacer.count_sent((core, stream), bytes, net);
 }

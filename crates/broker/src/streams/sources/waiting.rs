@@ -145,12 +145,12 @@ impl Sources {
         after: After,
         bytes: usize,
         journal: &mut Journal,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
-        if response.to != cx.identity.id {
-            self.note_reader(response.origin, response.at, cx);
+        if response.to != net.cx.identity.id {
+            self.note_reader(response.origin, response.at, journal, net);
         }
-        self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, cx), response);
+        self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, &mut net.cx), response);
     }
 
     /// Continues the response that waits for a read, unless it has been cancelled.

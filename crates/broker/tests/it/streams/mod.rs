@@ -31,3 +31,4 @@ mod slow_links;
 mod small_disks;
 mod unwanted;
 mod uplink;
+mod upload;

@@ -175,6 +175,14 @@ impl Reader<'_> {
                 (.., at, resume) => format!("verdict: leave {at}, and continue after {}", position(resume)),
             },
             14 | 17 => format!("continuation of audit {}", self.text()),
+            19 => {
+                let _offer = self.position();
+                format!("question whether {} is stored", self.text())
+            }
+            20 => {
+                let _offer = self.position();
+                format!("stored up to {}", self.text())
+            }
             40 => format!("inquiry about {}", (self.name)(BrokerId(self.number()))),
             41 => format!("outcome for {}", (self.name)(BrokerId(self.number()))),
             _ => return None,

@@ -181,6 +181,7 @@ impl Durables {
             | OnCommit::DeadLetter(..)
             | OnCommit::Respond
             | OnCommit::Verdict(..)
+            | OnCommit::StoredAnswer(_)
             | OnCommit::Milestone(_)
             | OnCommit::Marker
             | OnCommit::Archived(_)

@@ -24,8 +24,10 @@ impl Durables {
         lower: &mut Lower,
         net: &mut Network,
     ) {
-        lower.sources.report_skipped_events(upto, lower.pacer, net);
-        lower.sources.confirm_pushes(upto, lower.pacer, net);
+        if net.interest.uplink.is_some() {
+            lower.sources.on_segment_due(upto, lower.pacer, lower.journal, net);
+            self.retention.note_holdup(upto, lower, net);
+        }
         let is_needed = is_needed_elsewhere(upto, &self.sessions, &self.lookups.homes, lower, net);
         let was_full = self.retention.is_full();
         match self.retention.on_due(upto, pressure, is_needed, &mut self.consumers, lower.journal, &mut net.cx) {

@@ -118,6 +118,13 @@ impl Replays {
 
     /// Appends what the replay has brought, and lets it continue if the disk keeps up.
     pub(crate) fn fill_archive(&mut self, base: &mut Base, net: &mut Network) {
+        self.append_to_archive(base, net);
+        if self.archive.is_active() && !base.journal.is_disk_behind(&net.cx) {
+            self.acknowledge_replay(&key(), Namespace::ARCHIVE.delivery(u64::MAX), base, net);
+        }
+    }
+
+    pub(crate) fn append_to_archive(&mut self, base: &mut Base, net: &mut Network) {
         for (mut entry, event) in std::mem::take(&mut self.to_archive) {
             if entry.age == Age::default() && event.is_some() {
                 entry.age.downtime = base.sources.delay_of((entry.source, Stream::Durable), entry.at);
@@ -125,9 +132,6 @@ impl Replays {
             if !base.journal.archive().head(entry.source).has_diverged {
                 self.archive.append(entry, event, base.journal, &mut net.cx);
             }
-        }
-        if self.archive.is_active() && !base.journal.is_disk_behind(&net.cx) {
-            self.acknowledge_replay(&key(), Namespace::ARCHIVE.delivery(u64::MAX), base, net);
         }
     }
 

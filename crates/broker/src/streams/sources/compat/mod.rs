@@ -1,4 +1,8 @@
-//! Serves the streams of leaf brokers of earlier releases.
+//! The streams of leaf brokers, where the leaf or its proxy is of an earlier release.
+
+mod backlogs;
+
+pub(super) use backlogs::Backlogs;
 
 use super::Sources;
 use super::response::Response;

@@ -1,0 +1,83 @@
+//! The question of how far a leaf's durable events are stored, and a reader's answer to it.
+//!
+//! 1. A reader is silent until the source has validated its position under the current prompt. A leaf that was reset
+//!    would otherwise be told that its new events are stored.
+//! 2. It answers with the lowest of its cursor, its archive's head, and the replays that are catching up.
+//! 3. The answer leaves when everything up to there is committed. That includes the cursor, because a broker with durable
+//!    subscriptions would otherwise fetch deleted events after a crash, and report a false gap.
+
+use super::Streams;
+use crate::envelope::{AskStored, Origin, PositionKind, Signal, Stored, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::streams::base::base;
+use crate::streams::journal::{Deferral, OnCommit, StoredAnswer};
+use crate::{BrokerId, Position};
+
+impl Streams {
+    /// Handles a question from a leaf, or from the proxy of a leaf.
+    pub(super) fn on_ask_stored(&mut self, from: BrokerId, origin: Origin, question: AskStored, net: &mut Network) {
+        if net.interest.uplink.is_some() || origin.1 != Stream::Durable {
+            net.cx.counters.strays += 1;
+        } else if from == origin.0 {
+            self.sources.on_leaf_question(origin, question, &mut self.pacer, &self.journal, net);
+        } else {
+            self.answer_proxy(from, origin.0, question.offer, net);
+        }
+    }
+
+    fn answer_proxy(&mut self, proxy: BrokerId, leaf: BrokerId, prompt: Position, net: &mut Network) {
+        let has_subscriptions = self.durables.has_durable_subscriptions();
+        let has_failed = self.journal.log_failure().is_some();
+        // A failed log has no uncommitted entries, although it has not stored them.
+        if has_failed && (has_subscriptions || net.cx.config_ext.archive.is_some()) {
+            return;
+        }
+        // The answers must not pile up behind a stalled disk.
+        if !has_failed && self.readers.uncommitted_answers.contains(&leaf) {
+            return;
+        }
+        let Some(position) = self.position_to_store(proxy, leaf, prompt, net) else { return };
+        if has_subscriptions {
+            self.readers.store_cursors_of(leaf, &mut self.journal, &mut net.cx);
+        }
+        let answer = StoredAnswer { proxy, leaf, prompt, position };
+        match self.journal.queue_until_stored(OnCommit::StoredAnswer(Box::new(answer)), &mut net.cx) {
+            Deferral::Queued => _ = self.readers.uncommitted_answers.insert(leaf),
+            Deferral::Ready(_) | Deferral::Failed(_) => self.send_stored_answer(answer, net),
+        }
+    }
+
+    /// The position up to which this broker needs none of a leaf's events, once its log is committed.
+    fn position_to_store(
+        &mut self,
+        proxy: BrokerId,
+        leaf: BrokerId,
+        prompt: Position,
+        net: &mut Network,
+    ) -> Option<Position> {
+        let mut position = self.readers.cursors().get(&(leaf, Stream::Durable))?.validated_offset(proxy, prompt)?;
+        if self.replays.archive.covers(leaf) {
+            self.replays.archive_last_position(leaf, &base!(owned self));
+            self.replays.append_to_archive(base!(self), net);
+            position = position.min(self.journal.archive().head(leaf).at);
+        }
+        let catch_up = self.replays.lowest_catch_up(leaf, net.cx.now);
+        Some(catch_up.map_or(position, |it| it.min(position))).filter(Position::is_set)
+    }
+
+    pub(super) fn send_stored_answer(&mut self, answer: StoredAnswer, net: &mut Network) {
+        let StoredAnswer { proxy, leaf, prompt, position } = answer;
+        self.readers.uncommitted_answers.remove(&leaf);
+        let stored = Stored { offer: prompt, position: Some(position), awaited: None };
+        let message = StreamMessage::Signal(Signal::Stored(Box::new(stored)));
+        self.pacer.send_message(proxy, (leaf, Stream::Durable), &message, net);
+    }
+
+    /// Handles the answer of a reader at the proxy, or of the proxy at its leaf.
+    pub(super) fn on_stored_answer(&mut self, from: BrokerId, origin: Origin, answer: Stored, net: &mut Network) {
+        match net.interest.uplink {
+            Some(_) => self.sources.on_stored_above(answer, &mut self.journal, net),
+            None => self.sources.on_reader_stored(from, origin, answer, &mut self.pacer, &self.journal, net),
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! A proxy's answer to its leaf's question of how far the leaf's durable events are [stored](super::upload).
+//!
+//! 1. The proxy passes the question to all readers, including itself, and keeps the last answer of each. It asks a
+//!    reader again when that has caught up, so that a brief connection gets an answer too.
+//! 2. The leaf gets the lowest answer, at its question and whenever the lowest one changes. The uplink's traffic
+//!    therefore does not grow with the number of readers.
+//! 3. All reachable brokers must answer, and so must a home of durable subscriptions that is still a reader. For a leaf
+//!    that refuses, every reader and every absent home must answer too.
+
+use super::Sources;
+use super::source::{Reader, ReaderState};
+use crate::capabilities::Capability;
+use crate::envelope::{AskStored, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::{BrokerId, Position};
+
+/// A leaf's last question about its current offer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Poll {
+    question: AskStored,
+    /// The result of the last comparison of the answers.
+    lowest: Answer,
+}
+
+/// The answer of one broker. A missing one is lower than all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Answer {
+    position: Option<Position>,
+    broker: BrokerId,
+}
+
+impl Sources {
+    /// Handles the question of a leaf.
+    pub(crate) fn on_leaf_question(
+        &mut self,
+        origin: Origin,
+        question: AskStored,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        if !self.serves(origin) || self.streams[origin].leaf_incarnation != Some(question.offer.incarnation) {
+            return;
+        }
+        let poll = Poll { question, lowest: self.lowest_answer(origin, question.refuses, journal, net) };
+        let is_first = self.streams[origin].poll.replace(poll).is_none();
+        // Before the first question no reader has answered, so none is to blame yet.
+        if !is_first {
+            answer_leaf(origin, poll, pacer, journal, net);
+        }
+        self.advance_idle_readers(origin, pacer, net);
+        for (broker, reader) in &self.streams[origin].readers {
+            ask_reader(*broker, reader, origin, question, pacer, net);
+        }
+    }
+
+    /// Asks a reader that has caught up, unless its last answer has reached the target.
+    pub(super) fn ask_again(&self, broker: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let source = &self.streams[origin];
+        if let Some((poll, reader)) = source.poll.zip(source.readers.get(&broker))
+            && reader.stored < Some(poll.question.target)
+        {
+            ask_reader(broker, reader, origin, poll.question, pacer, net);
+        }
+    }
+
+    /// Handles the answer of a reader.
+    pub(crate) fn on_reader_stored(
+        &mut self,
+        broker: BrokerId,
+        origin: Origin,
+        Stored { offer, position, .. }: Stored,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        let Some(source) = self.streams.get_mut(origin) else { return };
+        let reader = source.readers.get_mut(&broker).filter(|reader| reader.prompt == offer);
+        let Some((reader, before)) = reader.zip(source.poll) else { return };
+        reader.stored = position;
+        // Comparing all readers at each answer would take quadratic time.
+        if broker != before.lowest.broker && position >= before.lowest.position {
+            return;
+        }
+        let poll = Poll { lowest: self.lowest_answer(origin, before.question.refuses, journal, net), ..before };
+        self.streams[origin].poll = Some(poll);
+        if poll.lowest.position != before.lowest.position {
+            answer_leaf(origin, poll, pacer, journal, net);
+        }
+    }
+
+    /// Applies rule 3.
+    fn lowest_answer(&self, origin: Origin, refuses: bool, journal: &Journal, net: &Network) -> Answer {
+        let own = net.cx.identity.id;
+        let readers = &self.streams[origin].readers;
+        let answer_of = |broker| {
+            let position = readers.get(&broker).and_then(|reader| stored_by(broker, reader, net));
+            Answer { position, broker }
+        };
+        // A broker that is starting does not know yet which others are reachable.
+        if net.router.is_starting() {
+            return Answer { position: None, broker: own };
+        }
+        let reachable = net.router.topology().reachable().filter(|it| net.router.reads_streams(*it, &net.cx));
+        let homes = journal.absent_homes(net).into_iter().filter(|it| refuses || readers.contains_key(it));
+        let recent = readers.keys().copied().filter(|it| refuses && !journal.is_retired(*it));
+        reachable.chain(homes).chain(recent).map(answer_of).fold(answer_of(own), Answer::min)
+    }
+}
+
+/// A reader of an earlier release cannot be asked, so its acknowledgement has to do.
+fn stored_by(broker: BrokerId, reader: &Reader, net: &Network) -> Option<Position> {
+    match net.supports(broker, Capability::StoredPositions) {
+        true => reader.stored,
+        false => Some(reader.acked).filter(Position::is_set),
+    }
+}
+
+fn ask_reader(
+    broker: BrokerId,
+    reader: &Reader,
+    origin: Origin,
+    question: AskStored,
+    pacer: &mut Pacer,
+    net: &mut Network,
+) {
+    if reader.state != ReaderState::Prompted && net.supports(broker, Capability::StoredPositions) {
+        let question = Signal::AskStored(AskStored { offer: reader.prompt, ..question });
+        pacer.send_message(broker, origin, &StreamMessage::Signal(question), net);
+    }
+}
+
+fn answer_leaf(origin: Origin, poll: Poll, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    let Answer { position, broker } = poll.lowest;
+    let awaited = (position < Some(poll.question.target)).then(|| Awaited {
+        broker,
+        name: journal.roster_record(broker).map(|it| it.entry.name.clone()).unwrap_or_default(),
+        is_absent: broker != net.cx.identity.id && net.router.topology().route(broker).is_none(),
+    });
+    let answer = Stored { offer: poll.question.offer, position, awaited };
+    pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Stored(Box::new(answer))), net);
+}
