@@ -372,6 +372,9 @@ impl Sources {
             None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),
         };
         if is_wanted && (!is_expired(event, age.total()) || response.wants_expired()) {
+            if responds_to_proxy(response, net) {
+                self.note_fetched(response.origin, at, net);
+            }
             self.announce_downtime(response, age.downtime, outlets, net);
             let event = event.as_bytes().clone();
             response.size += size_of_event(event.len());

@@ -2,13 +2,13 @@
 //!
 //! 1. The proxy passes the question to all readers, including itself, and keeps the last answer of each. It asks a
 //!    reader again when that has caught up, so that a brief connection gets an answer too.
-//! 2. The leaf gets the lowest answer, at its question and whenever the lowest one changes. The uplink's traffic
+//! 2. The leaf gets the lowest answer whenever that changes, and when it repeats its question. The uplink's traffic
 //!    therefore does not grow with the number of readers.
 //! 3. All reachable brokers must answer, and so must a home of durable subscriptions that is still a reader. For a leaf
 //!    that refuses, every reader and every absent home must answer too.
 
 use super::Sources;
-use super::source::{Reader, ReaderState};
+use super::source::Reader;
 use crate::capabilities::Capability;
 use crate::envelope::{AskStored, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage};
 use crate::interest::Network;
@@ -45,9 +45,9 @@ impl Sources {
             return;
         }
         let poll = Poll { question, lowest: self.lowest_answer(origin, question.refuses, journal, net) };
-        let is_first = self.streams[origin].poll.replace(poll).is_none();
-        // Before the first question no reader has answered, so none is to blame yet.
-        if !is_first {
+        let before = self.streams[origin].poll.replace(poll);
+        let is_repeated = before.is_some_and(|it| it.question.target == question.target);
+        if is_repeated || before.and_then(|it| it.lowest.position) != poll.lowest.position {
             answer_leaf(origin, poll, pacer, journal, net);
         }
         self.advance_idle_readers(origin, pacer, net);
@@ -126,7 +126,7 @@ fn ask_reader(
     pacer: &mut Pacer,
     net: &mut Network,
 ) {
-    if reader.state != ReaderState::Prompted && net.supports(broker, Capability::StoredPositions) {
+    if reader.fetch_id.is_set() && net.supports(broker, Capability::StoredPositions) {
         let question = Signal::AskStored(AskStored { offer: reader.prompt, ..question });
         pacer.send_message(broker, origin, &StreamMessage::Signal(question), net);
     }

@@ -5,7 +5,7 @@
 //!    even if it is lower, because a reader may have been restored.
 //! 2. The leaf asks when it has events after the position: at an offer, at a checkpoint, and when a segment is due. The
 //!    end of its log is then the **target**, and it repeats the question until that is reached.
-//! 3. It also asks after a fetch from before the position, which shows that a reader needs more than the last answer said.
+//! 3. It also asks when an event up to the position is fetched again, because the last answer is then outdated.
 //! 4. The log records the position, so that a leaf which restarts offline can still make room.
 //!
 //! A proxy of an earlier release cannot be asked, so the leaf [estimates](super::compat::Backlogs) its answer.
@@ -136,10 +136,19 @@ impl Sources {
         }
         if let Some(wait) = &mut self.upload.wait {
             wait.retry_delay = FIRST_RETRY_DELAY;
+            self.ask_soon(net);
         }
-        if self.upload.wait.is_some() || after < self.upload.uploaded {
-            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
+    }
+
+    /// Notes that such a response includes the event at a position.
+    pub(super) fn note_fetched(&self, origin: Origin, at: Position, net: &mut Network) {
+        if origin.1 == Stream::Durable && at <= self.upload.uploaded {
+            self.ask_soon(net);
         }
+    }
+
+    fn ask_soon(&self, net: &mut Network) {
+        net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
     }
 
     fn ask_about_whole_log(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
@@ -223,7 +232,7 @@ impl Sources {
             net.cx.timers.set(Timer::AskStored, None);
         } else if position > before || self.upload.wait.is_none() {
             self.upload.wait = Some(Wait::since(net.cx.now));
-            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
+            self.ask_soon(net);
         }
     }
 

@@ -42,7 +42,9 @@ fn an_unwanted_topic_leaves_its_site_rarely_and_enters_no_other() {
         world.retain(hub, "other", "");
         world.advance(SECOND);
     }
-    assert_eq!(world.crossings, []);
+    // At each of its four checkpoints, the site twice sends its position and a question, and gets an answer.
+    assert!(world.crossings.len() <= 4 * 2 * 3, "{:?}", world.crossings);
+    assert_eq!(world.retained(hub), contents(&[]));
     world.advance(CONVERGENCE_TIME);
     assert_eq!(world.retained(hub), contents(&[("camera", "99")]));
     assert!(world.crossings.iter().all(|(_, to, _)| *to != south));

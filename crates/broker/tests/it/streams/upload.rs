@@ -293,6 +293,7 @@ fn a_full_broker_behind_the_hub_holds_a_lower_leaf_back() {
     let home = site.add_core("home", Reads::Durably);
     let middle = site.world.start_leaf("middle");
     site.world.attach(middle, site.hub);
+    site.world.advance(SECOND);
     site.restart_offline();
     site.world.attach(site.leaf, middle);
     site.world.advance(SETTLE_TIME);
