@@ -1,15 +1,12 @@
 //! Reads a whole log, and finds its damage and every write that is still readable.
 
-use crate::format::{
-    HeaderError, MARKER, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader,
-};
-use crate::format::{count_entries, first_position};
+use crate::format::{HeaderError, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WriteHeader, first_position};
 use crate::segment::{self, MISSING, TRUNCATED, looks_truncated};
 use crate::state::State;
+use crate::window::Window;
 use crate::write_buffer::WRITE_BYTES;
 use crate::{Error, LogFiles, Position};
 use crc32c::crc32c;
-use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -72,6 +69,8 @@ pub(crate) struct Salvage {
     pub(crate) beginning: Stamp,
     /// The location of the checkpoint, if it is intact.
     pub(crate) checkpoint: Option<Range<usize>>,
+    /// The checksum of an intact checkpoint, and otherwise that of an empty one, which is zero.
+    pub(crate) checkpoint_checksum: u32,
     /// Runs of consecutive intact writes.
     pub(crate) runs: Vec<Range<usize>>,
     /// The stamp after the last intact write.
@@ -162,8 +161,8 @@ impl Survey<'_> {
     /// Reads one segment. With `is_start`, nothing is known about earlier entries. With `is_last`, a write may be torn.
     fn scan(&mut self, number: u64, is_start: bool, is_last: bool) -> Result<(), Error> {
         let path = segment::path(&self.files.dir, number);
-        let bytes = fs::read(&path).map_err(Error::io("read", &path))?;
-        let first_write = match bytes.first_chunk().map_or(Err(HeaderError::Damaged), SegmentHeader::decode) {
+        let mut window = Window::open(&path)?;
+        let first_write = match window.header()? {
             Err(HeaderError::Newer(version)) => return Err(Error::NewerFormat { file: path, version, known: VERSION }),
             Ok((header, seed)) if header.stamp.stored >= self.reached.stored => {
                 if !is_start {
@@ -172,21 +171,22 @@ impl Survey<'_> {
                 self.reached = header.stamp;
                 self.push(number).seed = seed;
                 self.current().format = Some(header.format);
-                Some(self.check_checkpoint(&header, &bytes))
+                Some(self.check_checkpoint(&header, &mut window)?)
             }
             Ok(_) | Err(HeaderError::Damaged) => {
-                self.push(number).seed = guess_seed(&bytes);
+                self.push(number).seed = guess_seed(&mut window)?;
                 self.note_damage(number, 0, "the header is unreadable");
                 None
             }
         };
-        let end = self.scan_writes(&bytes, first_write, is_last);
+        let end = self.scan_writes(&mut window, first_write, is_last)?;
+        let file_bytes = window.file_bytes()?;
         let is_truncated = match self.state {
             Some(state) => state.stamp.stored > self.reached.stored,
-            None => first_write.is_none() || looks_truncated(bytes.len() as u64, bytes.get(end).copied()),
+            None => first_write.is_none() || looks_truncated(file_bytes, window.byte_at(end)?),
         };
         if is_last && is_truncated {
-            self.note_damage(number, end.min(bytes.len()), TRUNCATED);
+            self.note_damage(number, end.min(file_bytes as usize), TRUNCATED);
             self.lose_end();
         }
         Ok(())
@@ -204,24 +204,26 @@ impl Survey<'_> {
     }
 
     /// Returns the offset of the first write.
-    fn check_checkpoint(&mut self, header: &SegmentHeader, bytes: &[u8]) -> usize {
+    fn check_checkpoint(&mut self, header: &SegmentHeader, window: &mut Window) -> Result<usize, Error> {
         let (number, end) = (self.current().number, SEGMENT_HEADER_BYTES + header.checkpoint_bytes as usize);
         if header.number != number {
             self.note_damage(number, 0, "the file has the name of another segment");
         }
-        match bytes.get(SEGMENT_HEADER_BYTES..end).map(crc32c) == Some(header.checkpoint_checksum) {
-            true => self.current().checkpoint = Some(SEGMENT_HEADER_BYTES..end),
-            false => self.note_damage(number, SEGMENT_HEADER_BYTES, "the checkpoint is unreadable"),
+        if window.checksum(SEGMENT_HEADER_BYTES..end)? == Some(header.checkpoint_checksum) {
+            self.current().checkpoint = Some(SEGMENT_HEADER_BYTES..end);
+            self.current().checkpoint_checksum = header.checkpoint_checksum;
+        } else {
+            self.note_damage(number, SEGMENT_HEADER_BYTES, "the checkpoint is unreadable");
         }
-        end
+        Ok(end)
     }
 
     /// Collects the intact writes, and returns the offset after the last one.
-    fn scan_writes(&mut self, bytes: &[u8], first_write: Option<usize>, is_last: bool) -> usize {
+    fn scan_writes(&mut self, window: &mut Window, first_write: Option<usize>, is_last: bool) -> Result<usize, Error> {
         let (number, seed) = (self.current().number, self.current().seed);
         let mut offset = first_write.unwrap_or(0);
         loop {
-            let run = read_run(bytes, seed, offset, self.reached);
+            let run = window.read_run(seed, offset, self.reached)?;
             if run.end > offset {
                 self.current().runs.push(offset..run.end);
                 (self.current().end, self.reached, offset) = (run.stamp, run.stamp, run.end);
@@ -229,23 +231,19 @@ impl Survey<'_> {
                 self.report.newest = run.stamp.stored;
             }
             let reached = self.reached.stored;
-            let later: Vec<_> = heads(bytes, seed, offset).filter(|(_, head)| head.last > reached).collect();
-            let Some(&(nearest, nearest_head)) = later.first() else { return offset };
-            // A later commit, or the state file, proves that the unreadable write was acknowledged.
-            let was_stored = later.iter().any(|(_, head)| head.stamp.stored > reached)
-                || self.state.is_some_and(|state| state.stamp.stored > reached);
-            if is_last && !was_stored && first_write.is_some() {
+            let Some((nearest, nearest_head)) = window.find_head(seed, offset, |head| head.last > reached)? else {
+                return Ok(offset);
+            };
+            if is_last && first_write.is_some() && !self.was_acknowledged(window, seed, nearest)? {
                 self.report.is_torn = true;
-                return offset;
+                return Ok(offset);
             }
-            let first_of =
-                |(at, head): &(usize, WriteHeader)| Some((*at, first_position(intact_entries(bytes, *at, head)?)?));
-            let Some((next, first)) = later.iter().filter_map(first_of).find(|(_, first)| *first > reached) else {
+            let Some((next, first)) = find_intact_write(window, seed, nearest, reached)? else {
                 if is_last && self.state.is_none_or(|state| state.stamp.stored <= reached) {
                     self.note_damage(number, offset, TRUNCATED);
                     self.lose_end();
                 }
-                return offset;
+                return Ok(offset);
             };
             if offset > 0 {
                 self.note_damage(number, offset, "a write is unreadable");
@@ -257,6 +255,15 @@ impl Survey<'_> {
             }
             offset = next;
         }
+    }
+
+    /// Whether the state file, or a later commit from `offset` on, proves that an unreadable write was acknowledged.
+    fn was_acknowledged(&self, window: &mut Window, seed: u32, offset: usize) -> Result<bool, Error> {
+        let reached = self.reached.stored;
+        if self.state.is_some_and(|state| state.stamp.stored > reached) {
+            return Ok(true);
+        }
+        Ok(window.find_head(seed, offset, |head| head.last > reached && head.stamp.stored > reached)?.is_some())
     }
 
     fn push(&mut self, number: u64) -> &mut Salvage {
@@ -291,49 +298,30 @@ impl Survey<'_> {
     }
 }
 
-/// Consecutive intact writes.
-pub(crate) struct Run {
-    /// The offset after the last write.
-    pub(crate) end: usize,
-    /// The stamp after the last write.
-    pub(crate) stamp: Stamp,
-    entries: u64,
-}
-
-/// Reads intact writes from `offset` on, for as long as their positions ascend from `before`.
-pub(crate) fn read_run(bytes: &[u8], seed: u32, offset: usize, before: Stamp) -> Run {
-    let mut run = Run { end: offset, stamp: before, entries: 0 };
-    while let Some(head) = head_at(bytes, seed, run.end).filter(|head| head.last > run.stamp.stored)
-        && let Some(entries) = intact_entries(bytes, run.end, &head)
-    {
-        run.entries += count_entries(entries);
-        run.end += WRITE_HEADER_BYTES + entries.len();
-        run.stamp = Stamp { stored: head.last, ..head.stamp };
+/// The offset and the first position of the next intact write whose entries all follow `reached`.
+fn find_intact_write(
+    window: &mut Window,
+    seed: u32,
+    mut offset: usize,
+    reached: Position,
+) -> Result<Option<(usize, Position)>, Error> {
+    let is_later = |head: &WriteHeader| head.last > reached;
+    while let Some((at, head)) = window.find_head(seed, offset, is_later)? {
+        if let Some(first) = window.intact_entries(at, &head)?.and_then(first_position)
+            && first > reached
+        {
+            return Ok(Some((at, first)));
+        }
+        offset = at + 1;
     }
-    run
-}
-
-/// All valid heads from `offset` on, wherever they are.
-pub(crate) fn heads(bytes: &[u8], seed: u32, offset: usize) -> impl Iterator<Item = (usize, WriteHeader)> {
-    // Most of a reserved segment is zeros, which `contains` skips quickly.
-    const BLOCK: usize = 4_096;
-    let blocks = (offset..bytes.len()).step_by(BLOCK).map(|start| start..bytes.len().min(start + BLOCK));
-    let places = blocks.filter(|block| bytes[block.clone()].contains(&MARKER[0])).flatten();
-    places.filter_map(move |at| Some((at, head_at(bytes, seed, at)?)))
-}
-
-pub(crate) fn head_at(bytes: &[u8], seed: u32, offset: usize) -> Option<WriteHeader> {
-    WriteHeader::decode(bytes.get(offset..)?.first_chunk()?, seed, offset as u64)
-}
-
-pub(crate) fn intact_entries<'a>(bytes: &'a [u8], offset: usize, head: &WriteHeader) -> Option<&'a [u8]> {
-    let entries = bytes.get(offset + WRITE_HEADER_BYTES..)?.get(..head.length as usize)?;
-    (crc32c(entries) == head.checksum).then_some(entries)
+    Ok(None)
 }
 
 /// The seed of a segment with a damaged header. Either the stored checksum or the fields are usually still intact.
-fn guess_seed(bytes: &[u8]) -> u32 {
-    let Some((fields, rest)) = bytes.split_at_checked(SEGMENT_HEADER_BYTES - 4) else { return 0 };
+fn guess_seed(window: &mut Window) -> Result<u32, Error> {
+    let header = window.read(0, SEGMENT_HEADER_BYTES)?;
+    let Some((fields, rest)) = header.split_at_checked(SEGMENT_HEADER_BYTES - 4) else { return Ok(0) };
     let stored = rest.first_chunk().map_or(0, |checksum| u32::from_le_bytes(*checksum));
-    if heads(bytes, stored, 0).next().is_some() { stored } else { crc32c(fields) }
+    let computed = crc32c(fields);
+    Ok(if window.find_head(stored, 0, |_| true)?.is_some() { stored } else { computed })
 }

@@ -3,12 +3,13 @@
 //! The copy needs no lock. Committed bytes never change, and a segment is renamed before its file is reused. A segment
 //! that still has its name after it was read was therefore read intact.
 
-use crate::check::{Report, heads, read_run};
+use crate::check::Report;
 use crate::disk::RealDisk;
-use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::format::SEGMENT_HEADER_BYTES;
 use crate::platform::{create_directory, private_file, sync_directory};
 use crate::segment::{self, looks_truncated};
 use crate::state::{State, StateFile};
+use crate::window::Window;
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles};
 use std::fs;
@@ -58,12 +59,15 @@ impl LogFiles {
         let mut copied = Vec::new();
         for &number in numbers {
             let (from, to) = (segment::path(&self.dir, number), segment::path(&target.dir, number));
-            let bytes = if numbers.last() == Some(&number) { read_active(&from) } else { fs::read(&from) };
+            let outcome = copy_segment(&from, &to, numbers.last() == Some(&number));
             on_read(number);
             if from.try_exists().map_err(Error::io("read", &from))? {
-                write_file(&to, &bytes.map_err(Error::io("read", &from))?).map_err(Error::io("write", &to))?;
+                outcome?;
                 copied.push(to);
             } else {
+                if to.exists() {
+                    copied.push(to);
+                }
                 // Retention deletes from the front, so the earlier segments are gone too.
                 for path in copied.drain(..) {
                     fs::remove_file(&path).map_err(Error::io("remove", &path))?;
@@ -74,31 +78,35 @@ impl LogFiles {
     }
 }
 
-/// Reads the last segment up to its last complete write. A damaged one is returned whole, for the check to find.
-fn read_active(path: &Path) -> io::Result<Vec<u8>> {
-    let mut previous_end = None;
-    loop {
-        let mut bytes = fs::read(path)?;
-        let Some(Ok((header, seed))) = bytes.first_chunk().map(SegmentHeader::decode) else { return Ok(bytes) };
-        let run = read_run(&bytes, seed, SEGMENT_HEADER_BYTES + header.checkpoint_bytes as usize, header.stamp);
-        // A later commit means either that the writer overtook this read, or damage. Only damage is still there on the
-        // next read.
-        let has_later_commit = heads(&bytes, seed, run.end).any(|(_, head)| head.stamp.stored > run.stamp.stored);
-        let is_suspect = has_later_commit || looks_truncated(bytes.len() as u64, bytes.get(run.end).copied());
-        match previous_end.replace(run.end) {
-            None if is_suspect => {}
-            Some(previous) if is_suspect && previous == run.end => return Ok(bytes),
-            _ => {
-                bytes.truncate(run.end);
-                bytes.resize(bytes.len().next_multiple_of(PAGE_BYTES as usize), 0);
-                return Ok(bytes);
-            }
-        }
+fn copy_segment(from: &Path, to: &Path, is_last: bool) -> Result<(), Error> {
+    let end = if is_last { committed_end(from)? } else { None };
+    let mut window = Window::open(from)?;
+    let mut file = private_file().write(true).create_new(true).open(to).map_err(Error::io("write", to))?;
+    let mut write = |piece: &[u8]| file.write_all(piece).map_err(Error::io("write", to));
+    let length = window.read_pieces(0..end.unwrap_or(usize::MAX), &mut write)?;
+    if end.is_some() {
+        write(&vec![0; length.next_multiple_of(PAGE_BYTES as usize) - length])?;
     }
+    file.sync_all().map_err(Error::io("write", to))
 }
 
-fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = private_file().write(true).create_new(true).open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
+/// The offset after the last complete write of the last segment. Returns `None` for a damaged segment, which is copied
+/// whole, for the check to find.
+fn committed_end(path: &Path) -> Result<Option<usize>, Error> {
+    let mut previous_end = None;
+    loop {
+        let mut window = Window::open(path)?;
+        let Ok((header, seed)) = window.header()? else { return Ok(None) };
+        let run = window.read_run(seed, SEGMENT_HEADER_BYTES + header.checkpoint_bytes as usize, header.stamp)?;
+        let is_truncated = looks_truncated(window.file_bytes()?, window.byte_at(run.end)?);
+        // A later commit means either that the writer overtook this read, or damage. Only damage is still there on the
+        // next read.
+        let later_commit = window.find_head(seed, run.end, |head| head.stamp.stored > run.stamp.stored)?;
+        let is_suspect = is_truncated || later_commit.is_some();
+        match previous_end.replace(run.end) {
+            None if is_suspect => {}
+            Some(previous) if is_suspect && previous == run.end => return Ok(None),
+            _ => return Ok(Some(run.end)),
+        }
+    }
 }

@@ -35,7 +35,7 @@
 //!   offset and changes nothing.
 //! - [`LogFiles::open`] also compares the log with a state file, and checks the end of each sealed segment. It detects
 //!   truncated and missing segments. [`LogFiles::check`] reads everything, and [`LogFiles::repair`] keeps what is
-//!   readable.
+//!   readable. Neither holds a whole segment or checkpoint in memory.
 //! - [`LogFiles::open_strict`] also requires the state file. [`Reader::verify`] reads a whole segment of an open log.
 //! - Reads verify the checksums of the entries that they return.
 //! - After a failed sync the content of the disk is unknown, and another sync does not reveal it. The log then rejects
@@ -100,6 +100,7 @@ mod check;
 mod copy;
 mod disk;
 mod draft;
+mod drain;
 mod error;
 mod extent;
 mod files;
@@ -116,6 +117,7 @@ mod state;
 mod summaries;
 #[cfg(test)]
 mod tests;
+mod window;
 mod write_buffer;
 
 pub use check::{Damage, Loss, Report};

@@ -3,19 +3,23 @@
 //! Each file is replaced atomically and the state file last, so an interrupted repair can be run again. If the disk has no
 //! room for a copy, the file is overwritten instead. An interruption of that can lose more, which the next repair reports.
 
-use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
+use crate::check::{Report, Salvage, Survey};
 use crate::disk::{RealDisk, is_full};
-use crate::format::{SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
+use crate::drain::Drain;
+use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::lock_log;
 use crate::platform::{create_directory, sync_directory};
 use crate::segment::{self, NEW_FILE, SPARE_FILE};
 use crate::state::{State, StateFile};
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles, Position};
-use crc32c::crc32c;
+use crc32c::{Crc32cWriter, crc32c};
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
-use std::path::Path;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+
+/// The size of the buffers for reading and for writing.
+const BUFFER_BYTES: usize = 64 << 10;
 
 impl LogFiles {
     /// Makes a damaged log usable again, with every entry that is still readable. An intact log is left unchanged.
@@ -57,47 +61,57 @@ impl LogFiles {
 
     /// Replaces segments by one with the number and checkpoint of the first. `next` is the start of the following one.
     fn rewrite(&self, sources: &[Salvage], next: Option<Stamp>, originals: &Path) -> io::Result<()> {
-        let path = |source: &Salvage| segment::path(&self.dir, source.number);
-        let first = &sources[0];
-        let read = |source: &Salvage| match source.checkpoint.is_some() || !source.runs.is_empty() {
-            true => fs::read(path(source)),
-            false => Ok(Vec::new()),
-        };
-        let write = |file: File, contents: &mut dyn FnMut(usize) -> io::Result<Vec<u8>>| {
-            let mut bytes = contents(0)?;
-            let checkpoint = bytes.get(first.checkpoint.clone().unwrap_or_default()).ok_or_else(changed)?;
-            // A segment without a header may have had any format.
-            let format = sources.iter().map(|source| source.format.unwrap_or(VERSION)).max().unwrap_or(VERSION);
-            let mut output = SegmentWriter::create(file, format, first, checkpoint)?;
-            for (index, source) in sources.iter().enumerate() {
-                output.copy_writes(&if index == 0 { std::mem::take(&mut bytes) } else { contents(index)? }, source)?;
-            }
-            output.finish(next)
-        };
-        let existing = || sources.iter().filter(|source| path(source).exists());
-        // These files may not exist.
+        // This file may not exist.
         let _ = fs::remove_file(self.dir.join(SPARE_FILE));
-        let copied = existing()
-            .try_for_each(|source| keep_original(&path(source), originals, source.number))
-            .and_then(|()| write(File::create(self.dir.join(NEW_FILE))?, &mut |index| read(&sources[index])));
-        if copied.as_ref().is_err_and(is_full) {
-            let mut contents = sources.iter().map(read).collect::<io::Result<Vec<_>>>()?;
-            let kept = sources.iter().map(|source| segment::path(originals, source.number));
-            for file in kept.chain(sources[1..].iter().rev().map(path)).chain([self.dir.join(NEW_FILE)]) {
-                let _ = fs::remove_file(file);
+        match self.write_copy(sources, next, originals) {
+            Ok(()) => {
+                fs::rename(self.dir.join(NEW_FILE), self.path_of(&sources[0]))?;
+                sync_directory(&self.dir)?;
             }
-            let _ = fs::remove_dir(originals);
-            let file = File::options().write(true).create(true).truncate(false).open(path(first))?;
-            write(file, &mut |index| Ok(std::mem::take(&mut contents[index])))?;
-            return sync_directory(&self.dir);
+            Err(error) if is_full(&error) => self.overwrite(sources, next, originals)?,
+            Err(error) => return Err(error),
         }
-        copied?;
-        fs::rename(self.dir.join(NEW_FILE), path(first))?;
-        sync_directory(&self.dir)?;
-        for merged in sources[1..].iter().rev().filter(|source| path(source).exists()) {
-            fs::remove_file(path(merged))?;
+        for merged in sources[1..].iter().rev().map(|source| self.path_of(source)).filter(|path| path.exists()) {
+            fs::remove_file(merged)?;
         }
         sync_directory(&self.dir)
+    }
+
+    /// Keeps the originals, and writes their replacement under a temporary name.
+    fn write_copy(&self, sources: &[Salvage], next: Option<Stamp>, originals: &Path) -> io::Result<()> {
+        for source in sources.iter().filter(|source| self.path_of(source).exists()) {
+            keep_original(&self.path_of(source), originals, source.number)?;
+        }
+        let mut output = SegmentWriter::create(File::create(self.dir.join(NEW_FILE))?, sources)?;
+        output.copy_first(&self.path_of(&sources[0]), &sources[0])?;
+        for source in sources[1..].iter().filter(|source| !source.runs.is_empty()) {
+            output.copy_writes(&mut SegmentReader::new(File::open(self.path_of(source))?), source)?;
+        }
+        output.finish(next)
+    }
+
+    /// Writes the replacement over the first source, which needs no free space. A write of that source can only move
+    /// towards the start of the file, so it replaces bytes that have been read. The others shrink as they are read.
+    pub(crate) fn overwrite(&self, sources: &[Salvage], next: Option<Stamp>, originals: &Path) -> io::Result<()> {
+        let kept = sources.iter().map(|source| segment::path(originals, source.number));
+        let unusable = sources[1..].iter().filter(|source| source.runs.is_empty()).map(|source| self.path_of(source));
+        // These files may not exist.
+        for file in kept.chain(unusable).chain([self.dir.join(NEW_FILE)]) {
+            let _ = fs::remove_file(file);
+        }
+        let _ = fs::remove_dir(originals);
+        let path = self.path_of(&sources[0]);
+        let file = File::options().write(true).create(true).truncate(false).open(&path)?;
+        let mut output = SegmentWriter::create(file, sources)?;
+        output.copy_first(&path, &sources[0])?;
+        for source in sources[1..].iter().filter(|source| !source.runs.is_empty()) {
+            output.copy_writes(&mut SegmentReader::new(Drain::open(&self.path_of(source))?), source)?;
+        }
+        output.finish(next)
+    }
+
+    fn path_of(&self, source: &Salvage) -> PathBuf {
+        segment::path(&self.dir, source.number)
     }
 }
 
@@ -130,6 +144,45 @@ fn changed() -> io::Error {
     io::Error::other("a segment changed during the repair")
 }
 
+/// Reads a damaged segment from front to back.
+struct SegmentReader<R> {
+    file: BufReader<R>,
+    offset: usize,
+}
+
+impl<R: Read> SegmentReader<R> {
+    fn new(file: R) -> SegmentReader<R> {
+        SegmentReader { file: BufReader::with_capacity(BUFFER_BYTES, file), offset: 0 }
+    }
+
+    /// Copies the bytes up to an offset.
+    fn copy_until(&mut self, end: usize, to: &mut impl Write) -> io::Result<()> {
+        let length = end.checked_sub(self.offset).ok_or_else(changed)? as u64;
+        let copied = io::copy(&mut self.file.by_ref().take(length), to)?;
+        self.offset = end;
+        if copied == length { Ok(()) } else { Err(changed()) }
+    }
+
+    fn skip_until(&mut self, end: usize) -> io::Result<()> {
+        self.copy_until(end, &mut io::sink())
+    }
+
+    /// Copies the bytes up to an offset, and verifies them.
+    fn copy_verified(&mut self, end: usize, checksum: u32, to: impl Write) -> io::Result<()> {
+        let mut to = Crc32cWriter::new(to);
+        self.copy_until(end, &mut to)?;
+        if to.crc32c() == checksum { Ok(()) } else { Err(changed()) }
+    }
+
+    fn read_head(&mut self, seed: u32) -> io::Result<WriteHeader> {
+        let mut bytes = [0; WRITE_HEADER_BYTES];
+        self.file.read_exact(&mut bytes)?;
+        let head = WriteHeader::decode(&bytes, seed, self.offset as u64).ok_or_else(changed)?;
+        self.offset += WRITE_HEADER_BYTES;
+        Ok(head)
+    }
+}
+
 struct SegmentWriter {
     file: BufWriter<File>,
     seed: u32,
@@ -138,39 +191,53 @@ struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    fn create(file: File, format: u32, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
-        let (checkpoint_bytes, checkpoint_checksum) = (checkpoint.len() as u32, crc32c(checkpoint));
+    /// Writes the header of the segment that replaces the sources.
+    fn create(file: File, sources: &[Salvage]) -> io::Result<SegmentWriter> {
+        let first = &sources[0];
         let header = SegmentHeader {
-            format,
+            // A segment without a header may have had any format.
+            format: sources.iter().map(|source| source.format.unwrap_or(VERSION)).max().unwrap_or(VERSION),
             number: first.number,
             stamp: first.beginning,
-            checkpoint_bytes,
-            checkpoint_checksum,
+            checkpoint_bytes: first.checkpoint.as_ref().map_or(0, |range| range.len() as u32),
+            checkpoint_checksum: first.checkpoint_checksum,
         };
-        let (mut bytes, seed) = header.encode();
-        bytes.extend(checkpoint);
-        let mut file = BufWriter::new(file);
+        let (bytes, seed) = header.encode();
+        let mut file = BufWriter::with_capacity(BUFFER_BYTES, file);
         file.write_all(&bytes)?;
-        Ok(SegmentWriter { file, seed, offset: bytes.len() as u64, reached: first.beginning.stored })
+        Ok(SegmentWriter { file, seed, offset: SEGMENT_HEADER_BYTES as u64, reached: first.beginning.stored })
     }
 
-    fn copy_writes(&mut self, bytes: &[u8], source: &Salvage) -> io::Result<()> {
+    /// Copies the checkpoint and the writes of the first source.
+    fn copy_first(&mut self, path: &Path, source: &Salvage) -> io::Result<()> {
+        if source.checkpoint.is_none() && source.runs.is_empty() {
+            return Ok(());
+        }
+        let mut input = SegmentReader::new(File::open(path)?);
+        if let Some(checkpoint) = &source.checkpoint {
+            input.skip_until(checkpoint.start)?;
+            input.copy_verified(checkpoint.end, source.checkpoint_checksum, &mut self.file)?;
+            self.offset += checkpoint.len() as u64;
+        }
+        self.copy_writes(&mut input, source)
+    }
+
+    fn copy_writes(&mut self, input: &mut SegmentReader<impl Read>, source: &Salvage) -> io::Result<()> {
         for run in &source.runs {
-            let mut offset = run.start;
-            while offset < run.end {
-                let head = head_at(bytes, source.seed, offset).ok_or_else(changed)?;
-                let entries = intact_entries(bytes, offset, &head).ok_or_else(changed)?;
-                self.write(&head, entries)?;
-                offset += WRITE_HEADER_BYTES + entries.len();
+            input.skip_until(run.start)?;
+            while input.offset < run.end {
+                let head = input.read_head(source.seed)?;
+                self.write_head(&head)?;
+                input.copy_verified(input.offset + head.length as usize, head.checksum, &mut self.file)?;
             }
         }
         Ok(())
     }
 
-    fn write(&mut self, head: &WriteHeader, entries: &[u8]) -> io::Result<()> {
+    /// Begins a write. Its entries must follow.
+    fn write_head(&mut self, head: &WriteHeader) -> io::Result<()> {
         self.file.write_all(&head.encode(self.seed, self.offset))?;
-        self.file.write_all(entries)?;
-        self.offset += (WRITE_HEADER_BYTES + entries.len()) as u64;
+        self.offset += WRITE_HEADER_BYTES as u64 + head.length;
         self.reached = head.last;
         Ok(())
     }
@@ -179,7 +246,7 @@ impl SegmentWriter {
         // Readers expect a segment to reach the start of the next one. A write without entries bridges the loss.
         if let Some(next) = next.filter(|next| next.stored > self.reached) {
             let stamp = Stamp { stored: self.reached, ..next };
-            self.write(&WriteHeader { stamp, last: next.stored, length: 0, checksum: crc32c(&[]) }, &[])?;
+            self.write_head(&WriteHeader { stamp, last: next.stored, length: 0, checksum: crc32c(&[]) })?;
         }
         let file = self.file.into_inner()?;
         // An overwritten file has old bytes after the last write.

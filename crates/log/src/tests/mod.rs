@@ -2,6 +2,7 @@
 
 mod backups;
 mod crashes;
+mod large_segments;
 
 use crate::disk::{Disk, RealDisk};
 use crate::recovery::{self, Recovered};
