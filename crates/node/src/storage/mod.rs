@@ -132,7 +132,7 @@ impl Storage {
     ) -> Result<Storage, NodeError> {
         backup::refuse_incomplete(data_dir.path())?;
         let disk_size = space::file_system(data_dir.path()).map(|disk| disk.size_bytes).filter(|bytes| *bytes > 0);
-        let limits = Limits::new(settings).on_device(is_leaf, [disk_size, memory_limit]);
+        let limits = Limits::new(settings).on_device(is_leaf, disk_size, memory_limit);
         match Storage::open_intact(data_dir, settings, limits) {
             Err(NodeError::Damaged { path, .. }) if settings.unattended => {
                 tracing::warn!(file = %path.display(), "the log is damaged, so the broker repairs it");

@@ -14,17 +14,23 @@ use std::time::Duration;
 /// long an event outlives the age limit and how far a full log stays below the size limit.
 const SEGMENTS_PER_LIMIT: u32 = 8;
 const MIB: u64 = 1 << 20;
-/// A segment takes at most this fraction of the file system and of the memory limit. A repair reads a whole one.
+/// A segment takes at most this fraction of the file system and of the memory limit, unless its checkpoint is large.
 const SEGMENTS_PER_DEVICE: u64 = 16;
 /// A leaf may run on a small device without knowing it. Its segments are larger only to keep their number down.
 const LEAF_SEGMENT_BYTES: u64 = 2 * MIB;
 const MAX_LEAF_SEGMENTS: u64 = 2_048;
+/// Each segment repeats the stored state, so it is this many times as large as its checkpoint if the limits allow.
+const SEGMENT_BYTES_PER_CHECKPOINT_BYTE: u64 = 16;
 
 /// The retention limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     bytes: u64,
     age: Duration,
+    /// The size that suits the role and the device.
+    usual_segment_bytes: u64,
+    /// The size that the last checkpoint asks for, as far as the disk has space.
+    stateful_segment_bytes: u64,
     max_segment_bytes: u64,
     /// Whether delivered events are deleted early when the disk is nearly full, as at a leaf.
     pub(super) yields_to_disk: bool,
@@ -43,19 +49,41 @@ impl Limits {
     /// Takes the limits from a node's settings.
     pub fn new(settings: &Settings) -> Limits {
         let max_segment_bytes = enroute_log::Settings::default().segment_bytes;
-        Limits { bytes: settings.log_bytes, age: settings.max_age(), max_segment_bytes, yields_to_disk: false }
+        Limits {
+            bytes: settings.log_bytes,
+            age: settings.max_age(),
+            usual_segment_bytes: max_segment_bytes,
+            stateful_segment_bytes: 0,
+            max_segment_bytes,
+            yields_to_disk: false,
+        }
     }
 
     /// Adapts the limits to the broker's role, and to the sizes of its disk and its memory, as far as those are known.
-    pub(super) fn on_device(self, is_leaf: bool, sizes: [Option<u64>; 2]) -> Limits {
+    pub(super) fn on_device(self, is_leaf: bool, disk_bytes: Option<u64>, memory_bytes: Option<u64>) -> Limits {
         let of_leaf = is_leaf.then_some(LEAF_SEGMENT_BYTES.max(self.bytes / MAX_LEAF_SEGMENTS));
-        let bounds = sizes.into_iter().flatten().map(|size| size / SEGMENTS_PER_DEVICE).chain(of_leaf);
-        Limits { max_segment_bytes: bounds.fold(self.max_segment_bytes, u64::min), yields_to_disk: is_leaf, ..self }
+        let of_device = disk_bytes.into_iter().chain(memory_bytes).map(|size| size / SEGMENTS_PER_DEVICE);
+        Limits {
+            usual_segment_bytes: of_device.chain(of_leaf).fold(self.usual_segment_bytes, u64::min),
+            // The summaries of a few segments stay in memory, and grow with them.
+            max_segment_bytes: self.max_segment_bytes.min(memory_bytes.unwrap_or(u64::MAX)),
+            yields_to_disk: is_leaf,
+            ..self
+        }
+    }
+
+    /// Adapts the limits to the size of the last checkpoint. `capacity` is the disk space that the log has or could
+    /// take. It counts like the size limit, so that a full disk has several segments to delete.
+    pub(super) fn with_checkpoint(self, checkpoint_bytes: u64, capacity: Option<u64>) -> Limits {
+        let wanted = checkpoint_bytes * SEGMENT_BYTES_PER_CHECKPOINT_BYTE;
+        let possible = capacity.unwrap_or(u64::MAX) / u64::from(SEGMENTS_PER_LIMIT);
+        Limits { stateful_segment_bytes: wanted.min(possible), ..self }
     }
 
     /// The segment size that suits these limits.
     pub fn log_settings(self) -> enroute_log::Settings {
-        let bytes = (self.bytes / u64::from(SEGMENTS_PER_LIMIT)).min(self.max_segment_bytes);
+        let wanted = self.usual_segment_bytes.max(self.stateful_segment_bytes);
+        let bytes = wanted.min(self.max_segment_bytes).min(self.bytes / u64::from(SEGMENTS_PER_LIMIT));
         enroute_log::Settings { segment_bytes: (bytes / MIB).max(1) * MIB }
     }
 
@@ -132,14 +160,44 @@ mod tests {
         Limits { bytes: MIB, age: Duration::from_hours(hours), ..Limits::new(&Settings::default()) }
     }
 
+    fn retaining(mib: u64) -> Limits {
+        Limits { bytes: mib * MIB, ..Limits::new(&Settings::default()) }
+    }
+
+    fn segment_mib(limits: Limits) -> u64 {
+        limits.log_settings().segment_bytes / MIB
+    }
+
     #[test]
     fn segments_fit_the_role_the_disk_and_the_memory() {
         let segment = |is_leaf, mib: [Option<u64>; 2]| {
-            let limits = Limits::new(&Settings::default()).on_device(is_leaf, mib.map(|mib| Some(mib? * MIB)));
-            limits.log_settings().segment_bytes / MIB
+            let [disk, memory] = mib.map(|mib| Some(mib? * MIB));
+            segment_mib(Limits::new(&Settings::default()).on_device(is_leaf, disk, memory))
         };
         let core = [[None, None], [Some(8), None], [Some(100_000), Some(72)]].map(|sizes| segment(false, sizes));
         assert_eq!((core, segment(true, [Some(100_000), None])), ([64, 1, 4], 2));
+    }
+
+    #[test]
+    fn a_checkpoint_takes_a_small_part_of_its_segment() {
+        let leaf = retaining(1_024).on_device(true, None, None);
+        let sizes = [0, 128 << 10, MIB, 2 * MIB, 100 * MIB].map(|bytes| segment_mib(leaf.with_checkpoint(bytes, None)));
+        assert_eq!(sizes, [2, 2, 16, 32, 64]);
+        let core = retaining(1_024).on_device(false, None, Some(128 * MIB));
+        assert_eq!([0, 5 * MIB].map(|bytes| segment_mib(core.with_checkpoint(bytes, None))), [8, 64]);
+        assert_eq!(segment_mib(leaf.with_checkpoint(MIB, None).with_checkpoint(0, None)), 2, "the state has shrunk");
+    }
+
+    #[test]
+    fn a_large_checkpoint_leaves_several_segments_in_the_log_and_on_the_disk() {
+        let segment = |retention, capacity, memory| {
+            let limits = retaining(retention).on_device(true, None, Some(memory * MIB));
+            segment_mib(limits.with_checkpoint(5 * MIB, Some(capacity * MIB)))
+        };
+        assert_eq!(segment(128, 100_000, 1_024), 16);
+        assert_eq!(segment(1_024, 40, 1_024), 5);
+        assert_eq!(segment(1_024, 100_000, 32), 32);
+        assert_eq!(segment(10, 16, 32), 1);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The use of a broker's log. Bookkeeping alone reserves no space, and needs no writable disk.
 
-use super::{Recovery, entry_of, from_log};
+use super::{Recovery, from_log};
 use crate::platform::is_writable;
-use enroute_broker::{LOG_FORMAT, Position, Recovered};
+use enroute_broker::{LOG_FORMAT, LogEntry, Position, Recovered};
 use enroute_log::{Error, LogFiles};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -36,8 +36,12 @@ impl Usage {
     pub(super) fn skip(files: &LogFiles, cause: Error) -> Result<Usage, Error> {
         let is_read_only = matches!(&cause, Error::Io { source, .. } if is_denied(source.kind()));
         let Some((found, newest)) = is_read_only.then(|| files.inspect().ok()).flatten() else { return Err(cause) };
-        let entries = found.after_checkpoint.map(|entry| entry.map(entry_of)).collect::<Result<_, Error>>()?;
-        let recovered = Recovered { checkpoint: found.checkpoint.into(), entries, ..Recovered::default() };
+        for entry in found.after_checkpoint {
+            if !LogEntry::is_bookkeeping(&entry?.bytes) {
+                return Err(cause);
+            }
+        }
+        let recovered = Recovered { checkpoint: found.checkpoint.into(), ..Recovered::default() };
         if !recovered.is_bookkeeping() {
             return Err(cause);
         }

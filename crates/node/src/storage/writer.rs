@@ -233,9 +233,22 @@ impl Writer {
         matches!(self.usage, Usage::Data) && self.space().is_none_or(Space::fits_segment)
     }
 
+    /// Adapts the size of segments to the last checkpoint and to the disk. Returns whether it has changed.
+    fn resize_segments(&mut self, space: Option<Space>) -> bool {
+        // A segment that is being prepared has to stay due.
+        let Some(log) = self.log.as_mut().filter(|_| self.next_segment.is_none()) else { return false };
+        let before = self.limits.log_settings();
+        self.limits = self.limits.with_checkpoint(log.checkpoint_bytes(), space.map(|space| space.capacity(log)));
+        log.set_settings(self.limits.log_settings());
+        self.limits.log_settings() != before
+    }
+
     /// Tells the core how many bytes of events it may accept, unless that is ample as before.
     fn report_room(&mut self) {
         let mut space = self.space();
+        if self.resize_segments(space) {
+            space = self.space();
+        }
         if let Some(log) = self.log.as_mut().filter(|_| space.is_some_and(|space| !space.fits_segment())) {
             log.remove_spare();
             space = self.space();
