@@ -1,8 +1,9 @@
 //! Reads a deleted file, and frees its space meanwhile. A full disk can then take a copy of what has been read.
 //!
 //! Every file system can shorten a file at its end, but only some can free its start. The blocks are therefore
-//! reversed first, and then taken from the end.
+//! reversed first, and then taken from the end. A file that cannot be reversed safely is held in memory instead.
 
+use crate::platform::may_have_other_links;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -11,7 +12,7 @@ const BLOCK_BYTES: usize = 512 << 10;
 
 pub(crate) struct Drain {
     /// The whole blocks that have not been read yet, the next one last.
-    file: File,
+    file: Option<File>,
     blocks: u64,
     /// The block that is being read.
     current: Cursor<Vec<u8>>,
@@ -23,22 +24,29 @@ impl Drain {
     /// Deletes a file, and returns a reader of its content.
     pub(crate) fn open(path: &Path) -> io::Result<Drain> {
         let mut file = File::options().read(true).write(true).open(path)?;
+        let metadata = file.metadata()?;
+        let blocks = metadata.len() / BLOCK_BYTES as u64;
+        // Even an overwrite needs free space if the file has holes, or the file system copies on write.
+        if may_have_other_links(&metadata) || rewrite_unchanged(&mut file, blocks).is_err() {
+            let tail = fs::read(path)?;
+            fs::remove_file(path)?;
+            return Ok(Drain { file: None, blocks: 0, current: Cursor::default(), tail });
+        }
         // An interruption must not leave a reversed file.
         fs::remove_file(path)?;
-        let blocks = file.metadata()?.len() / BLOCK_BYTES as u64;
         let tail = take_end(&mut file, blocks)?;
         for front in 0..blocks / 2 {
             swap_blocks(&mut file, front, blocks - 1 - front)?;
         }
-        Ok(Drain { file, blocks, current: Cursor::default(), tail })
+        Ok(Drain { file: Some(file), blocks, current: Cursor::default(), tail })
     }
 
     fn next_block(&mut self) -> io::Result<Vec<u8>> {
-        if self.blocks == 0 {
+        let Some(file) = self.file.as_mut().filter(|_| self.blocks > 0) else {
             return Ok(std::mem::take(&mut self.tail));
-        }
+        };
         self.blocks -= 1;
-        take_end(&mut self.file, self.blocks)
+        take_end(file, self.blocks)
     }
 }
 
@@ -49,6 +57,15 @@ impl Read for Drain {
         }
         self.current.read(bytes)
     }
+}
+
+/// Proves that the blocks can be overwritten. A failure leaves them as they are.
+fn rewrite_unchanged(file: &mut File, blocks: u64) -> io::Result<()> {
+    for block in 0..blocks {
+        let bytes = read_block(file, block)?;
+        write_block(file, block, &bytes)?;
+    }
+    file.sync_data()
 }
 
 /// Removes the last block from the file, and returns it.
@@ -95,9 +112,21 @@ mod tests {
             let mut drain = Drain::open(&path).unwrap();
             let mut read = Vec::new();
             while drain.by_ref().take(100_000).read_to_end(&mut read).unwrap() > 0 {
-                assert!(drain.file.metadata().unwrap().len() as usize + read.len() <= length);
+                let on_disk = drain.file.as_ref().map_or(0, |file| file.metadata().unwrap().len());
+                assert!(on_disk as usize + read.len() <= length);
             }
             assert!(read == content && !path.exists(), "{length} bytes");
         }
+    }
+
+    #[test]
+    fn another_link_keeps_the_content() {
+        let dir = enroute_testkit::TempDir::new("drain-link");
+        let content: Vec<u8> = (0..3 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
+        fs::write(dir.join("segment"), &content).unwrap();
+        fs::hard_link(dir.join("segment"), dir.join("original")).unwrap();
+        let mut read = Vec::new();
+        Drain::open(&dir.join("segment")).unwrap().read_to_end(&mut read).unwrap();
+        assert!(read == content && fs::read(dir.join("original")).unwrap() == content);
     }
 }

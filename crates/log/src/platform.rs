@@ -119,6 +119,18 @@ pub(crate) fn evict(path: &Path) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn evict(_: &Path) {}
 
+/// Whether a change of a file's content could also change a file of another name.
+#[cfg(unix)]
+pub(crate) fn may_have_other_links(metadata: &std::fs::Metadata) -> bool {
+    std::os::unix::fs::MetadataExt::nlink(metadata) > 1
+}
+
+/// The standard library cannot count the links here.
+#[cfg(not(unix))]
+pub(crate) fn may_have_other_links(_: &std::fs::Metadata) -> bool {
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

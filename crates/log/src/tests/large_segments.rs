@@ -1,6 +1,5 @@
 //! Checks, repairs and copies of segments that are larger than the memory that these may use.
 
-use crate::check::Survey;
 use crate::{LogFiles, Position, Settings};
 use enroute_testkit::TempDir;
 use enroute_testkit::allocation::{CountingAllocator, peak_bytes};
@@ -32,6 +31,7 @@ fn intact_log(dir: &TempDir) -> LogFiles {
 }
 
 /// The first write of each segment is lost. So is the last checkpoint, so that a repair has to merge the segments.
+#[cfg(unix)]
 fn damaged_log(dir: &TempDir) -> LogFiles {
     let files = intact_log(dir);
     for (number, offset) in [(2, CHECKPOINT_BYTES + 100), (3, CHECKPOINT_BYTES + 100), (3, 100)] {
@@ -48,6 +48,7 @@ fn within_memory<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+#[cfg(unix)]
 #[test]
 fn a_repair_needs_little_memory_and_has_the_same_result_on_a_full_disk() {
     let roomy_dir = TempDir::new("roomy");
@@ -60,7 +61,7 @@ fn a_repair_needs_little_memory_and_has_the_same_result_on_a_full_disk() {
 
     let full_dir = TempDir::new("full");
     let full = damaged_log(&full_dir);
-    let survey = Survey::of(&full).unwrap();
+    let survey = crate::check::Survey::of(&full).unwrap();
     within_memory(|| full.overwrite(&survey.segments[survey.base()..], None, &full_dir.join("originals"))).unwrap();
     assert!(fs::read(full.segment_path(2)).unwrap() == fs::read(roomy.segment_path(2)).unwrap());
     assert!(!full.segment_path(3).exists());

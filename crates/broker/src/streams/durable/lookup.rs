@@ -200,6 +200,8 @@ impl Lookups {
                 if announcement.is_home {
                     journal.note_remote_home(from, &mut net.cx);
                     journal.note_home_in_contact(from, &mut net.cx);
+                } else if !self.homes.has_any(from) {
+                    journal.forget_home(from);
                 }
                 self.answer_lookup(from, number, &name, sessions, journal, net);
             }

@@ -117,7 +117,8 @@ impl Retention {
 
     /// Notes what a leaf waits for before it may delete the segment that ends at `upto`.
     pub(super) fn note_holdup(&mut self, upto: Position, lower: &Lower, net: &Network) {
-        self.holdup = lower.sources.lacks_upload(upto, lower.journal, &net.cx).then(|| lower.sources.holdup(net));
+        self.holdup =
+            lower.sources.lacks_upload(upto, lower.journal, &net.cx).then(|| lower.sources.holdup(lower.pacer, net));
     }
 
     /// The cause of a full log and its remedy, for a message.
@@ -291,7 +292,7 @@ impl Retention {
             && lower.journal.ledger().publishes
             && lower.sources.has_reader_before(upto, lower.journal, net)
         {
-            self.last_unsent_eviction = Some((net.cx.now, lower.sources.holdup(net)));
+            self.last_unsent_eviction = Some((net.cx.now, lower.sources.holdup(lower.pacer, net)));
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
         }
         sessions.evict_queued(upto, lower.journal, &mut net.cx);
@@ -335,7 +336,7 @@ impl Retention {
         let unsent = self.last_unsent_eviction.as_ref().filter(|(at, _)| cx.now < *at + EVICTION_ALERT_TIME);
         let unsent = unsent.map(|(_, Holdup { cause, remedy })| {
             let prevention = "raise retention_size or retention_age, or set retention_policy = \"refuse\"";
-            let cause = format!("{UNSENT_EVICTION}; at that time, {cause}");
+            let cause = format!("{UNSENT_EVICTION} (the cause at that time: {cause})");
             Problem::new("events_evicted", cause, format!("{remedy}; to keep events for longer, {prevention}"))
         });
         evicted.into_iter().chain(unsent).chain(full)

@@ -62,6 +62,11 @@ impl Journal {
         &mut self.ledger.remote_homes
     }
 
+    /// Stops waiting for a broker that has deleted its last durable subscription.
+    pub(crate) fn forget_home(&mut self, broker: BrokerId) {
+        self.ledger.homes.remove(&broker);
+    }
+
     /// Records an eviction that concerns no subscription.
     pub(crate) fn note_evicted(&mut self, upto: Position) {
         self.ledger.evicted_upto = upto;

@@ -191,7 +191,7 @@ impl Sources {
 
     fn time_of_retry(&self, delay: Duration, net: &Network) -> Time {
         let retry = net.cx.now + net.retry_delay(core_of(net), delay);
-        self.upload.backlogs.next_expiry().filter(|_| !can_ask(net)).map_or(retry, |expiry| expiry.max(retry))
+        if can_ask(net) { retry } else { self.upload.backlogs.adjust_retry(retry, net.cx.now) }
     }
 
     /// Handles an answer of the proxy.
@@ -199,11 +199,12 @@ impl Sources {
         if self.upload.offer != Some(answer.offer) {
             return;
         }
-        // A position that this leaf has not revealed belongs to another copy of its log.
-        let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
-        if let Some(position) = answer.position.filter(|it| *it <= sent_up) {
+        // A position beyond this log belongs to another copy of it.
+        if let Some(position) = answer.position.filter(|it| *it <= journal.last_appended()) {
+            // A gap leads a reader to the end of a segment, which can lie beyond the last event that was sent.
+            let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
             self.upload.backlogs = Backlogs::default();
-            self.set_uploaded(position, journal, net);
+            self.set_uploaded(position.min(sent_up), journal, net);
         }
         if let Some(wait) = &mut self.upload.wait {
             wait.awaited = answer.awaited;
@@ -255,32 +256,42 @@ impl Sources {
     }
 
     /// Describes what this leaf waits for.
-    pub(crate) fn holdup(&self, net: &Network) -> Holdup {
-        if self.upload.offer.is_none() {
-            return Holdup { cause: "this leaf is not connected to a hub".into(), remedy: "restore the uplink" };
-        }
+    pub(crate) fn holdup(&self, pacer: &Pacer, net: &Network) -> Holdup {
         let awaited = self.upload.wait.as_ref().and_then(|wait| wait.awaited.as_ref());
         let broker = match awaited {
             Some(Awaited { broker, name, .. }) if !name.is_empty() => format!("{name} ({broker})"),
             Some(Awaited { broker, .. }) => broker.to_string(),
             None => core_of(net).to_string(),
         };
-        match awaited.is_some_and(|it| it.is_absent) {
-            true => Holdup {
+        if self.upload.offer.is_none() {
+            Holdup { cause: "this leaf is not connected to a hub".into(), remedy: "restore the uplink" }
+        } else if awaited.is_some_and(|it| it.is_absent) {
+            Holdup {
                 cause: format!("broker {broker} is absent, and may need this leaf's events"),
                 remedy: "start that broker, or remove it with `enroute fleet retire` at a hub",
-            },
-            false => Holdup {
+            }
+        } else if self.unsent(pacer, net).is_late {
+            Holdup {
+                cause: format!("this leaf's events are still on their way to broker {broker}"),
+                remedy: "keep the leaf connected; if this persists, its uplink is too slow for its events",
+            }
+        } else if !can_ask(net) {
+            Holdup {
+                cause: format!("broker {broker} has not said which of this leaf's events it has stored"),
+                remedy: "keep the leaf connected for a minute, and upgrade the hub and the leaves in between",
+            }
+        } else {
+            Holdup {
                 cause: format!("broker {broker} has not stored this leaf's events"),
                 remedy: "read that broker's status; if its disk or its log is full, free space or run its consumers",
-            },
+            }
         }
     }
 
     /// Reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`].
-    pub(super) fn holdup_problem(&self, net: &Network) -> Option<Problem> {
+    pub(super) fn holdup_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
         self.upload.wait.as_ref().filter(|it| it.awaited.is_some() && net.cx.now >= it.since + HOLDUP_ALERT_DELAY)?;
-        let Holdup { cause, remedy } = self.holdup(net);
+        let Holdup { cause, remedy } = self.holdup(pacer, net);
         Some(Problem::new("uplink_backlog", format!("durable events wait in the log: {cause}"), remedy))
     }
 }

@@ -179,7 +179,7 @@ impl Sources {
                 "keep the leaf running until this clears; durable events survive a restart, and reliable ones do not",
             )
         });
-        unsent.or_else(|| self.holdup_problem(net))
+        unsent.or_else(|| self.holdup_problem(pacer, net))
     }
 
     /// The position of the last event of this leaf that is still in memory.

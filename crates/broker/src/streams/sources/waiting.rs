@@ -15,6 +15,9 @@ use std::sync::Arc;
 impl Sources {
     /// Learns from the id of a control frame whether its sender echoes probes.
     pub(crate) fn note_release_of_sender(&mut self, id: EventId, outlets: &mut Outlets, net: &mut Network) {
+        if net.interest.uplink.is_some() {
+            self.upload.backlogs.note_frame_of_proxy(id);
+        }
         if outlets.pacer.note_sender(id) {
             self.stop_pacing(id.origin, outlets, net);
         }

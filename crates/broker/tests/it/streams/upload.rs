@@ -288,6 +288,39 @@ fn other_absent_brokers_are_not_awaited() {
 }
 
 #[test]
+fn a_broker_that_has_deleted_its_subscription_is_not_awaited() {
+    let mut site = Site::new(RetentionPolicy::Refuse, Reads::Durably);
+    let home = site.add_core("home", Reads::Durably);
+    site.world.disconnect(home, 1);
+    site.world.await_command(home, 2, Command::Forget { name: "home".into() });
+    site.world.advance(SECOND);
+    site.world.kill(home);
+    site.world.advance(HOUR);
+    let upto = site.publish(2..=5);
+    assert!(site.releases_within(2, upto));
+}
+
+#[test]
+fn a_lower_leaf_does_not_take_a_silent_hub_for_one_that_echoes_nothing() {
+    // The link above the middle leaf dies at each step of the lower leaf's attachment.
+    for steps in 0..10 {
+        let mut site = Site::new(RetentionPolicy::Refuse, Reads::Durably);
+        let middle = site.world.start_leaf("middle");
+        site.world.attach(middle, site.hub);
+        site.world.advance(SECOND);
+        site.world.cut(site.leaf, site.hub);
+        site.world.attach(site.leaf, middle);
+        site.world.advance(SETTLE_TIME);
+        site.world.cut(site.leaf, middle);
+        site.world.attach(site.leaf, middle);
+        site.world.advance(steps * DELAY / 2);
+        site.world.mute(middle, site.hub);
+        let upto = site.publish(2..=5);
+        assert!(!site.releases_within(120, upto), "after {steps} steps");
+    }
+}
+
+#[test]
 fn a_full_broker_behind_the_hub_holds_a_lower_leaf_back() {
     let mut site = Site::new(RetentionPolicy::Refuse, Reads::Plainly);
     let home = site.add_core("home", Reads::Durably);

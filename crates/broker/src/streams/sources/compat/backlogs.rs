@@ -2,22 +2,26 @@
 //! 0.1.6, or an earlier leaf lies in between.
 //!
 //! 1. A probe is the question. Its echo shows that the proxy has received all that was sent before it, though not that
-//!    the proxy has stored it. A proxy before release 0.1.2 echoes nothing, and is trusted without one.
+//!    the proxy has stored it. A proxy before release 0.1.2 echoes nothing, and is trusted without one. A
+//!    leaf below another leaf knows such a proxy from its messages, or from a silence that no other path survives.
 //! 2. Readers fetch a **backlog** without acknowledging it. An echo confirms it only when the leaf has had a path for
 //!    [`BACKLOG_TIMEOUT`] after the offer, the last request or its last read.
 
-use crate::capabilities::Capability;
+use crate::capabilities::{Capabilities, Capability};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::core_of;
 use crate::streams::sources::Sources;
-use crate::{Position, Time};
+use crate::{BrokerId, EventId, Position, Time};
 use std::time::Duration;
 
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The least time that readers get to repeat their requests on a new path.
+/// The least time that readers get to repeat their requests on a new path, and the interval of checks during a response.
 const MIN_BACKLOG_TIME: Duration = Duration::from_secs(5);
+/// A distant proxy that has sent nothing for this long after an offer counts as one that echoes nothing. A dead link
+/// on the way has ended the path by then.
+const MAX_SILENCE: Duration = Duration::from_secs(15 * 60);
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
@@ -30,6 +34,9 @@ pub(crate) struct Backlogs {
     probe: Option<(u64, Question)>,
     /// A proxy has received all that was pushed up to here.
     received: Position,
+    offered_at: Time,
+    /// The proxy whose last message was of a release that echoes nothing.
+    echoless_proxy: Option<BrokerId>,
 }
 
 /// A reader needs the events after a position.
@@ -60,6 +67,7 @@ impl Backlogs {
 
     /// Handles an offer up to `head`. The pushes on the previous path may have been lost.
     pub(crate) fn on_offer(&mut self, uploaded: Position, head: Position, now: Time) {
+        self.offered_at = now;
         let paused_at = self.paused_at.take().unwrap_or(now);
         for backlog in &mut self.backlogs {
             backlog.expires_at = now + backlog.expires_at.since(paused_at).max(MIN_BACKLOG_TIME);
@@ -75,9 +83,25 @@ impl Backlogs {
         self.probe = None;
     }
 
-    /// The time before which no question can bring progress.
-    pub(crate) fn next_expiry(&self) -> Option<Time> {
-        self.backlogs.first().map(|it| it.expires_at)
+    /// Moves the time of a retry to the expiry of the first backlog, or soon after now if it has expired.
+    pub(crate) fn adjust_retry(&self, retry: Time, now: Time) -> Time {
+        self.backlogs.first().map_or(retry, |first| first.expires_at.max(retry.min(now + MIN_BACKLOG_TIME)))
+    }
+
+    /// Learns the release of this leaf's proxy from the id of its frame.
+    pub(crate) fn note_frame_of_proxy(&mut self, id: EventId) {
+        if let Some(capabilities) = Capabilities::of_control_frame(id) {
+            self.echoless_proxy = (!capabilities.supports(Capability::Signals)).then_some(id.origin);
+        }
+    }
+
+    /// Whether a proxy that the pacer has given up is too old to echo. It may also be slow, or behind a dead link.
+    fn echoes_nothing(&self, net: &Network) -> bool {
+        let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
+        if net.interest.has_old_parent() || parent == Some(core_of(net)) {
+            return !net.parent_supports(Capability::Signals);
+        }
+        self.echoless_proxy == Some(core_of(net)) || net.cx.now >= self.offered_at + MAX_SILENCE
     }
 
     /// Returns the position that an echo confirms, if it answers a question.
@@ -97,7 +121,7 @@ impl Sources {
     /// Sends a probe as the question. Returns the answer at once if the proxy echoes nothing.
     pub(crate) fn ask_by_probe(&mut self, pacer: &mut Pacer, net: &mut Network) -> Option<Position> {
         let core = core_of(net);
-        if pacer.is_assumed(core) || is_silent(pacer, net) {
+        if pacer.is_assumed(core) || !pacer.is_paced(core) && !self.upload.backlogs.echoes_nothing(net) {
             return None;
         }
         let is_reading = self.reads.values().any(|response| response.to == core);
@@ -113,11 +137,4 @@ impl Sources {
         self.upload.backlogs.probe.get_or_insert((number, question));
         None
     }
-}
-
-/// Whether the proxy is known to echo probes, but has left the first ones of this path unanswered. The pacer then
-/// takes it for one that echoes none.
-fn is_silent(pacer: &Pacer, net: &Network) -> bool {
-    let is_parent = || net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core_of(net)));
-    !pacer.is_paced(core_of(net)) && is_parent() && net.parent_supports(Capability::Signals)
 }
