@@ -6,6 +6,7 @@
 use super::loss::{Log, covers, ends_with};
 use super::reliable::ReliableEvent;
 use enroute_broker::{BrokerId, Gap};
+use enroute_filter::Event;
 
 /// The first byte of an entry of the archive.
 pub(super) const ARCHIVED_TAG: u8 = 33;
@@ -18,13 +19,18 @@ fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
 }
 
 /// Reads an integer of the log: one byte, or a byte for its length and then its bytes in little-endian order.
-fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let first = *bytes.split_off_first()?;
     let Some(size) = first.checked_sub(251) else { return Some(first.into()) };
     Some(bytes.split_off(..2 << size)?.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 impl Log<'_> {
+    /// Whether this log has committed an event to its archive, even if it has lost that entry since.
+    pub(super) fn has_archived(&self, event: &Event) -> bool {
+        self.committed().any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && ends_with(&entry.bytes, event))
+    }
+
     /// Whether this log has lost an entry of its archive that concerns a source.
     pub(super) fn has_lost_archive_of(&self, source: BrokerId) -> bool {
         self.losses.entries().any(|entry| archived_run(&entry.bytes).is_some_and(|(of, _)| of == source))

@@ -56,6 +56,12 @@ impl Attachments {
         attachments.extend(new);
     }
 
+    /// The core brokers that a leaf has had since a time.
+    pub(super) fn cores_since(&self, leaf: usize, time: Time) -> impl Iterator<Item = BrokerId> {
+        let attachments = self.leaves.get(&leaf).into_iter().flatten();
+        attachments.filter(move |it| it.end.is_none_or(|end| time <= end)).map(|it| it.run.0)
+    }
+
     /// Whether a leaf has, long after an event, left a core broker that had no time to read or report it.
     pub(super) fn is_hidden_from(&self, leaf: usize, event: &ReliableEvent) -> bool {
         let Some(id) = event.id else { return false };

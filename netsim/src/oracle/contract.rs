@@ -36,6 +36,8 @@ enum Received {
 pub(crate) struct ReaderModel {
     /// The number of the first publication that it is owed, once that is known.
     first_owed: Option<usize>,
+    /// The number of the first publication after its confirmation.
+    first_new: Option<usize>,
     received: BTreeMap<usize, Received>,
     /// The last new durable event of each source.
     last: BTreeMap<BrokerId, Position>,
@@ -53,6 +55,12 @@ impl ReaderModel {
     /// Records a confirmation, even one that has not reached all brokers.
     pub(crate) fn confirm(&mut self, next_publication: usize) {
         self.first_owed.get_or_insert(next_publication);
+        self.first_new.get_or_insert(next_publication);
+    }
+
+    /// Whether the reader was confirmed before a publication.
+    pub(crate) fn precedes(&self, number: usize) -> bool {
+        self.first_new.is_some_and(|first| first <= number)
     }
 
     /// Checks the order of rule 1, and rule 2.

@@ -28,6 +28,9 @@ impl Oracle {
     /// Records an arrival over a link between a leaf and its parent.
     pub(crate) fn leaf_link_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
         self.copies.leaf_link_arrived(frame);
+        if !self.settled {
+            self.uploads.note_changed_readers(at);
+        }
         if let Some(publication) = self.touch(frame.id, now) {
             publication.visited.insert(at);
         }

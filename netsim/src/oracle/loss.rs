@@ -30,7 +30,7 @@
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
 //! event that the log still has.
 
-use super::archive::ARCHIVED_TAG;
+use super::archive::{ARCHIVED_TAG, take_number};
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
@@ -157,6 +157,11 @@ fn backfilled_for(entry: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// Whether a durable subscription can get an event from an entry.
+fn stores_for(entry: &[u8], event: &Event, name: &str) -> bool {
+    stores(entry, event) && backfilled_for(entry).is_none_or(|owner| owner == name.as_bytes())
+}
+
 /// Whether an entry records a gap in the events of a broker. The first byte of an entry is its kind.
 fn records_gap_of(entry: &[u8], source: BrokerId) -> bool {
     const GAP_TAGS: [u8; 3] = [3, 13, 14];
@@ -257,8 +262,24 @@ impl Log<'_> {
 
     /// Whether the log has a readable entry from which a durable subscription can get an event.
     pub(crate) fn has_for(&self, event: &Event, name: &str) -> bool {
-        let is_for_other = |entry: &[u8]| backfilled_for(entry).is_some_and(|owner| owner != name.as_bytes());
-        self.segments.readable().any(|entry| stores(&entry.bytes, event) && !is_for_other(&entry.bytes))
+        self.segments.readable().any(|entry| stores_for(&entry.bytes, event, name))
+    }
+
+    /// Whether the log has committed such an entry, even if it has lost that since.
+    pub(super) fn has_committed_for(&self, event: &Event, name: &str) -> bool {
+        self.committed().any(|entry| stores_for(&entry.bytes, event, name))
+    }
+
+    /// Every entry that the disk has ever had. Some occur twice.
+    pub(super) fn committed(&self) -> impl Iterator<Item = &LogEntry> {
+        self.segments.entries().rev().chain(self.losses.entries())
+    }
+
+    /// The entries which record that another broker has durable subscriptions.
+    pub(super) fn records_of_home(&self, home: BrokerId) -> impl Iterator<Item = &LogEntry> {
+        const HOME_SEEN_TAG: u8 = 25;
+        let home_of = |entry: &LogEntry| take_number(&mut entry.bytes.strip_prefix(&[HOME_SEEN_TAG])?);
+        self.segments.entries().filter(move |entry| home_of(entry) == Some(home.0))
     }
 
     /// Whether a subscription's backfill has stored an event.

@@ -41,6 +41,7 @@ pub(crate) mod retained;
 mod routes;
 pub(crate) mod sessions;
 pub(crate) mod shared;
+mod uploads;
 pub(crate) mod wills;
 
 use crate::Bounds;
@@ -159,6 +160,7 @@ pub(crate) struct Oracle {
     pub(crate) durable: DurableOracle,
     pub(crate) replays: Replays,
     pub(crate) gap_causes: gaps::GapCauses,
+    pub(crate) uploads: uploads::Uploads,
     pub(crate) groups: GroupOracle,
     pub(crate) requests: Requests,
     pub(crate) retained: retained::RetainedOracle,

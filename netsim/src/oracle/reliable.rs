@@ -16,6 +16,7 @@ use crate::oracle::gaps::ReportedGaps;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::world::restrictions::is_permitted;
+use enroute_broker::attribute::TTL;
 use enroute_broker::{BrokerId, Delivery, EventId, Gap, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,12 @@ impl ReliableEvent {
     /// Whether it was published before a moment.
     pub(crate) fn is_older(&self, moment: u64) -> bool {
         self.asked <= moment
+    }
+
+    /// Whether its time to live has ended.
+    pub(crate) fn has_expired(&self, now: Time) -> bool {
+        let ttl = self.event.get(TTL).and_then(|ttl| ttl.as_i64());
+        ttl.is_some_and(|ttl| now.since(self.time).as_secs() as i64 >= ttl)
     }
 
     /// Whether it has a receipt and lies in a gap.

@@ -214,6 +214,7 @@ impl World {
         self.metrics.end_period(self.oracle.history.take_missing(), self.oracle.publications());
         self.check_settled();
         self.check_leaves();
+        self.check_leaves_have_room();
         self.check_forgotten();
         self.check_crossings(&crossed);
     }

@@ -194,7 +194,10 @@ impl World {
             }
             Output::Release { upto } => self.release(host, upto),
             Output::ReplyExt { client, request, reply } => self.on_reply_ext(client, request, &reply),
-            Output::Warning(warning) => self.mqtt.note_warning(host, &warning),
+            Output::Warning(warning) => {
+                self.mqtt.note_warning(host, &warning);
+                self.oracle.uploads.note_warning(host, &warning);
+            }
             // These appear only in the trace.
             Output::Dropped { .. } | Output::LostAtShutdown { .. } => {}
             output => self.complain(format!("the simulator does not know the output {output:?}")),

@@ -399,6 +399,15 @@ impl DurableOracle {
         self.subscriptions.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
     }
 
+    /// The subscriptions that were confirmed before a publication, have not moved since, and still need it.
+    pub(super) fn owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
+        let is_owed = move |it: &Subscription| {
+            let began = it.moved.max(it.backfill.unwrap_or_default());
+            it.is_owed(event) && !event.is_older(began) && !it.finished.contains(&number)
+        };
+        self.subscriptions.iter().filter(move |(_, it)| is_owed(it)).map(|(place, _)| place.clone())
+    }
+
     /// Records and checks the delivery of an event from a position in the broker's log.
     pub(crate) fn delivered(
         &mut self,

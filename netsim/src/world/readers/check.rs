@@ -4,7 +4,6 @@ use super::session::Reader;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::{Checked, require};
 use crate::{ReaderKind, World};
-use enroute_broker::attribute::TTL;
 use enroute_broker::{BrokerId, ClientId, EventId};
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ impl World {
     }
 
     /// Whether a broker is retired and down.
-    fn is_gone(&self, host: usize) -> bool {
+    pub(crate) fn is_gone(&self, host: usize) -> bool {
         self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains(&host)
     }
 
@@ -170,10 +169,6 @@ impl World {
 
     /// The publications that a reader must receive.
     fn promised(&self, Reader { plan, host, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
-        let has_expired = |it: &ReliableEvent| {
-            let ttl = it.event.get(TTL).and_then(|ttl| ttl.as_i64());
-            ttl.is_some_and(|ttl| self.now.since(it.time).as_secs() as i64 >= ttl)
-        };
         // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
         let is_untraceable = |it: &ReliableEvent| {
             let (source, reader) = (&self.hosts[it.host], self.hosts[*host].id);
@@ -198,7 +193,7 @@ impl World {
             (event.is_durable || plan.kind == ReaderKind::Plain && !is_untraceable(event))
                 && model.is_owed(*number, event)
                 && plan.filter.matches(&event.event)
-                && !has_expired(event)
+                && !event.has_expired(self.now)
                 && !may_have_left_window(event)
         };
         self.oracle.reliable.publications.iter().map(|(number, event)| (*number, event)).filter(is_promised)

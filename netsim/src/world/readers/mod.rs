@@ -6,6 +6,8 @@ mod check;
 mod session;
 
 use crate::oracle::contract::ReaderModel;
+use crate::oracle::durable::DurableId;
+use crate::oracle::reliable::ReliableEvent;
 use crate::{ReaderKind, World};
 use enroute_broker::output::Output;
 use enroute_broker::{BrokerId, ClientId, Input, InputExt, ReplyExt};
@@ -62,6 +64,13 @@ impl Readers {
 
     pub(crate) fn has_stored(&self, host: usize) -> bool {
         self.by_name.values().any(|it| it.host == host && it.plan.kind.is_stored())
+    }
+
+    /// The stored subscriptions that were confirmed before a publication and match it.
+    pub(crate) fn owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
+        let stored = self.by_name.values().filter(|it| it.plan.kind.is_stored());
+        let owed = stored.filter(move |it| it.model.precedes(number) && it.plan.filter.matches(&event.event));
+        owed.map(|it| (it.host, it.plan.subscription()))
     }
 
     /// The reader whose current connection this is.

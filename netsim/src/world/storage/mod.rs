@@ -51,6 +51,8 @@ struct Written {
     moment: u64,
     /// The broker's wall clock, in microseconds since the start of the simulation.
     wall_us: i64,
+    /// The time at which the write had ended.
+    committed: Time,
 }
 
 /// The error of a clock that starts in 1970, in seconds.
@@ -128,6 +130,11 @@ impl Disk {
         self.written.get(&at).map_or(0, |written| written.moment)
     }
 
+    /// Whether an entry was on the disk before a time.
+    pub(crate) fn was_committed_before(&self, at: Position, time: Time) -> bool {
+        self.written.get(&at).is_some_and(|written| written.committed < time)
+    }
+
     /// The state that a starting broker finds.
     fn recover(&mut self, now: Time) -> Recovered {
         let (stored, ran) = (self.log.stored(), self.log.ran());
@@ -144,7 +151,7 @@ impl Disk {
         if self.full_until <= now {
             let mut works = self.busy.take().map(|(works, _)| works).unwrap_or_default();
             works.append(&mut self.waiting);
-            self.finish(works, now);
+            self.finish(works, now, now);
         }
     }
 
@@ -153,7 +160,7 @@ impl Disk {
         self.waiting.clear();
         if let Some((mut works, since)) = self.busy.take() {
             works.truncate(draw(&mut self.random, [0, works.len() as u64]) as usize);
-            self.finish(works, since);
+            self.finish(works, since, since);
         }
     }
 
@@ -175,8 +182,8 @@ impl Disk {
         Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, BATCH_TIME_US)))
     }
 
-    /// Completes a batch, and returns the inputs for the broker.
-    fn finish(&mut self, works: Vec<DiskRequest>, since: Time) -> Vec<Input> {
+    /// Completes a batch that has run since a time, and returns the inputs for the broker.
+    fn finish(&mut self, works: Vec<DiskRequest>, since: Time, now: Time) -> Vec<Input> {
         let (mut inputs, mut reads) = (Vec::new(), Vec::new());
         let mut has_appended = false;
         for work in works {
@@ -184,7 +191,7 @@ impl Disk {
                 DiskRequest::Append { at, entry, moment } => {
                     // The real log stores times in milliseconds.
                     let ran = Duration::from_millis(self.ran(since).as_millis() as u64);
-                    self.written.insert(at, Written { moment, wall_us: self.wall_us(since) });
+                    self.written.insert(at, Written { moment, wall_us: self.wall_us(since), committed: now });
                     self.log.append(LogEntry { at, ran, bytes: entry });
                     has_appended = true;
                 }
@@ -301,7 +308,7 @@ impl World {
         }
         let disk = &mut self.hosts[host].disk;
         let Some((works, since)) = disk.busy.take() else { return };
-        let inputs = disk.finish(works, since);
+        let inputs = disk.finish(works, since, self.now);
         self.start_disk_batch(host);
         for input in inputs {
             self.feed(host, input);
@@ -327,9 +334,9 @@ mod tests {
     /// A disk with 100 stored entries, and a checkpoint after the first 50.
     fn disk(seed: u64) -> Disk {
         let mut disk = Disk::new(seed, 0, None);
-        disk.finish(append(1..51), Time(0));
-        disk.finish(vec![DiskRequest::Checkpoint(Bytes::from_static(b"50"))], Time(0));
-        let told = disk.finish(append(51..101), Time(7_900));
+        disk.finish(append(1..51), Time(0), Time(0));
+        disk.finish(vec![DiskRequest::Checkpoint(Bytes::from_static(b"50"))], Time(0), Time(0));
+        let told = disk.finish(append(51..101), Time(7_900), Time(8_000));
         assert!(matches!(told[..], [Input::Stored { upto, is_full: true }] if upto == position(100)), "{told:?}");
         disk
     }

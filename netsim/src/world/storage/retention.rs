@@ -29,6 +29,10 @@ impl Retention {
         Retention { max_segments, ..Retention::default() }
     }
 
+    pub(crate) fn has_limit(&self) -> bool {
+        self.max_segments.is_some() || self.disk_segments.is_some() || self.max_age.is_some()
+    }
+
     /// The broker's configuration for these settings.
     pub(crate) fn config(&self, run: RunConfig, has_archive: bool) -> ConfigExt {
         let mut config = ConfigExt::default();
@@ -50,6 +54,7 @@ impl World {
         let needs_restart = self.hosts[host].core.is_some() && (self.refuses_when_full(host) || is_about_to_refuse);
         self.hosts[host].disk.retention = retention;
         self.oracle.gap_causes.refusing.extend((retention.policy == RetentionPolicy::Refuse).then_some(host));
+        self.oracle.uploads.note_policy(host, self.refuses_when_full(host), self.oracle.history.moment());
         if needs_restart {
             self.crash(host);
             return self.start(host);
@@ -63,6 +68,7 @@ impl World {
         if self.net.is_leaf(host) {
             return self.complain(format!("{} is a leaf, and cannot archive", self.hosts[host].name));
         }
+        self.oracle.uploads.note_archive(host, is_enabled, self.oracle.history.moment());
         if std::mem::replace(&mut self.hosts[host].has_archive, is_enabled) != is_enabled
             && self.hosts[host].core.is_some()
         {
@@ -81,12 +87,12 @@ impl World {
         self.hosts[host].disk.retention.policy == RetentionPolicy::Refuse
     }
 
-    fn is_over_size(&self, host: usize) -> bool {
+    pub(crate) fn is_over_size(&self, host: usize) -> bool {
         let disk = &self.hosts[host].disk;
         disk.retention.max_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
     }
 
-    fn needs_room(&self, host: usize) -> bool {
+    pub(crate) fn needs_room(&self, host: usize) -> bool {
         let disk = &self.hosts[host].disk;
         disk.retention.disk_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
     }
@@ -119,6 +125,9 @@ impl World {
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host);
+            if !self.refuses_when_full(host) {
+                self.oracle.uploads.note_evictable(host, upto);
+            }
             self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });
         } else if let Some(upto) = oldest.filter(|_| self.needs_room(host)) {
             self.feed_ext(host, InputExt::RoomNeeded { upto });
@@ -134,8 +143,9 @@ impl World {
         } else {
             Cause::Evicted
         };
-        let disk = &mut self.hosts[host].disk;
-        disk.losses.add(disk.log.release(upto), cause);
+        let deleted = self.hosts[host].disk.log.release(upto);
+        self.check_release(host, upto, &deleted);
+        self.hosts[host].disk.losses.add(deleted, cause);
         self.watch_retention(host, Duration::ZERO);
     }
 }

@@ -1,0 +1,226 @@
+//! The oracle's rules for the events that a leaf deletes from its log, which hold in every scenario.
+//!
+//! An event is **uploaded** when it is in the committed log of each core broker whose durable subscription is owed it,
+//! and in the committed archive of the leaf's proxy.
+//!
+//! 1. Under `refuse` or disk pressure, a leaf deletes only uploaded events. No gap excuses a violation.
+//! 2. Under `evict`, a leaf that deletes any other event raises the alarm.
+//! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
+//!    limits, and it deletes the segments that it has sealed by then without the alarm.
+//!
+//! # Exceptions
+//!
+//! - A subscription or an archive that began after the event gets what remains, and so does a subscription at a leaf.
+//! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse`, and only if it knows that home.
+//! - Nothing is promised for the events from before a restore or damage, for those of a retired leaf, or in a network
+//!   with a clone or a broker of an earlier release.
+
+use super::reliable::ReliableEvent;
+use crate::World;
+use crate::world::restrictions::is_permitted;
+use enroute_broker::{LogEntry, Position, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A part of the warning that accompanies the problem `events_evicted` of a leaf.
+const ALARM: &str = "this leaf may not have sent yet";
+
+/// The least time for which a proxy awaits an absent home. It records a contact only once a day.
+const AWAITED_TIME: Duration = Duration::from_hours(6 * 24);
+
+/// The state of these rules. Brokers are identified by their indices.
+#[derive(Debug, Default)]
+pub(crate) struct Uploads {
+    /// The end of the last segment that exceeded a limit under `evict`.
+    evictable: BTreeMap<usize, Position>,
+    /// The leaves that have raised the alarm since their last release.
+    alarmed: BTreeSet<usize>,
+    /// The end of the last segment that was sealed when rule 3 applied.
+    releasable: BTreeMap<usize, Position>,
+    /// The moments at which the brokers took the policy `refuse`, began to archive, and last lost a part of their logs.
+    refuses_since: BTreeMap<usize, u64>,
+    archives_since: BTreeMap<usize, u64>,
+    damaged_at: BTreeMap<usize, u64>,
+}
+
+impl Uploads {
+    pub(crate) fn note_policy(&mut self, host: usize, refuses: bool, moment: u64) {
+        if refuses {
+            self.refuses_since.entry(host).or_insert(moment);
+        } else {
+            self.refuses_since.remove(&host);
+        }
+    }
+
+    pub(crate) fn note_archive(&mut self, host: usize, is_enabled: bool, moment: u64) {
+        if is_enabled {
+            self.archives_since.entry(host).or_insert(moment);
+        } else {
+            self.archives_since.remove(&host);
+        }
+    }
+
+    pub(crate) fn note_damage(&mut self, host: usize, moment: u64) {
+        self.damaged_at.insert(host, moment);
+        self.evictable.remove(&host);
+        self.releasable.remove(&host);
+    }
+
+    pub(crate) fn note_evictable(&mut self, host: usize, upto: Position) {
+        self.evictable.insert(host, upto);
+    }
+
+    pub(crate) fn note_warning(&mut self, host: usize, warning: &str) {
+        if warning.contains(ALARM) {
+            self.alarmed.insert(host);
+        }
+    }
+
+    /// Notes that a leaf hears from a network that has changed, in which a new reader may need its earlier segments.
+    pub(super) fn note_changed_readers(&mut self, leaf: usize) {
+        self.releasable.remove(&leaf);
+    }
+
+    fn is_damaged_since(&self, host: usize, event: &ReliableEvent) -> bool {
+        self.damaged_at.get(&host).is_some_and(|moment| event.is_older(*moment))
+    }
+}
+
+/// Whether a broker has had a setting from before an event on.
+fn has_had_setting(since: &BTreeMap<usize, u64>, host: usize, event: &ReliableEvent) -> bool {
+    since.get(&host).is_some_and(|moment| !event.is_older(*moment))
+}
+
+impl World {
+    /// Checks the release of a broker's log up to a position, which has deleted these entries.
+    pub(crate) fn check_release(&mut self, host: usize, upto: Position, deleted: &[LogEntry]) {
+        let has_alarm = self.oracle.uploads.alarmed.remove(&host);
+        if !self.net.is_leaf(host) || self.has_legacy_or_clone() {
+            return;
+        }
+        self.oracle.history.count("leaf_releases_checked");
+        let uploads = &self.oracle.uploads;
+        let may_evict = uploads.evictable.get(&host) == Some(&upto);
+        let is_releasable = uploads.releasable.get(&host).is_some_and(|end| upto <= *end);
+        let name = self.hosts[host].name.clone();
+        if has_alarm && is_releasable {
+            self.complain(format!("leaf {name} raises a false alarm for a segment that a converged network had read"));
+        }
+        if has_alarm && may_evict {
+            return;
+        }
+        if let Some(missing) = self.missing_upload(host, deleted) {
+            let verb = if may_evict { "evicts without an alarm" } else { "deletes an event too early:" };
+            self.complain(format!("leaf {name} {verb} {missing}"));
+        }
+    }
+
+    /// Checks rule 3 in a converged network.
+    pub(crate) fn check_leaves_have_room(&mut self) {
+        let has_limit = |leaf: &usize| self.hosts[*leaf].disk.retention.has_limit();
+        let leaves: Vec<usize> = self.net.leaves.iter().copied().filter(has_limit).collect();
+        if leaves.is_empty() || self.has_legacy_or_clone() || !self.can_all_store() {
+            return;
+        }
+        for leaf in leaves {
+            let Some(sealed) = self.hosts[leaf].disk.log.closed().last().map(|last| last.at) else { continue };
+            if self.is_gone(leaf) {
+                continue;
+            }
+            self.oracle.uploads.releasable.insert(leaf, sealed);
+            if (self.is_over_size(leaf) || self.needs_room(leaf)) && !self.has_backlog(leaf) {
+                let name = &self.hosts[leaf].name;
+                self.complain(format!("leaf {name} stays full, although all brokers can store its events"));
+            }
+        }
+    }
+
+    fn has_legacy_or_clone(&self) -> bool {
+        self.hosts.iter().any(|it| it.profile.legacy || it.has_clone)
+    }
+
+    /// Whether the brokers that are not retired are all connected, and have working disks and room in their logs.
+    fn can_all_store(&mut self) -> bool {
+        let parts = self.net.graph_with_leaves().parts();
+        let expected: Vec<usize> = (0..self.hosts.len()).filter(|host| !self.is_gone(*host)).collect();
+        expected.iter().all(|&host| {
+            let is_connected = self.net.reaches_core(host) && parts[host] == parts[expected[0]];
+            let is_working = self.hosts[host].core.is_some() && !self.hosts[host].disk.has_failed();
+            let is_blocked = self.refuses_when_full(host) && self.is_over_size(host) && self.has_backlog(host);
+            is_connected && is_working && !is_blocked
+        })
+    }
+
+    /// Whether a broker's own subscriptions or sessions have unacknowledged events.
+    fn has_backlog(&mut self, host: usize) -> bool {
+        let status = self.hosts[host].core.as_mut().map(|core| core.status_ext());
+        status.is_some_and(|it| it.durable_waiting + it.sessions_waiting > 0)
+    }
+
+    /// Describes the first event among a leaf's entries that is not uploaded.
+    fn missing_upload(&self, leaf: usize, entries: &[LogEntry]) -> Option<String> {
+        if self.oracle.gap_causes.retired.contains(&leaf) {
+            return None;
+        }
+        let is_promised = |event: &ReliableEvent| {
+            event.host == leaf
+                && event.is_durable
+                && event.id.is_some_and(|id| entries.iter().any(|entry| entry.at == id.into()))
+                && !event.has_expired(self.now)
+                && !self.oracle.uploads.is_damaged_since(leaf, event)
+        };
+        self.oracle.reliable.acknowledged().filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
+            let proxies = self.proxies_since(leaf, event.time);
+            let reader =
+                self.lacking_subscription(number, event, &proxies).or_else(|| self.lacking_archive(event, &proxies))?;
+            Some(format!("publication {number}, which is not stored for {reader}"))
+        })
+    }
+
+    /// The core brokers that may have answered a leaf since a time.
+    fn proxies_since(&self, leaf: usize, time: Time) -> BTreeSet<usize> {
+        let ids = self.oracle.reliable.attachments.cores_since(leaf, time);
+        ids.filter_map(|id| self.hosts.iter().position(|it| it.id == id)).collect()
+    }
+
+    /// Describes an awaited subscription that is owed an event, and whose broker has not committed it.
+    fn lacking_subscription(&self, number: usize, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
+        let mut owed = self.oracle.durable.owed(number, event).chain(self.readers.owed(number, event));
+        let (home, name) = owed.find(|(home, name)| {
+            !self.net.is_leaf(*home)
+                && is_permitted(&self.settings.bounds, [event.host, *home], &event.event)
+                && proxies.iter().all(|proxy| self.awaits(*proxy, *home, event))
+                && !self.log(*home).has_committed_for(&event.event, name)
+        })?;
+        Some(format!("{name} at broker {home}"))
+    }
+
+    /// Whether a proxy must have the answer of a home before it confirms an event.
+    fn awaits(&self, proxy: usize, home: usize, event: &ReliableEvent) -> bool {
+        if proxy == home || self.net.paths.joined(proxy, home, event.time, self.now) {
+            return true;
+        }
+        let uploads = &self.oracle.uploads;
+        let disk = &self.hosts[proxy].disk;
+        let is_in_force = |record: &LogEntry| {
+            disk.was_committed_before(record.at, event.time) && disk.ran(self.now) < record.ran + AWAITED_TIME
+        };
+        self.log(proxy).records_of_home(self.hosts[home].id).any(is_in_force)
+            && has_had_setting(&uploads.refuses_since, event.host, event)
+            && !uploads.is_damaged_since(proxy, event)
+            && !self.oracle.gap_causes.retired.contains(&home)
+    }
+
+    /// Describes a proxy's archive, if all proxies have one that covers an event and none has committed it.
+    fn lacking_archive(&self, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
+        let leaf = &self.hosts[event.host];
+        // An archive leaves a source to its readers if that withholds events, or if its positions may not ascend.
+        let is_covered = !leaf.profile.keep_unwanted_local && !leaf.was_restored && self.settings.bounds.is_empty();
+        let lacks = |proxy: &usize| {
+            has_had_setting(&self.oracle.uploads.archives_since, *proxy, event)
+                && !self.log(*proxy).has_archived(&event.event)
+        };
+        let proxy = proxies.first().filter(|_| is_covered && proxies.iter().all(lacks))?;
+        Some(format!("the archive at broker {proxy}"))
+    }
+}
