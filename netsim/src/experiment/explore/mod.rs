@@ -14,6 +14,8 @@ mod schedule;
 mod shrink;
 mod sites;
 mod slow_links;
+mod small_logs;
+mod uploads;
 
 pub use kind::ScheduleKind;
 pub use schedule::schedule;

@@ -7,6 +7,7 @@ use super::absences::Absences;
 use super::failovers::Failovers;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
+use super::uploads::Uploads;
 use crate::StepExt;
 use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
@@ -88,6 +89,9 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
     }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
+    if matches!(theme, Theme::Plain | Theme::Archives) {
+        draft.uploads = Uploads::draw(seed, &leaf_plans, &clients, theme == Theme::Plain);
+    }
     let steps = match theme {
         Theme::Plain => draft.steps(),
         Theme::Mqtt => draft.steps_with_mqtt(seed, &leaf_plans),
@@ -213,6 +217,7 @@ pub(super) struct ScheduleBuilder {
     pub(super) absences: Absences,
     pub(super) operations: Operations,
     pub(super) failovers: Failovers,
+    pub(super) uploads: Option<Uploads>,
     /// The filters of the durable subscriptions so far, by broker and name.
     pub(super) durable_filters: BTreeMap<(String, &'static str), String>,
 }
@@ -264,6 +269,7 @@ impl ScheduleBuilder {
             absences: Absences::new(seed),
             operations: Operations::new(seed),
             failovers: Failovers::new(seed),
+            uploads: None,
             durable_filters: BTreeMap::new(),
             reliable: [0, 20, 100][modes.random_range(0..3)],
             modes,
@@ -306,6 +312,7 @@ impl ScheduleBuilder {
     }
 
     fn steps(&mut self) -> Vec<Step> {
+        self.begin_uploads();
         self.settle();
         self.prepare_replacements();
         let gap_ms = [3, 20, 60, 200][self.random.random_range(0..4)];
@@ -465,6 +472,7 @@ impl ScheduleBuilder {
         self.lie();
         self.leave();
         self.operate();
+        self.strain_upload();
         self.fail_over();
         if self.random.random_ratio(1, RACE_RATIO) {
             return self.race();

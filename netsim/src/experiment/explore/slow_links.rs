@@ -1,11 +1,12 @@
 //! Schedules on slow and distant links. `explore` runs one for each seed, beside the seed's general schedule.
 
 use super::schedule::schedule;
+use super::small_logs::{BRIEF_CONNECTION_MS, Site, SmallLogs, Strain};
 use crate::{
     ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, StepExt, Topology,
     seeded,
 };
-use enroute_broker::Mode;
+use enroute_broker::{Mode, RetentionPolicy};
 use rand::RngExt;
 
 /// Bytes per second: 16, 64 and 256 kbit/s, and 1 Mbit/s.
@@ -21,6 +22,10 @@ const PROXY_CACHE_BYTES: u64 = 1 << 20;
 const LONG_OUTAGE_MS: u64 = 400_000;
 /// The largest network that runs a general schedule on slow links.
 const MAX_FAULTY_BROKERS: usize = 4;
+/// The share of the catch-ups in which a leaf that uploads has a small log.
+const SMALL_LOG_SHARE: f64 = 0.4;
+const STRAINS: [Strain; 5] =
+    [Strain::FullLog, Strain::StalledDisk, Strain::FailedDisk, Strain::Absence, Strain::BriefConnections];
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
 
 /// Generates the schedule of a seed on links from 16 kbit/s, with round trips of up to 3 s. Three seeds in four catch
@@ -74,7 +79,13 @@ impl CatchUp {
             2 | 3 => vec![[hub, edge]],
             _ => vec![[edge, hub], [hub, edge]],
         };
-        let steps = self.steps(&flows, &leaf_plans);
+        let event = format!(r#"{{"sender":"{edge}"}}"#);
+        let site = leaf_plans.last().filter(|_| flows[0][0] == edge).and_then(|leaf| Site::of(leaf, &clients, &event));
+        let small_log = site.zip(SmallLogs::draw(seed, "explored small logs on slow links", SMALL_LOG_SHARE));
+        let mut steps = self.steps(&flows, &leaf_plans, small_log.is_some());
+        if let Some((site, logs)) = small_log {
+            limit_log(&mut steps, &site, logs, &hubs, flows.len() == 1);
+        }
         // Uplinks have no plans of their own, so the default link is the slow one.
         let links = LinkSettings {
             bandwidth: Some(self.bandwidth),
@@ -109,7 +120,7 @@ impl CatchUp {
     }
 
     /// `flows` has a publisher and a consumer for each direction.
-    fn steps(&mut self, flows: &[[&String; 2]], leaf_plans: &[LeafPlan]) -> Vec<Step> {
+    fn steps(&mut self, flows: &[[&String; 2]], leaf_plans: &[LeafPlan], has_small_log: bool) -> Vec<Step> {
         let leaves = leaf_plans.len() as u64;
         let bytes = one_of(&mut self.random, &EVENT_BYTES);
         let count = (self.bandwidth * self.random.random_range(20..90) / bytes).min(MAX_BACKLOG_EVENTS);
@@ -138,8 +149,9 @@ impl CatchUp {
         let outage_ms = one_of(&mut self.random, &[1_000, 60_000, LONG_OUTAGE_MS]);
         steps.push(Step::Wait { ms: if overflows { LONG_OUTAGE_MS } else { outage_ms }, us: 0 });
         steps.push(StepExt::MeasureLinks {}.into());
-        // A window lasts long enough for the handshakes and some events.
-        let window_ms = 10_000 + 30 * (1 + leaves) * self.delay_us / 1_000;
+        // A window lasts long enough for the handshakes and some events, unless it tests what a leaf may delete.
+        let window_ms =
+            if has_small_log { BRIEF_CONNECTION_MS } else { 10_000 + 30 * (1 + leaves) * self.delay_us / 1_000 };
         for _ in 0..one_of(&mut self.random, &[0, 0, 2, 6]) {
             steps.extend([Step::Heal { link: slow_link() }, Step::Wait { ms: window_ms, us: 0 }]);
             steps.extend([Step::Cut { link: slow_link() }, Step::Wait { ms: 5_000, us: 0 }]);
@@ -168,6 +180,18 @@ impl CatchUp {
             SETTLE,
         ]
     }
+}
+
+/// Gives the site a small log from the start, and strains its upload at the end. A site with a consumer gets no size
+/// limit, because that consumer never acknowledges.
+fn limit_log(steps: &mut Vec<Step>, site: &Site, mut logs: SmallLogs, hubs: &[String], only_uploads: bool) {
+    let limit = match only_uploads && logs.random.random_ratio(1, 3) {
+        true => logs.size_limit(),
+        false => logs.disk_limit(&[RetentionPolicy::Refuse, RetentionPolicy::Evict]),
+    };
+    steps.insert(0, limit.at(&site.leaf.name));
+    steps.extend(logs.strain(&STRAINS, site, hubs));
+    steps.push(SETTLE);
 }
 
 fn slow_link() -> [String; 2] {

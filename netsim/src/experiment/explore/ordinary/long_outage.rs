@@ -63,6 +63,10 @@ impl LongOutage {
             is_final: retired.is_some(),
         })
     }
+
+    pub(super) fn lasts_days(&self) -> bool {
+        self.length_ms > DAY_MS
+    }
 }
 
 impl Draft {

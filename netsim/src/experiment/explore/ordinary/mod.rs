@@ -1,8 +1,9 @@
 //! Schedules with only ordinary faults: clean stops, crashes, cut links, failovers, suspends and wrong clocks. Each feature and each setting is
-//! drawn independently, and the publishers pause only in a [long outage](long_outage). No log loses anything, so no
-//! oracle has an excuse.
+//! drawn independently, and the publishers pause only in a [long outage](long_outage). No log loses anything that a
+//! reader needs, even if it is [small](uploads), so no oracle has an excuse.
 
 mod long_outage;
+mod uploads;
 
 use super::slow_links::one_of;
 use crate::world::storage::UNSET_CLOCK_S;
@@ -13,6 +14,7 @@ use crate::{
 use enroute_broker::Mode;
 use long_outage::LongOutage;
 use rand::RngExt;
+use uploads::Uploads;
 
 const MAX_BROKERS: usize = 7;
 const MAX_CORE_BROKERS: usize = 3;
@@ -100,21 +102,28 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let times = if random.random_bool(0.3) { short } else { Times::default() };
     let uplinks = leaf_plans.iter().flat_map(|leaf| leaf.uplinks.iter().map(|it| [leaf.name.clone(), it.clone()]));
     let long_outage = LongOutage::draw(&topology, &leaf_plans, &mut features, &mut random);
+    let brokers: Vec<String> = topology.names.iter().chain(leaf_plans.iter().map(|leaf| &leaf.name)).cloned().collect();
+    let clients: Vec<_> = brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
+    let uploads = Uploads::draw(seed, &topology.names, &leaf_plans, &clients, &mut features);
+    let has_small_logs = uploads.is_some();
     let draft = Draft {
-        long_outage,
+        // A full log is reviewed every second, which would make an outage of days too expensive.
+        long_outage: long_outage.filter(|it| !has_small_logs || !it.lasts_days()),
+        uploads,
         random,
         features,
-        brokers: topology.names.iter().chain(leaf_plans.iter().map(|leaf| &leaf.name)).cloned().collect(),
+        brokers,
         core_brokers: topology.names.len(),
         links: topology.links.iter().map(|link| link.ends.clone()).chain(uplinks).collect(),
         readers: Vec::new(),
         steps: Vec::new(),
     };
-    let clients = draft.brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
     let name = format!("ordinary faults with seed {seed}");
     // Only a signature lets a broker be accepted whose clock is more than a day ahead of another's.
     let (signed, mut steps) = (draft.has(Feature::WrongClocks), draft.steps());
-    widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
+    if !has_small_logs {
+        widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
+    }
     Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
 }
 
@@ -166,6 +175,7 @@ struct Draft {
     core_brokers: usize,
     links: Vec<[String; 2]>,
     long_outage: Option<LongOutage>,
+    uploads: Option<Uploads>,
     readers: Vec<(String, ReaderKind)>,
     steps: Vec<Step>,
 }
@@ -175,6 +185,7 @@ impl Draft {
         for index in 0..self.brokers.len() {
             self.configure(index);
         }
+        self.begin_uploads();
         for _ in 0..self.random.random_range(0..=2) {
             let (broker, count) = (self.broker(), one_of(&mut self.random, &[5, 40, 150]));
             self.publish(&broker, count, 5);
@@ -193,6 +204,7 @@ impl Draft {
                 3..=5 => self.use_feature(),
                 _ => self.fault(),
             }
+            self.strain_upload();
         }
         self.repair();
         self.steps.extend([SETTLE, StepExt::CheckReaders {}.into()]);
@@ -267,6 +279,9 @@ impl Draft {
     }
 
     fn publish(&mut self, broker: &str, count: u32, interval_ms: u32) {
+        if !self.may_publish(broker) {
+            return;
+        }
         let topic = one_of(&mut self.random, &TOPICS);
         let (topic, ttl_s) = match self.sometimes(Feature::TimeToLive, 0.5) {
             true => one_of(&mut self.random, &[(topic, Some(LONG_TTL_S)), (EXPIRING_TOPIC, Some(3))]),
