@@ -129,5 +129,9 @@ impl Draft {
         let (wait, client) = (Step::Wait { ms: RECOVERY_MS, us: 0 }, client(&self.brokers[0], 0).name);
         let retire = StepExt::Retire { client, broker: broker.clone() }.into();
         self.steps.extend([wait, Step::Crash { broker }, Step::HealAll, SETTLE, retire]);
+        if self.uploads.is_some() {
+            // A full leaf learns of the retirement at its next question, which it asks once a minute.
+            self.push(Step::Wait { ms: MINUTE_MS, us: 0 });
+        }
     }
 }

@@ -69,6 +69,7 @@ impl Feature {
 impl Draft {
     /// Sets the limits, and starts the readers.
     pub(super) fn begin_uploads(&mut self) {
+        let has_archives = self.has(Feature::Archives);
         let Some(Uploads { logs, sites, small_hubs }) = &mut self.uploads else { return };
         let core = &self.brokers[..self.core_brokers];
         // Under `evict`, a leaf does not wait for an absent home.
@@ -79,6 +80,10 @@ impl Draft {
         }
         self.steps.extend(small_hubs.iter().map(|hub| logs.size_limit().at(hub)));
         let mut homes: Vec<String> = (0..2).filter_map(|_| pick(&mut logs.random, core)).collect();
+        // A leaf does not wait for an absent archive as it does for a home, and that hub would count a loss.
+        if has_archives {
+            homes = core.to_vec();
+        }
         // A leaf keeps its own events for its own subscriptions, but those of other brokers are not kept for them.
         if let ([site], []) = (&sites[..], &small_hubs[..]) {
             homes.push(site.leaf.name.clone());
