@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import random
 import shutil
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -17,8 +16,8 @@ from pathlib import Path
 import faults
 import footprint
 from faults import Row
-from fleet import Fleet, Programs
-from machine import Failure
+from fleet import Fleet, Programs, Setup
+from machine import Failure, mount
 
 
 @contextlib.contextmanager
@@ -38,7 +37,7 @@ def compare(options: argparse.Namespace) -> list[Row]:
     for name, site in [("Enroute", options.enroute), ("device build", options.site)]:
         if site:
             with workplace() as (stack, directory):
-                fleet = Fleet(stack, directory, Programs(options.enroute, [site]))
+                fleet = Fleet(stack, directory, Programs(options.enroute, [site]), Setup())
                 fleet.start()
                 columns[name] = footprint.measure(fleet, options.readings, options.idle_seconds)
     for name, system in [("Mosquitto", footprint.Mosquitto), ("NATS", footprint.Nats)]:
@@ -49,13 +48,10 @@ def compare(options: argparse.Namespace) -> list[Row]:
 
 def play_faults(options: argparse.Namespace) -> list[Row]:
     with workplace() as (stack, directory):
-        partition, draw = directory / "partition", random.Random(options.seed)
-        partition.mkdir()
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16000000", "tmpfs", partition], check=False).returncode:
-            raise Failure("cannot mount the partition: put `unshare -rm` before the command")
-        stack.callback(subprocess.check_call, ["umount", str(partition)])
+        draw = random.Random(options.seed)
+        setup = Setup(site_partition=mount(stack, directory / "partition", 16_000_000))
         site = [*options.emulator.split(), options.site or options.enroute]
-        fleet = Fleet(stack, directory, Programs(options.enroute, site), partition)
+        fleet = Fleet(stack, directory, Programs(options.enroute, site), setup)
         if options.emulator:
             # The emulator's own memory would exceed the limit.
             fleet.config.write_text(fleet.config.read_text().replace("\nmemory_limit", "\n# memory_limit"))

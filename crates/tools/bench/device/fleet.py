@@ -30,6 +30,17 @@ class Programs:
     site: list[str]
 
 
+@dataclass
+class Setup:
+    # The value of `fleet add --disk`.
+    disk: str = "16MB"
+    # Without a partition, a broker's files stay in the fleet's directory.
+    site_partition: Path | None = None
+    hub_partition: Path | None = None
+    # The hub's limit for the site. At the usual one, a million readings would take 17 minutes.
+    events_per_second: int | None = None
+
+
 class Backend:
     """Records the readings and the gaps that `enroute sub --full` prints."""
 
@@ -65,30 +76,35 @@ class Backend:
 
 
 class Fleet:
-    """The site has the sizes of a small device. Its files are on `partition`, if that is given."""
+    """The site has the sizes of a small device."""
 
-    def __init__(
-        self, stack: contextlib.ExitStack, directory: Path, programs: Programs, partition: Path | None = None
-    ) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, programs: Programs, setup: Setup) -> None:
         self.stack, self.directory, self.programs = stack, directory, programs
         self.runs: list[Process] = []
         self.acknowledged: list[int] = []
         self.sent, port = 0, free_port()
         self.uplink, self.broker = Uplink(stack, port), f"--broker={HOST}:{port}"
         self.command("fleet", "init", f"{HOST}:{port}")
-        self.command("fleet", "add", "van", "--memory=32MiB", "--disk=16MB")
-        hub_config = directory / "hubs/hub-1/enroute.toml"
-        # At the hub's usual rate for a site, a million readings would take 17 minutes.
-        hub_config.write_text(re.sub(r"limits = \{ events_per_second.*", "", hub_config.read_text()))
+        self.command("fleet", "add", "van", "--memory=32MiB", f"--disk={setup.disk}")
+        hub_config = self.install("hubs/hub-1", setup.hub_partition)
+        limits = f"limits = {{ events_per_second = {setup.events_per_second} }}" if setup.events_per_second else ""
+        hub_config.write_text(re.sub(r"limits = \{ events_per_second.*", limits, hub_config.read_text()))
         Process(stack, [programs.hub, "run", f"--config={hub_config}"], directory / "hub.log")
         wait_for("the hub", lambda: listens(port))
-        self.config = Path(shutil.move(directory / "sites/van", (partition or directory) / "van")) / "enroute.toml"
+        self.config = self.install("sites/van", setup.site_partition)
         self.config.write_text(re.sub(rf"(?<=[:/]){port}\b", str(self.uplink.port), self.config.read_text()))
         backend = [self.broker, "--identity=clients/backend"]
         self.command("durable", "create", "readings", "topic.l2 = 'reading'", *backend)
         consume = [programs.hub, "sub", "--durable=readings", "--full", *backend]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         self.backend = Backend(Process(stack, consume, directory / "backend.log", **pipes))
+
+    def install(self, member: str, partition: Path | None) -> Path:
+        """Moves a broker's directory to its partition, if it has one. Returns its configuration file."""
+        home = self.directory / member
+        if partition:
+            home = Path(shutil.move(home, partition / home.name))
+        return home / "enroute.toml"
 
     def command(self, *arguments: str, text: str = "") -> str:
         command = [self.programs.hub, *arguments]

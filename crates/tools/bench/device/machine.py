@@ -35,6 +35,15 @@ def listens(port: int) -> bool:
         return probe.connect_ex((HOST, port)) == 0
 
 
+def mount(stack: contextlib.ExitStack, path: Path, size: int) -> Path:
+    """Creates a partition of `size` bytes at `path`, which ends with its `stack`."""
+    path.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", path], check=False).returncode:
+        raise Failure("cannot mount the partition: put `unshare -rm` before the command")
+    stack.callback(subprocess.check_call, ["umount", str(path)])
+    return path
+
+
 def numbers_in(file: Path) -> dict[str, int]:
     """Parses a file of `/proc` with lines such as `RssAnon: 12 kB`."""
     rows = (line.split() for line in file.read_text().splitlines())
