@@ -1,7 +1,8 @@
 """Measures a site from `enroute fleet add --memory 32MiB --disk 16MB`, which gets readings of 60 bytes by MQTT.
 
-It needs Linux. `endure` and `damage` mount a partition of 16 MB, so run them in `unshare -rm`. They exit with 1 if the
-site loses a reading without a gap, does not start, or exceeds its memory.
+It needs Linux. `endure`, `damage` and `wakes` mount partitions, so run them in `unshare -rm`. They exit with 1 if the
+site loses a reading without a gap, does not start, or exceeds its memory. `wakes` needs `strace`. It also fails if the
+site loses a reading under `refuse`, or if it refuses readings or reports an eviction while its hub keeps up.
 """
 
 import argparse
@@ -11,13 +12,17 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import faults
 import footprint
+import wakes
 from faults import Row
 from fleet import Fleet, Programs, Setup
 from machine import Failure, mount
+
+POLICIES = ["refuse", "evict"]
 
 
 @contextlib.contextmanager
@@ -62,6 +67,35 @@ def play_faults(options: argparse.Namespace) -> list[Row]:
         return [["", "Enroute"], *rows, *([] if options.emulator else [faults.peak_memory(fleet)])]
 
 
+def play_wakes(options: argparse.Namespace) -> None:
+    """Prints the figures even if the site has failed, because they explain the failure."""
+    programs = Programs(options.enroute, [options.site or options.enroute])
+    policies = [options.policy] if options.policy else POLICIES
+
+    def play(policy: str) -> wakes.Outcome:
+        with workplace() as (stack, directory):
+            return wakes.play(stack, directory, programs, policy, options.wakes)
+
+    with ThreadPoolExecutor() as pool:
+        outcomes = dict(zip(policies, pool.map(play, policies), strict=True))
+    columns = [outcome.figures() for outcome in outcomes.values()]
+    rows = [[label, *(column[label] for column in columns)] for label in columns[0]]
+    print_table([["", *(f"`{policy}`" for policy in policies)], *rows])
+    for policy, outcome in outcomes.items():
+        print(f"\nThe site's problems under `{policy}`, while its hub is full:")
+        for problem in outcome.during[-1].problems.values():
+            print(f"- {problem.kind}: {problem.cause}\n  remedy: {problem.remedy}")
+    errors = [f"error: under `{policy}`, {fault}" for policy, outcome in outcomes.items() for fault in outcome.faults()]
+    if errors:
+        sys.exit("\n".join(errors))
+
+
+def print_table(table: list[Row]) -> None:
+    heading, *rows = table
+    for row in [heading, ["---", *["---:"] * len(heading[1:])], *rows]:
+        print(f"| {' | '.join(row)} |")
+
+
 def program(path: str) -> str:
     if not Path(path).is_file():
         raise argparse.ArgumentTypeError(f"{path} does not exist")
@@ -80,7 +114,8 @@ def main() -> None:
     costs = commands.add_parser("compare", help="memory, wake-ups, CPU time and writes, beside Mosquitto and NATS")
     endure = commands.add_parser("endure", help="kills and outages, and finally an outage that exceeds the disk")
     damage = commands.add_parser("damage", help="flipped bits and zeroed pages in the log and the state files")
-    for command in [costs, endure, damage]:
+    sleep = commands.add_parser("wakes", help="connections of five seconds, a third of them to a full hub")
+    for command in [costs, endure, damage, sleep]:
         command.add_argument("--enroute", type=program, default="target/release/enroute", help="the program")
         command.add_argument("--site", type=program, help="the device build, for the site")
     for command in [costs, endure]:
@@ -89,12 +124,21 @@ def main() -> None:
         command.add_argument("--seed", type=int, default=1)
         command.add_argument("--emulator", default="", help="runs the site, which then has no memory limit")
     costs.add_argument("--idle-seconds", type=positive, default=30)
-    endure.add_argument("--policy", choices=["evict", "refuse"], default="evict")
+    endure.add_argument("--policy", choices=POLICIES, default="evict")
     damage.add_argument("--places", type=positive, default=200)
+    sleep.add_argument("--wakes", type=int, default=wakes.WAKES, help="fewer wakes have larger readings")
+    sleep.add_argument("--policy", choices=POLICIES, help="only this one; by default, both run side by side")
     options = parser.parse_args()
-    heading, *rows = compare(options) if options.command == "compare" else play_faults(options)
-    for row in [heading, ["---", *["---:"] * len(heading[1:])], *rows]:
-        print(f"| {' | '.join(row)} |")
+    if options.command == "compare":
+        print_table(compare(options))
+    elif options.command != "wakes":
+        print_table(play_faults(options))
+    elif options.wakes < wakes.MIN_WAKES:
+        parser.error(f"--wakes must be at least {wakes.MIN_WAKES}, so that the readings of a wake fit into the log")
+    elif not shutil.which("strace"):
+        parser.error("`wakes` counts the site's commits with strace: install it")
+    else:
+        play_wakes(options)
 
 
 if __name__ == "__main__":

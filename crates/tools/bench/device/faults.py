@@ -34,7 +34,7 @@ def await_room(fleet: Fleet, policy: str) -> None:
 
 def endure(fleet: Fleet, draw: random.Random, readings: int, policy: str) -> Iterator[Row]:
     """Kills and short outages must lose nothing. A long outage must end as the retention policy says."""
-    fleet.config.write_text(f'retention_policy = "{policy}"\n{fleet.config.read_text()}')
+    fleet.set_policy(policy)
     fleet.start()
     outages = refusals = 0
     while len(fleet.acknowledged) < readings:
@@ -72,7 +72,7 @@ def endure(fleet: Fleet, draw: random.Random, readings: int, policy: str) -> Ite
 
 
 def peak_memory(fleet: Fleet) -> Row:
-    peak = max(run.peak_bytes for run in fleet.runs) / MIB
+    peak = fleet.peak_bytes() / MIB
     if peak > 32:
         raise Failure(f"the site has used {peak:.1f} MiB of its own memory")
     return ["peak of own memory, with all starts", f"{peak:.1f} MiB"]

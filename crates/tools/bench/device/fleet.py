@@ -2,6 +2,8 @@
 
 import bisect
 import contextlib
+import http.client
+import json
 import re
 import shutil
 import subprocess
@@ -37,8 +39,17 @@ class Setup:
     # Without a partition, a broker's files stay in the fleet's directory.
     site_partition: Path | None = None
     hub_partition: Path | None = None
-    # The hub's limit for the site. At the usual one, a million readings would take 17 minutes.
-    events_per_second: int | None = None
+    # At the hub's usual rate for a site, a million readings would take 17 minutes.
+    has_rate_limit: bool = False
+    # The bytes that the sensor adds to each reading.
+    padding: int = 0
+
+
+@dataclass
+class Problem:
+    kind: str
+    cause: str
+    remedy: str
 
 
 class Backend:
@@ -80,6 +91,7 @@ class Fleet:
 
     def __init__(self, stack: contextlib.ExitStack, directory: Path, programs: Programs, setup: Setup) -> None:
         self.stack, self.directory, self.programs = stack, directory, programs
+        self.padding = setup.padding
         self.runs: list[Process] = []
         self.acknowledged: list[int] = []
         self.sent, port = 0, free_port()
@@ -87,8 +99,8 @@ class Fleet:
         self.command("fleet", "init", f"{HOST}:{port}")
         self.command("fleet", "add", "van", "--memory=32MiB", f"--disk={setup.disk}")
         hub_config = self.install("hubs/hub-1", setup.hub_partition)
-        limits = f"limits = {{ events_per_second = {setup.events_per_second} }}" if setup.events_per_second else ""
-        hub_config.write_text(re.sub(r"limits = \{ events_per_second.*", limits, hub_config.read_text()))
+        if not setup.has_rate_limit:
+            hub_config.write_text(re.sub(r"limits = \{ events_per_second.*", "", hub_config.read_text()))
         Process(stack, [programs.hub, "run", f"--config={hub_config}"], directory / "hub.log")
         wait_for("the hub", lambda: listens(port))
         self.config = self.install("sites/van", setup.site_partition)
@@ -113,6 +125,9 @@ class Fleet:
             raise Failure(f"{' '.join(command)} has failed: {result.stderr}")
         return result.stdout
 
+    def set_policy(self, policy: str) -> None:
+        self.config.write_text(f'retention_policy = "{policy}"\n{self.config.read_text()}')
+
     def start(self) -> None:
         command = [*self.programs.site, "run", f"--config={self.config}"]
         site = self.site = Process(self.stack, command, self.directory / f"site-{len(self.runs)}.log")
@@ -122,12 +137,27 @@ class Fleet:
         if not (port := re.search(r"mqtt://.*:(\d+)", site.log.read_text())):
             raise Failure(f"the site does not start: {site.log.read_text()}")
         self.login = int(port[1]), self.config.with_name("device.token").read_text().strip()
-        self.sensor = MqttSensor(*self.login)
+        self.sensor = MqttSensor(*self.login, self.padding)
 
     def has_room(self) -> bool:
         """Offers a reading on a new connection, because a full log ends the old one."""
-        self.sensor = MqttSensor(*self.login)
+        self.sensor = MqttSensor(*self.login, self.padding)
         return self.offer(1)
+
+    def problems(self) -> dict[str, Problem]:
+        """Returns the problems in the site's status, by kind."""
+        if not (port := re.search(r"http://.*:(\d+)", self.site.log.read_text())):
+            raise Failure(f"the site does not serve HTTP: {self.site.log.read_text()}")
+        with contextlib.closing(http.client.HTTPConnection(HOST, int(port[1]), timeout=120)) as connection:
+            connection.request("GET", "/status", headers={"Authorization": f"Bearer {self.login[1]}"})
+            status = json.load(connection.getresponse())
+        return {it["kind"]: Problem(it["kind"], it["cause"], it["remedy"]) for it in status["health"]["problems"]}
+
+    def stop(self) -> None:
+        self.site.terminate()
+        wait_for("the site to stop", lambda: self.site.poll() is not None)
+        if self.site.returncode != 0:
+            raise Failure(f"the site has exited with {self.site.returncode}: {self.site.log.read_text()}")
 
     def kill(self) -> None:
         self.site.kill()
@@ -143,6 +173,10 @@ class Fleet:
     def publish(self, count: int) -> None:
         if not self.offer(count):
             raise Failure(f"the site has refused a reading after {len(self.acknowledged):,}")
+
+    def peak_bytes(self) -> int:
+        """The site's own memory at its highest, in all runs."""
+        return max(run.peak_bytes for run in self.runs)
 
     def drain(self) -> None:
         wait_for("the last reading at the hub", lambda: self.acknowledged[-1] in self.backend.positions)

@@ -24,6 +24,10 @@ class Sensor:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input = self.socket.makefile("rb")
 
+    def close(self) -> None:
+        self.input.close()
+        self.socket.close()
+
     def encode(self, number: int) -> bytes:
         raise NotImplementedError
 
@@ -47,10 +51,11 @@ class Sensor:
 
 
 class MqttSensor(Sensor):
-    """It uses MQTT 5 with QoS 1. All its packets are shorter than 128 bytes."""
+    """It uses MQTT 5 with QoS 1, and appends `padding` spaces to each reading. A packet must be below 16 KiB."""
 
-    def __init__(self, port: int, password: str = "none") -> None:
+    def __init__(self, port: int, password: str = "none", padding: int = 0) -> None:
         super().__init__(port)
+        self.padding = b" " * padding
         login = b"".join(map(self.string, ["sensor", "device", password]))
         self.socket.sendall(self.packet(0x10, self.string("MQTT") + b"\x05\xc2\0\0\0" + login))
         if code := self.read_packet(0x20)[1]:
@@ -62,7 +67,9 @@ class MqttSensor(Sensor):
 
     @staticmethod
     def packet(kind: int, body: bytes) -> bytes:
-        return bytes([kind, len(body)]) + body
+        high, low = divmod(len(body), 128)
+        length = [low + 128, high] if high else [low]
+        return bytes([kind, *length]) + body
 
     def read_packet(self, kind: int) -> bytes:
         head = self.input.read(2)
@@ -71,7 +78,8 @@ class MqttSensor(Sensor):
         return self.input.read(head[1] if head[1] < 128 else head[1] - 128 + 128 * self.input.read(1)[0])
 
     def encode(self, number: int) -> bytes:
-        return self.packet(0x32, self.string(TOPIC) + (number % 65_535 + 1).to_bytes(2) + b"\0" + reading(number))
+        header = self.string(TOPIC) + (number % 65_535 + 1).to_bytes(2) + b"\0"
+        return self.packet(0x32, header + reading(number) + self.padding)
 
     def read_acknowledgement(self, batch: range) -> int | None:
         body = self.read_packet(0x40)
