@@ -83,7 +83,7 @@ def play_wakes(options: argparse.Namespace) -> None:
     print_table([["", *(f"`{policy}`" for policy in policies)], *rows])
     for policy, outcome in outcomes.items():
         print(f"\nThe site's problems under `{policy}`, while its hub is full:")
-        for problem in outcome.during[-1].problems.values():
+        for problem in outcome.held_back():
             print(f"- {problem.kind}: {problem.cause}\n  remedy: {problem.remedy}")
     errors = [f"error: under `{policy}`, {fault}" for policy, outcome in outcomes.items() for fault in outcome.faults()]
     if errors:

@@ -19,9 +19,11 @@ from machine import MIB, Failure, mount, wait_for
 AWAKE_SECONDS = 5
 WAKES = 100
 MIN_WAKES = 12
-# The readings of each wake. Those of all wakes fill the site's log five times, so it cannot hold a third of them.
-READINGS = 1_500
-LOG_BYTES_PER_READING = 340
+# The readings of each wake. The hub's rate limit lets several times as many through, so the site can catch up.
+READINGS = 500
+# The readings of all wakes are padded to five times the site's log, so it cannot hold a third of them.
+TOTAL_LOG_BYTES = 50 * MIB
+UNPADDED_LOG_BYTES = 300
 IDLE_WAKES = 5
 # An event that the backend does not subscribe to.
 FILLER = json.dumps({"filler": "x" * 60_000}) + "\n"
@@ -70,8 +72,7 @@ class SleepingSite:
             site_partition=mount(stack, directory / "site", 16 * MIB),
             hub_partition=self.hub_partition,
             has_rate_limit=True,
-            # Fewer wakes need larger readings to fill the log as often.
-            padding=max(0, LOG_BYTES_PER_READING * (WAKES - wakes) // wakes),
+            padding=max(0, TOTAL_LOG_BYTES // (wakes * READINGS) - UNPADDED_LOG_BYTES),
         )
         # With `-D`, the site remains the child process, and gets the signals.
         strace = ["strace", "-DfyA", "--seccomp-bpf", "--trace=fdatasync", f"--output={self.trace}"]
@@ -137,6 +138,11 @@ class Outcome:
         """The wakes with readings in which the hub had room, and had all earlier readings."""
         return [wake for wake in self.before + self.after if wake.began_caught_up]
 
+    def held_back(self) -> list[Problem]:
+        """The last problem of each kind that the site has reported while its hub was full."""
+        problems = {kind: problem for wake in self.during for kind, problem in wake.problems.items()}
+        return list(problems.values())
+
     def figures(self) -> dict[str, str]:
         wakes = self.before + self.during + self.after
         kept_up = self.kept_up()
@@ -171,7 +177,7 @@ class Outcome:
                 yield f"{self.lost:,} acknowledged readings are lost, in {len(self.fleet.backend.gaps)} gaps"
             if not self.during[-1].has_refused:
                 yield "the site has accepted readings while its hub was full, beyond the size of its log"
-        elif not self.during[-1].has_alarm:
+        elif not any(wake.has_alarm for wake in self.during):
             yield "the site has reported no eviction while its hub was full"
 
 
