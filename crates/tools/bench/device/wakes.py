@@ -27,7 +27,6 @@ UNPADDED_LOG_BYTES = 300
 IDLE_WAKES = 5
 # An event that the backend does not subscribe to.
 FILLER = json.dumps({"filler": "x" * 60_000}) + "\n"
-FILLERS_PER_SEGMENT = 1_200
 # A line of `strace -y` for the sync of a segment.
 COMMIT = re.compile(r"fdatasync\(\d+<[^>]*\.log>")
 
@@ -115,12 +114,15 @@ class SleepingSite:
         disk = os.statvfs(self.hub_partition)
         with self.ballast.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, disk.f_bavail * disk.f_frsize - MIB)
+        wait_for("the hub to report its full disk", self.offer_fillers)
+
+    def offer_fillers(self) -> bool:
+        """Returns whether the hub is full afterwards. It can have room again just after a refusal."""
         operator = [self.fleet.broker, "--identity=clients/operator"]
         with contextlib.suppress(Failure):
-            self.fleet.command("pub", "--durable", *operator, text=FILLER * FILLERS_PER_SEGMENT)
+            self.fleet.command("pub", "--durable", *operator, text=FILLER * 100)
         status = json.loads(self.fleet.command("status", "--json", *operator))
-        if not any(problem["kind"] == "disk_full" for problem in status["health"]["problems"]):
-            raise Failure("the hub does not report its full disk")
+        return any(problem["kind"] == "disk_full" for problem in status["health"]["problems"])
 
 
 @dataclass
