@@ -185,7 +185,8 @@ fn a_corrupt_segment_at_a_leaf_hides_no_earlier_events() {
             { do = "subscribe-since", client = "analyst", filter = "n > 0", since_ms = 3_600_000 },
         ]"#;
     let report = run_clean(text, 0);
-    assert!(outcome(&report, "analyst") == (25, 10), "{report}");
+    // One of the ten entries of that segment records the position of the upload.
+    assert!(outcome(&report, "analyst") == (26, 9), "{report}");
 }
 
 /// The fresh-build check once read the scope of a broker without publishers, `nobody`, as a filter.
