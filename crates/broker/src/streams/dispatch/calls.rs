@@ -58,7 +58,7 @@ impl Streams {
     }
 
     pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {
-        self.sources.backlog_problem(&self.pacer, net)
+        self.sources.backlog_problem(&self.pacer, &self.journal, net)
     }
 
     pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {

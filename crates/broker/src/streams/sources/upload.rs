@@ -280,6 +280,11 @@ impl Sources {
                 cause: format!("broker {broker} has not said which of this leaf's events it has stored"),
                 remedy: "keep the leaf connected for a minute, and upgrade the hub and the leaves in between",
             }
+        } else if awaited.is_none() {
+            Holdup {
+                cause: format!("broker {broker} has not said yet whether the core brokers have this leaf's events"),
+                remedy: "keep the leaf connected, and read its status again",
+            }
         } else {
             Holdup {
                 cause: format!("broker {broker} has not stored this leaf's events"),
@@ -288,9 +293,12 @@ impl Sources {
         }
     }
 
-    /// Reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`].
-    pub(super) fn holdup_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
-        self.upload.wait.as_ref().filter(|it| it.awaited.is_some() && net.cx.now >= it.since + HOLDUP_ALERT_DELAY)?;
+    /// Reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`], or during which the disk is full.
+    pub(super) fn holdup_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
+        let wait = self.upload.wait.as_ref().filter(|it| it.awaited.is_some())?;
+        if net.cx.now < wait.since + HOLDUP_ALERT_DELAY && !journal.is_disk_full() {
+            return None;
+        }
         let Holdup { cause, remedy } = self.holdup(pacer, net);
         Some(Problem::new("uplink_backlog", format!("durable events wait in the log: {cause}"), remedy))
     }

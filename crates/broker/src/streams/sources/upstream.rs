@@ -169,7 +169,7 @@ impl Sources {
     }
 
     /// Reports those events, unless they are only briefly queued. Without any, it reports a broker that stores nothing.
-    pub(crate) fn backlog_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
+    pub(crate) fn backlog_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
         net.interest.uplink.as_ref()?;
         let Unsent { events, is_late } = self.unsent(pacer, net);
         let unsent = (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
@@ -179,7 +179,7 @@ impl Sources {
                 "keep the leaf running until this clears; durable events survive a restart, and reliable ones do not",
             )
         });
-        unsent.or_else(|| self.holdup_problem(pacer, net))
+        unsent.or_else(|| self.holdup_problem(pacer, journal, net))
     }
 
     /// The position of the last event of this leaf that is still in memory.

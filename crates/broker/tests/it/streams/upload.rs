@@ -148,6 +148,10 @@ fn a_full_partition_waits_for_a_full_hub_under_either_policy() {
         let mut site = Site::new(policy, Reads::Durably);
         site.set_room(site.hub, 0);
         let upto = site.publish(2..=5);
+        site.world.advance(5 * SECOND);
+        assert_eq!(site.problem("uplink_backlog"), None);
+        site.set_room(site.leaf, 0);
+        site.assert_problem("uplink_backlog", &format!("broker hub ({}) has not stored", site.hub));
         site.world.advance(2 * MINUTE);
         site.world.input_ext(site.leaf, InputExt::RoomNeeded { upto });
         site.world.advance(SECOND);
