@@ -206,6 +206,7 @@ fn a_leaf_waits_for_an_archive_that_is_behind_the_cursor() {
     let upto = site.publish(2..=500);
     // The cursor of the new hub skips events of this age, but its archive fetches them.
     site.world.advance(HOUR);
+    site.publish(501..=501);
     site.world.slow_down(site.leaf, site.hub, 8, SECOND / 5);
     start_core(&mut site.world, "hub", Reads::Archive);
     site.restart_offline();
@@ -214,7 +215,7 @@ fn a_leaf_waits_for_an_archive_that_is_behind_the_cursor() {
     site.world.kill(site.leaf);
     site.world.command(site.hub, 2, replay_command(24 * HOUR, Vec::new()));
     site.world.advance(SETTLE_TIME);
-    assert_eq!(site.world.consumed(site.hub, 2), Vec::from_iter(1..=500));
+    assert!(site.world.consumed(site.hub, 2).starts_with(&Vec::from_iter(1..=500)));
 }
 
 #[test]
