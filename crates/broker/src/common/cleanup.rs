@@ -24,6 +24,18 @@ impl CleanupBudget {
 
     /// Charges the removal of some conjunctions with a total size of `bytes`.
     pub(crate) fn spend(&mut self, conjunctions: usize, bytes: usize) {
-        self.0 = self.0.saturating_sub(CONJUNCTION_OVERHEAD * conjunctions + bytes);
+        self.0 = self.0.saturating_sub(CONJUNCTION_OVERHEAD * conjunctions).saturating_sub(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_of_unbounded_size_spends_the_whole_budget() {
+        let mut budget = CleanupBudget::default();
+        budget.spend(1, usize::MAX);
+        assert!(budget.is_spent());
     }
 }
