@@ -1,7 +1,7 @@
 //! The question of how far a leaf's durable events are stored, and a reader's answer to it.
 //!
 //! 1. A reader is silent until the source has validated its position under the current prompt. A leaf that was reset
-//!    would otherwise be told that its new events are stored.
+//!    would otherwise take its new events for stored.
 //! 2. It answers with the lowest of its cursor, its archive's head, and the replays that are catching up.
 //! 3. The answer leaves when everything up to there is committed. That includes the cursor, because a broker with durable
 //!    subscriptions would otherwise fetch deleted events after a crash, and report a false gap.

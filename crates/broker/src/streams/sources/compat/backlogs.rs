@@ -46,7 +46,7 @@ struct Backlog {
     expires_at: Time,
 }
 
-/// What an echo confirms.
+/// The state of the upload at a probe, which its echo confirms.
 #[derive(Clone, Copy, Debug)]
 struct Question {
     sent_up: Position,
