@@ -54,6 +54,8 @@ pub(crate) enum Capability {
     ListedPredecessors = 20,
     /// The question of how far a leaf's durable events are stored, and its answer.
     StoredPositions = 21,
+    /// The answer that a recheck of reliable events has found nothing, and a core broker's goodbye to its leaves.
+    Clearances = 22,
 }
 
 /// A set of capabilities.

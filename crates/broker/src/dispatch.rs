@@ -183,6 +183,7 @@ impl Broker {
             | Timer::AskStored
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
+            | Timer::ReviewPartition
             | Timer::StandIn
             | Timer::ReportRetired(_)
             | Timer::CheckDelays
@@ -246,6 +247,7 @@ impl Broker {
         }
         // The routes are updated first, so that the events take their new paths.
         self.settle();
+        self.count_stranded(&unsent);
         for frame in unsent {
             self.net.router.split(frame, None, &mut self.net.cx);
         }
@@ -255,6 +257,7 @@ impl Broker {
         self.on_timers();
         let Broker { net, local, streams, retained, .. } = self;
         match input {
+            InputExt::Dismissed(clients) => streams.durables.dismiss(&clients, &mut streams.journal, net),
             InputExt::Leaving => self.on_leaving(),
             InputExt::Idle => {
                 net.cx.is_offered_idle_time = true;
@@ -593,7 +596,7 @@ impl Broker {
         self.streams.journal.note_vanished_hubs(&change.vanished, &self.net.cx);
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
-            self.streams.resync_streams(broker, &mut self.net);
+            self.streams.on_route_lost(broker, &mut self.net);
         }
         for &broker in &change.appeared {
             self.net.router.send_withheld_records(broker, &mut self.net.cx);

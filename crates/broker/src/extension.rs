@@ -273,6 +273,10 @@ pub enum InputExt {
     /// this project's drivers send it, and it may change.
     #[doc(hidden)]
     Idle,
+    /// The driver is ending the connections of these clients, and reports their disconnection next. The events that they
+    /// hold have not failed. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Dismissed(Vec<ClientId>),
 }
 
 /// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and

@@ -6,7 +6,9 @@
 
 use crate::broker::Broker;
 use crate::context::Timer;
+use crate::interest::Network;
 use crate::output::Output;
+use crate::{EventFrame, Lane, event_of};
 use std::time::Duration;
 
 /// A broker on the only path between others would otherwise wait for as long as they send events.
@@ -53,17 +55,25 @@ impl Broker {
 
     pub(super) fn on_stopping(&mut self) {
         self.streams.on_stopping(&mut self.net);
-        // The loss of a leaf's offline buffer is not counted.
-        let from_leaves = if self.net.cx.config.leaf { 0 } else { self.waiting_to_go_up().count() };
-        let [parked, without_route] = self.net.router.unrepeatable_parked_events(&self.net.cx);
-        if without_route > 0 {
-            let text = format!(
-                "the broker is stopping, so {without_route} best-effort events for unreachable brokers are lost"
-            );
+        if let parked @ 1.. = self.net.router.unrepeatable_parked_events(&self.net.cx) {
+            let text = format!("the broker is stopping, so {parked} best-effort events that wait for a route are lost");
             self.net.cx.out.push(Output::Warning(text));
         }
-        if let events @ 1.. = (parked + from_leaves) as u64 {
-            self.net.cx.out.push(Output::LostAtShutdown { events });
+    }
+
+    /// Reports the backlog of a link that has ended while the broker is leaving, as far as no other route takes it.
+    pub(super) fn count_stranded(&mut self, unsent: &[EventFrame]) {
+        let Network { router, cx, .. } = &mut self.net;
+        if router.leaving_since().is_none() {
+            return;
+        }
+        let is_stranded = |frame: &&EventFrame| {
+            Lane::of(frame) != Lane::Durable
+                && frame.destinations.iter().any(|to| router.topology().route(*to).is_none() && !router.has_left(*to))
+                && event_of(&frame.event, &cx.config.limits).is_some()
+        };
+        if let events @ 1.. = unsent.iter().filter(is_stranded).count() as u64 {
+            cx.out.push(Output::LostAtShutdown { events });
         }
     }
 }

@@ -191,7 +191,7 @@ pub enum Output {
     },
     /// Log a warning for the operator.
     Warning(String),
-    /// Report that this leaf broker stops with acknowledged reliable events that it has not sent.
+    /// Report that this broker stops with unsent events: a leaf's reliable ones, or the backlog of a failed link.
     LostAtShutdown {
         /// The number of events.
         events: u64,

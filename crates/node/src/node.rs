@@ -278,9 +278,9 @@ impl Node {
     }
 
     /// The number of events that a completed shutdown has lost because it could not send them: the best-effort and
-    /// reliable events in the queues of links, the best-effort events that were still passing through, and the unsent
-    /// reliable events of a leaf broker. Events on the wire and the best-effort events that an offline leaf buffers are
-    /// not counted.
+    /// reliable events in the queues of links, and the unsent reliable events of a leaf broker. Events on the wire are
+    /// not counted. Best-effort events that arrive while the links close, wait for a route or are in an offline leaf's
+    /// buffer are only logged.
     pub fn lost_at_shutdown(&self) -> u64 {
         self.handles.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
     }

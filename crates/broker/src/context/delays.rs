@@ -3,7 +3,7 @@
 use super::{Context, Timer};
 use crate::envelope::{Inquiry, Origin, PositionKind, Stream};
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Problem, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const DELAYS_PER_INTERVAL: usize = 1_000;
 /// An outage keeps the broker degraded for at most this long, as a loss does.
 const ALERT_TIME: Duration = Duration::from_secs(3_600);
+/// The most sources of losses that are remembered.
+const MAX_LOSSES: usize = 64;
 
 /// A reader that can wait for a source. Each may depend on the earlier ones, so they are checked in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,12 +52,27 @@ pub(crate) struct Delays {
     pub(crate) open: BTreeMap<Waiter, BTreeMap<Origin, Delay>>,
     /// The absences that have been counted as gaps, each with the time of that.
     pub(crate) outages: BTreeMap<Origin, Time>,
+    /// The sources of the last losses that have been counted, oldest first, each with the time of its last one.
+    losses: VecDeque<(BrokerId, Time)>,
     /// The streams with a new delay since the last check.
     pub(crate) renewed: BTreeSet<Origin>,
     next_check: Time,
 }
 
 impl Delays {
+    pub(crate) fn note_loss(&mut self, source: BrokerId, now: Time) {
+        self.losses.retain(|(known, _)| *known != source);
+        if self.losses.len() == MAX_LOSSES {
+            self.losses.pop_front();
+        }
+        self.losses.push_back((source, now));
+    }
+
+    /// The sources of the losses that keep the broker degraded, latest first.
+    pub(crate) fn sources_of_losses(&self, now: Time) -> impl Iterator<Item = BrokerId> {
+        self.losses.iter().rev().filter(move |(_, at)| now.since(*at) < ALERT_TIME).map(|(source, _)| *source)
+    }
+
     pub(crate) fn of(&self, waiter: &Waiter) -> impl Iterator<Item = (&Origin, &Delay)> + use<'_> {
         self.open.get(waiter).into_iter().flatten()
     }

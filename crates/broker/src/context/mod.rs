@@ -138,6 +138,7 @@ impl Context {
                 .with(Capability::BriefFeeds)
                 .with(Capability::ListedPredecessors)
                 .with(Capability::StoredPositions)
+                .with(Capability::Clearances)
         } else {
             own
         }

@@ -93,6 +93,8 @@ pub(crate) enum Timer {
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.
     SettleArchive,
+    /// A hub checks whether it is cut off from sources that its leaves may want.
+    ReviewPartition,
     /// The archive reads more events of absent leaves.
     StandIn,
     /// The archive has had time to bring the last events of this retired leaf.

@@ -110,7 +110,7 @@ impl RosterEntry {
 pub(crate) enum RosterMessage {
     /// A leaf introduces itself on a new path.
     Hello { name: String, has_log: bool },
-    /// A leaf stops.
+    /// A leaf stops, or the core broker above it.
     Goodbye(Goodbye),
     /// Another process has used a leaf's key. If this incarnation is still running, there are two.
     KeyUsed { incarnation: u64 },

@@ -17,6 +17,7 @@
 //! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
+//! | cleared | source |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
@@ -188,6 +189,8 @@ pub(crate) enum Signal {
     Recheck(Box<Recheck>),
     /// The finding of a narrow recheck.
     NarrowMissed(Missed),
+    /// A narrow recheck of this source's reliable events has found nothing.
+    Cleared(BrokerId),
     Missed(Missed, Option<Arc<RunScope>>),
     Inquiry(Inquiry),
     /// The events have been sent, by the message with this number, or are no longer expected.
@@ -269,6 +272,7 @@ impl Signal {
             Signal::Partition(age) => (PARTITION, age.map(micros).into_iter().collect()),
             Signal::Missed(missed, _) => (MISSED, missed.numbers().collect()),
             Signal::NarrowMissed(missed) => (NARROW_MISSED, missed.numbers().collect()),
+            Signal::Cleared(source) => (CLEARED, smallvec![source.0]),
             Signal::ContinueAudit { id, source, after } => {
                 (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
             }
@@ -303,6 +307,7 @@ impl Signal {
             RECHECK => Signal::Recheck(Box::new(Recheck::read(numbers)?)),
             MISSED => Signal::Missed(Missed::read(&mut numbers)?, RunScope::read(&numbers.rest)),
             NARROW_MISSED => Signal::NarrowMissed(Missed::read(&mut numbers)?),
+            CLEARED => Signal::Cleared(BrokerId(numbers.number()?)),
             INQUIRY => Signal::Inquiry(Inquiry::read(&mut numbers)?),
             OUTCOME => Signal::Outcome {
                 inquiry: Inquiry::read(&mut numbers)?,

@@ -183,14 +183,11 @@ impl Router {
         u16::try_from(self.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
     }
 
-    /// The numbers of parked events that their senders do not repeat: those with a reachable destination, and the others.
-    pub(crate) fn unrepeatable_parked_events(&self, cx: &Context) -> [usize; 2] {
+    /// The number of parked events that their senders do not repeat.
+    pub(crate) fn unrepeatable_parked_events(&self, cx: &Context) -> usize {
         let frames = self.parked.events.iter().map(|parked| &parked.frame);
-        let events = frames
-            .filter(|it| !is_recoverable(it) && crate::envelope::event_of(&it.event, &cx.config.limits).is_some());
-        let has_route = |it: &&EventFrame| it.destinations.iter().any(|to| self.topology.route(*to).is_some());
-        let reachable = events.clone().filter(has_route).count();
-        [reachable, events.count() - reachable]
+        let events = frames.filter(|it| crate::envelope::event_of(&it.event, &cx.config.limits).is_some());
+        events.filter(|it| !is_recoverable(it)).count()
     }
 
     /// The number of frames that wait for a next hop.

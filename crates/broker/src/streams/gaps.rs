@@ -9,7 +9,7 @@
 
 use super::journal::{DelayChange, GapFilter, Journal, LogRecord, OnCommit, PartialOutage, is_table};
 use crate::context::{Context, Crossing, Received, Receiver, Waiter};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, Stream, bookmark_source, is_bookmark};
 use crate::output::Output;
 use crate::{ClientId, Gap};
 use enroute_covering::{filter_covers, filter_overlaps};
@@ -151,7 +151,11 @@ pub(crate) fn report(gap: Gap, cause: Cause, audience: Audience, cx: &mut Contex
     };
     match cause {
         _ if waiters.is_empty() && !audience.has_others => {}
-        Cause::Loss => cx.counters.gaps += 1,
+        Cause::Loss => {
+            cx.counters.gaps += 1;
+            let named = if is_bookmark(gap.after.into()) { bookmark_source(source) } else { source };
+            cx.delays.note_loss(named, cx.now);
+        }
         Cause::Outage(stream) => {
             if let Entry::Vacant(entry) = cx.delays.outages.entry((source, stream)) {
                 entry.insert(cx.now);

@@ -78,12 +78,17 @@ fn a_retirement_is_a_loss_and_a_stored_table_recovers_if_the_site_returns() {
     let start_site =
         || Broker::start(&["--config", &config, "--leaf", hub.plain_address(), "--data-dir", &scratch.path("site")]);
     let (site, mut subscriber) = (start_site(), hub.subscriber(&["n > 0"]));
+    hub.run(&["durable", "create", "jobs", "n > 1"], "").succeeds();
     site.run(&["pub", "--durable"], lines(1..=1)).succeeds();
     subscriber.line();
     site.running.kill();
     until("an absent site", || hub.run(&["fleet", "list"], "").stdout, |list| list.contains("overdue"));
     hub.run(&["fleet", "retire", "van"], "").succeeds();
     subscriber.wait_for_message("no longer expected");
+    let status = hub.run(&["status"], "").stdout;
+    assert!(status.split_whitespace().collect::<Vec<_>>().join(" ").contains("the source is broker van ("), "{status}");
+    let strict = hub.run(&["sub", "--durable", "jobs", "--fail-on-gap"], "");
+    strict.fails("`enroute durable purge jobs`");
     let snapshot = || hub.run(&["live", "--table", "stored", "--exit-when-ready"], "").stdout;
     until("an incomplete table", snapshot, |output| output.contains("lost"));
 

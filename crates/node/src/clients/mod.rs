@@ -330,7 +330,7 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
     if let Some(until) = expires {
         expiry::passed(until).await;
         tracing::warn!(peer_id = %entry.peer_id, "disconnecting a client whose invitation has expired");
-        entry.outbox.finish(Goodbye::Other(ShortText::clip("the client's invitation has expired")));
+        entry.dismiss("the client's invitation has expired");
     }
     std::future::pending().await
 }

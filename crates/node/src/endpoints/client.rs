@@ -4,7 +4,9 @@ use crate::queues::batches::BatchSizer;
 use crate::queues::outbox::Outbox;
 use enroute_broker::ClientId;
 use enroute_session::{ClientStatus, SlowSubscriber};
+use enroute_wire::{Goodbye, ShortText};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
 
 /// The state of a client that its task shares with the event loop.
@@ -16,12 +18,24 @@ pub(crate) struct ClientEntry {
     pub(crate) software: String,
     /// Allows one status reply at a time, because the reply is far larger than the request.
     pub(crate) status: Arc<Semaphore>,
+    is_dismissed: AtomicBool,
 }
 
 impl ClientEntry {
     pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
         let status = Arc::new(Semaphore::new(1));
-        ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status }
+        let is_dismissed = AtomicBool::new(false);
+        ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status, is_dismissed }
+    }
+
+    /// Ends the connection because the client has lost a right. The events that it holds do not count as failed.
+    pub(crate) fn dismiss(&self, reason: &str) {
+        self.is_dismissed.store(true, Ordering::Release);
+        self.outbox.finish(Goodbye::Other(ShortText::clip(reason)));
+    }
+
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Acquire)
     }
 
     pub(crate) fn status(&self) -> ClientStatus {

@@ -9,7 +9,7 @@ use crate::queues::control_queue::ControlQueue;
 use crate::queues::event_queue::EventQueue;
 use crate::security::access::LeafGate;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{BrokerId, EventFrame, LinkId, Message, Neighbour};
+use enroute_broker::{BrokerId, EventFrame, LinkId, Message, Neighbour, Role};
 use enroute_link::window::Window;
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, Goodbye};
@@ -54,6 +54,11 @@ pub(crate) struct Counts {
 }
 
 impl Link {
+    /// Whether this is a leaf's link that a clean stop has closed. The subscriptions that its backlog was for have ended.
+    pub(crate) fn is_to_stopped_leaf(&self) -> bool {
+        self.neighbour.role == Role::Leaf && matches!(self.goodbye.get(), Some(Goodbye::ShuttingDown))
+    }
+
     /// The neighbour's label for logs and the status.
     pub(crate) fn neighbour_name(&self) -> String {
         broker_label(self.neighbour.broker, &self.software)

@@ -441,7 +441,8 @@ impl EventLoop {
         if let Some(ended) = &ended {
             self.count_region_bytes(ended);
         }
-        let unsent = ended.map(|ended| ended.events.take_unsent()).unwrap_or_default();
+        let awaited = ended.filter(|ended| !ended.is_to_stopped_leaf());
+        let unsent = awaited.map(|ended| ended.events.take_unsent()).unwrap_or_default();
         // For a link that the core closed itself, it only needs the events that were not sent.
         if known || !unsent.is_empty() {
             self.handle(Input::LinkDown { link, unsent });
@@ -620,7 +621,7 @@ impl EventLoop {
     fn evict(&mut self, peer_id: &str) {
         self.fan_out.flush();
         for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
-            entry.outbox.finish(Goodbye::Other(ShortText::clip(EVICTION_REASON)));
+            entry.dismiss(EVICTION_REASON);
         }
         let broker = BrokerId::of_peer(peer_id);
         self.drop_link(broker, EVICTION_REASON);

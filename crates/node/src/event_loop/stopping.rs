@@ -1,11 +1,10 @@
 //! The two phases of a shutdown. The broker first **leaves**: it ends its clients and leaves, and keeps forwarding
-//! while the other brokers change their routes. It then closes the remaining links, and counts what still arrives.
+//! while the other brokers change their routes. It then closes the remaining links, and logs what still arrives.
 
 use super::EventLoop;
 use crate::channels::event_loop::{ControlInput, Traffic};
 use enroute_broker::{EventFrame, Input, InputExt, LinkId, Role, event_of, is_recoverable};
 use enroute_wire::Goodbye;
-use std::sync::atomic::Ordering;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
@@ -20,7 +19,9 @@ impl EventLoop {
         // The other half is for the backlogs of the links.
         self.leaves_until = Some(Instant::now() + self.context.local.settings.shutdown_timeout() / 2);
         self.finish_clients();
-        for client in Vec::from_iter(self.clients.keys().copied()) {
+        let clients = Vec::from_iter(self.clients.keys().copied());
+        self.handle_ext(InputExt::Dismissed(clients.clone()));
+        for client in clients {
             self.handle(Input::ClientDisconnected { client });
         }
         self.handle_ext(InputExt::Leaving);
@@ -109,8 +110,6 @@ impl EventLoop {
         let is_from_leaf = self.closing.get(&link).is_some_and(|link| link.neighbour.role == Role::Leaf);
         let passing = frames.iter().filter(|frame| is_from_leaf || frame.destinations[..] != [local.broker]);
         let lost = passing.filter(|frame| !is_recoverable(frame) && event_of(&frame.event, &local.limits).is_some());
-        let events = lost.count() as u64;
-        self.context.lost_at_shutdown.fetch_add(events, Ordering::Relaxed);
-        events
+        lost.count() as u64
     }
 }

@@ -229,7 +229,10 @@ impl EventLoop {
             Traffic::LinkEnded(link) => self.on_link_ended(link),
             Traffic::ClientEnded(client) => {
                 self.fan_out.remove(client);
-                if self.clients.remove(&client).is_some() {
+                if let Some(entry) = self.clients.remove(&client) {
+                    if entry.is_dismissed() {
+                        self.handle_ext(InputExt::Dismissed(vec![client]));
+                    }
                     self.handle(Input::ClientDisconnected { client });
                 }
             }

@@ -206,7 +206,7 @@ async fn shutdown_deadline(context: &Arc<LinkContext>) {
 fn report_backlog(context: &Arc<LinkContext>, link: &Link, reason: &str) {
     let end = if link.neighbour.role == Role::Core { &context.tasks.closing } else { &context.tasks.stopping };
     if !end.is_cancelled() {
-        if link.may_lose_events() {
+        if link.may_lose_events() && !link.is_to_stopped_leaf() {
             context.health.record_lost_link(link, reason);
         }
     } else if link.has_backlog() {

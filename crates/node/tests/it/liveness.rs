@@ -168,6 +168,19 @@ async fn a_broker_stops_listening_while_it_still_sends_its_backlog() {
 }
 
 #[tokio::test]
+async fn a_leaf_that_stops_with_events_queued_for_it_raises_no_alarm() {
+    let Uplink { hub, leaf, valve, publisher: at_leaf, subscriber: at_hub } = Uplink::new(LinkProfile::Metered).await;
+    within("subscribe", at_leaf.subscribe("down", filter("n < 0"))).await.unwrap();
+    valve.close(1);
+    for n in -400..0 {
+        within("publish", at_hub.publish(event_with_payload(n, 30_000))).await.unwrap();
+    }
+    futures::future::join(leaf.shutdown(), fast_forward(&hub, 40 * SECOND)).await;
+    until(&hub, "the link's end", |status| status.link_queues.is_empty()).await;
+    assert_eq!(hub.status_report().await.unwrap().health.problems, []);
+}
+
+#[tokio::test]
 async fn a_shutdown_counts_the_backlog_that_it_cannot_send() {
     let Uplink { hub, leaf, .. } = Uplink::with_backlog().await;
     futures::future::join(leaf.shutdown(), fast_forward(&hub, 40 * SECOND)).await;

@@ -48,6 +48,11 @@ pub struct StatusExt {
     pub fleet: FleetStatus,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
+    /// The sources of the last hour's lost events, latest first, as problems name them. Only this project's driver
+    /// reads it, and it may change.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub sources_of_losses: Vec<String>,
 }
 
 /// The extension of [`Counters`](crate::Counters).

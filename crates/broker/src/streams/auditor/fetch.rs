@@ -2,6 +2,7 @@
 
 use super::narrow::Narrow;
 use super::{Audit, Auditor, scope};
+use crate::capabilities::Capability;
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream, is_same_run};
@@ -59,6 +60,11 @@ impl AuditFetch {
         AuditFetch { after, scanned: after, lead: None, resumed_at: None, received, narrow, ..self }
     }
 
+    /// Whether it checks the stored filters of a leaf against missed reliable events.
+    fn is_clearance(&self) -> bool {
+        self.origin.1 == Stream::Reliable && self.narrow.is_some()
+    }
+
     fn filter(&self) -> &PeerFilter {
         self.narrow.as_ref().map_or(&self.audit.filter, |it| &it.filters.cover)
     }
@@ -77,6 +83,8 @@ impl AuditFetch {
         let start = cursor.and_then(|it| it.start_unless_before(audit.start())).filter(|_| lead.is_some());
         let Start { offset, unread_past, .. } = start.unwrap_or_default();
         let reach = if unread_past.is_zero() { unread_past } else { cx.now.since(cx.started_at) + unread_past };
+        let is_met_late = cursor.is_some_and(|it| it.start_unless_before(audit.start()).is_some());
+        let lead = lead.map(|lead| lead.max(audit.earlier_outage.filter(|_| is_met_late).unwrap_or_default()));
         // No later check could spare a younger subscription the gap for reliable events.
         let may_be_wanted = origin.1 == Stream::Durable || audit.start() <= cx.started_at;
         AuditFetch {
@@ -114,8 +122,10 @@ impl Auditor {
         let fetch = self.fetches.get_mut(&number)?;
         let cursor = base.readers.cursors().get(&fetch.origin);
         // After a restart, only the roster knows where the source's last reliable run has ended.
-        let end = base.journal.roster_record(fetch.origin.0).map(|it| it.entry.reliable_end);
-        let end = end.filter(|end| fetch.origin.1 == Stream::Reliable && end.is_entry() && *end == fetch.scanned);
+        let entry = base.journal.roster_record(fetch.origin.0).map(|it| &it.entry);
+        let last = entry.and_then(|it| it.goodbye).map(|it| it.heads[Stream::Reliable as usize]);
+        let mut ends = entry.map(|it| it.reliable_end).into_iter().chain(last);
+        let end = ends.find(|end| fetch.origin.1 == Stream::Reliable && end.is_entry() && *end == fetch.scanned);
         let after_end = end.map(|end| Position::start_of(end.incarnation.saturating_add(1)));
         if let Some(next) = cursor.and_then(|it| it.after_ended_run(fetch.scanned, fetch.audit.start())).or(after_end) {
             (fetch.after, fetch.scanned) = (next, next);
@@ -129,7 +139,9 @@ impl Auditor {
         let could_match = |until| fetch.audit.concerns(fetch.origin.0, [fetch.scanned, until], base.journal, net);
         let may_lack_ended_run = fetch.scanned.is_unset()
             && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()) && could_match(it.offset()));
-        if loss_during(&fetch, base, net).is_some() || may_lack_ended_run || is_reachable && net.cx.now >= deadline {
+        // The leaf holds a known gap back until it has this answer.
+        let is_overdue = if is_reachable { net.cx.now >= deadline } else { fetch.is_clearance() };
+        if loss_during(&fetch, base, net).is_some() || may_lack_ended_run || is_overdue {
             self.report_missed(number, None, base, net);
             return None;
         }
@@ -221,7 +233,7 @@ impl Auditor {
             FetchStatus::CaughtUp if loss_during(&self.fetches[&number], base, net).is_some() => {
                 self.report_missed(number, None, base, net)
             }
-            FetchStatus::CaughtUp => self.close_audit_fetch(number, base.pacer, net),
+            FetchStatus::CaughtUp => self.report_nothing(number, base.pacer, net),
         }
     }
 
@@ -293,6 +305,17 @@ impl Auditor {
         base.pacer.send_signal(leaf, (leaf, origin.1), signal, net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
         self.close_audit_fetch(number, base.pacer, net);
+    }
+
+    /// Ends a fetch without a finding. Only a leaf that checks its stored filters waits for that.
+    fn report_nothing(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
+        if let Some(AuditFetch { audit, origin: (source, _), .. }) =
+            self.fetches.get(&number).filter(|it| it.is_clearance())
+            && net.supports(audit.leaf, Capability::Clearances)
+        {
+            pacer.send_signal(audit.leaf, (audit.leaf, Stream::Reliable), Signal::Cleared(*source), net);
+        }
+        self.close_audit_fetch(number, pacer, net);
     }
 
     fn close_audit_fetch(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {

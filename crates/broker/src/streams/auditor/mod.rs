@@ -3,7 +3,8 @@
 //!
 //! 1. An unreachable source is asked when it returns, if this broker has read from it since the outage began.
 //!    If it will not serve those events again, or is no longer expected, they are a gap unless the leaf has them.
-//! 2. If the outage began before this broker's start, each source that it meets later is asked too.
+//! 2. If the outage began before this broker's start, each source that it meets later is asked too. That source is
+//!    searched back to the same outage if the leaf has reconnected meanwhile.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
@@ -23,7 +24,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
-pub(super) use partition::announce_partition;
+pub(super) use partition::{announce_partition, review_soon};
 
 use super::archive::Archive;
 use super::base::Base;
@@ -72,6 +73,16 @@ pub(crate) struct Auditor {
     /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
     held: BTreeMap<u64, Origin>,
     partition: Partition,
+    /// The outages of leaves that began before this broker's start.
+    early_outages: BTreeMap<BrokerId, EarlyOutage>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct EarlyOutage {
+    /// The incarnation of the leaf.
+    incarnation: u64,
+    /// The time by which it precedes the start.
+    lead: Duration,
 }
 
 #[derive(Debug)]
@@ -102,6 +113,8 @@ struct Audit {
     requested_at: Time,
     /// The age of the outage at that time. It can exceed the range of this broker's clock.
     since: Duration,
+    /// If rule 2 has applied to an earlier outage of the leaf, the time by which that precedes this one.
+    earlier_outage: Option<Duration>,
 }
 
 impl Audit {
@@ -141,10 +154,14 @@ impl Auditor {
         let is_named = stream == Stream::Durable && request.after.iter().any(|it| it.0 == net.cx.identity.id);
         let own = Some(net.cx.own_stream(stream)).filter(|own| is_named || base.sources.serves(*own));
         let start = before(net.cx.now, request.since);
+        let earlier_outage = self.note_outage(leaf, stream, request, &mut net.cx);
         let cursors = base.readers.cursors();
         // An earlier run may have read from a source, and rule 2 does not apply a second time.
         let was_read_before = |it: &Origin| {
-            start <= net.cx.started_at && cursors[it].has_caught_up() && base.journal.goodbye_of(it.0).is_none()
+            let is_met_late = earlier_outage.is_some() && cursors[it].start_unless_before(start).is_some();
+            (start <= net.cx.started_at || is_met_late)
+                && cursors[it].has_caught_up()
+                && base.journal.goodbye_of(it.0).is_none()
         };
         let may_have_passed = |it: &Origin| {
             base.readers.is_source_reachable(*it, base.sources, net)
@@ -182,6 +199,7 @@ impl Auditor {
             reports_delays: stream == Stream::Durable && net.supports(leaf, Capability::Inquiries),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
+            earlier_outage,
         });
         self.latest.insert(
             (leaf, stream),
@@ -207,6 +225,30 @@ impl Auditor {
         for number in numbers {
             self.send_audit_fetch(number, base, net);
         }
+    }
+
+    /// Remembers an outage to which rule 2 applies. For a later one, it returns the time by which that precedes it.
+    fn note_outage(
+        &mut self,
+        leaf: BrokerId,
+        stream: Stream,
+        request: &FeedRequest,
+        cx: &mut Context,
+    ) -> Option<Duration> {
+        let since = request.since.min(FOREVER);
+        let uptime = cx.now.since(cx.started_at);
+        let incarnation = request.feed.incarnation;
+        let known = self.early_outages.get(&leaf).filter(|it| it.incarnation == incarnation).map(|it| it.lead);
+        if stream == Stream::Reliable {
+            return None;
+        } else if let Some(lead) = since.checked_sub(uptime) {
+            self.partition.note_early_audit(request, cx);
+            let has_room = self.early_outages.len() < cx.config.brokers || self.early_outages.contains_key(&leaf);
+            if known < Some(lead) && has_room {
+                self.early_outages.insert(leaf, EarlyOutage { incarnation, lead });
+            }
+        }
+        (known? + uptime).checked_sub(since)
     }
 
     fn hold_while_starting(&mut self, (leaf, stream): Origin, base: &mut Base, net: &mut Network) {
@@ -305,9 +347,9 @@ impl Auditor {
         }
         // A first fetch brings the recent events, unless an earlier run has stored a position.
         let may_lack = |audit: &Audit| {
-            audit.start() <= net.cx.started_at
+            (audit.start() <= net.cx.started_at || audit.earlier_outage.is_some())
                 && !audit.asked_early.contains(&origin)
-                && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
+                && (was_known || audit.age(&net.cx) + audit.earlier_outage.unwrap_or_default() >= net.cx.config.seen)
         };
         let is_spared = |it: &Progress| is_covered && it.suspects.as_ref().is_some_and(|it| !it.contains(&origin.0));
         let open = self.latest.iter().filter(|(_, it)| !is_spared(it)).map(|(key, progress)| (key, &progress.audit));

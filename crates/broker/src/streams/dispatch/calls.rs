@@ -155,6 +155,7 @@ impl Streams {
         }
         self.sources.on_path_lost(&mut self.journal, &mut net.cx);
         self.leaf_streams.on_path_lost(net);
+        self.abandon_clearances(net);
         self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }
 

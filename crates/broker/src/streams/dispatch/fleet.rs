@@ -1,13 +1,13 @@
 //! The roster's inputs and commands, and the consequences of its changes.
 
 use super::{Streams, lower, outlets};
-use crate::envelope::{Goodbye, RosterState, Stream};
+use crate::envelope::{Goodbye, PositionKind, RosterState, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::OnCommit;
 use crate::streams::readers::{GivenUp, Supply};
-use crate::streams::roster::{Listing, release_sessions};
+use crate::streams::roster::{Listing, release_sessions, send_goodbye_down};
 use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
 use enroute_filter::Filter;
 use enroute_protocol::diagnostics::name_brokers;
@@ -26,14 +26,16 @@ impl Streams {
     /// The subsystems know brokers only by id, so their problems get the roster's names here.
     pub(crate) fn name_brokers_in_problems(&self, status: &mut StatusExt, net: &Network) {
         let listing = self.listing(net);
-        for problem in &mut status.problems {
-            problem.cause = name_brokers(&problem.cause, |id| Some(listing.name(id)));
+        let causes = status.problems.iter_mut().map(|problem| &mut problem.cause);
+        for text in causes.chain(&mut status.sources_of_losses) {
+            *text = name_brokers(text, |id| Some(listing.name(id)));
         }
     }
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
         status.fleet = self.listing(net).status();
         status.delayed_sources = net.cx.delays.count_sources() as u64;
+        status.sources_of_losses = net.cx.delays.sources_of_losses(net.cx.now).map(|it| it.to_string()).collect();
         status.problems.extend(net.cx.delays.problem(net.cx.now));
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
@@ -52,22 +54,31 @@ impl Streams {
     }
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
+        self.abandon_clearances(net);
         self.sources.on_stopping(outlets!(self), net);
         self.readers.acknowledge_reliable(&mut self.pacer, net);
         self.readers.store_final_cursors(&mut self.journal, &mut net.cx);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
-        let goodbye = Goodbye {
-            incarnation: net.cx.identity.incarnation,
-            heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
-            durable_subscriptions: self.journal.ledger().subscriptions.len() as u64,
-        };
+        let goodbye = self.goodbye(net);
         self.roster.backlog.on_stopping(&self.sources, &mut self.pacer, net);
         self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);
     }
 
-    /// Sends the leaves their latest bookmarks, before their links close.
+    /// Sends the leaves their latest bookmarks and the end of the reliable stream, before their links close.
     pub(crate) fn on_leaving(&mut self, net: &mut Network) {
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
+        let goodbye = self.goodbye(net);
+        if !net.cx.config.leaf && goodbye.heads[Stream::Reliable as usize].is_entry() {
+            send_goodbye_down(net.cx.next_control_id(), goodbye, net);
+        }
+    }
+
+    fn goodbye(&self, net: &Network) -> Goodbye {
+        Goodbye {
+            incarnation: net.cx.identity.incarnation,
+            heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
+            durable_subscriptions: self.journal.ledger().subscriptions.len() as u64,
+        }
     }
 
     pub(crate) fn on_core_link_up(&mut self, neighbour: BrokerId, net: &mut Network) {
@@ -77,6 +88,7 @@ impl Streams {
     pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
         if !net.cx.config.leaf {
             self.readers.note_leaf(&mut self.journal, &mut net.cx);
+            self.review_partition_soon(&mut net.cx);
         }
         if let Some(leaf) = net.interest.leaves.incarnation_on(link) {
             self.roster.on_leaf_path(leaf, net.interest.leaves.link_to_source(leaf.0), &mut self.journal, net);
@@ -200,6 +212,7 @@ impl Streams {
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
         self.durables.forget_home(broker);
+        self.review_partition_soon(&mut net.cx);
         if !self.postpone_retirement(broker, net) {
             self.report_retired(broker, was_listed, local, net);
         }

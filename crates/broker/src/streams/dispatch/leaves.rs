@@ -14,7 +14,8 @@ use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::leaf::Concerned;
 use crate::streams::replay::{Namespace, Relayed};
-use crate::streams::shared::core_of;
+use crate::streams::roster::send_goodbye_down;
+use crate::streams::shared::{core_of, event_id};
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
 use crate::{BrokerId, EventFrame, LinkId, Position};
@@ -47,6 +48,20 @@ impl Streams {
         let durable_filter = || self.durables.wanted(&self.journal, |time| time).cover();
         self.leaf_streams.release_audits(&self.sources, net);
         self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
+        self.report_uncleared(net);
+    }
+
+    /// Stores the gaps whose checks cannot be finished, so that no restart forgets them.
+    pub(super) fn abandon_clearances(&mut self, net: &mut Network) {
+        self.leaf_streams.abandon_clearances();
+        self.report_uncleared(net);
+    }
+
+    /// Reports the missed reliable events to the stored subscriptions that their checks have not cleared.
+    pub(super) fn report_uncleared(&mut self, net: &mut Network) {
+        for it in self.leaf_streams.take_uncleared() {
+            self.report_reliable_gap_to(it.gap, Cause::Loss, it.latest, None, |filter| !it.clears(filter), &mut net.cx);
+        }
     }
 
     /// Handles a stream message from the parent. It is addressed to this leaf or to one below it, or is a live event.
@@ -123,6 +138,12 @@ impl Streams {
                 announce_partition(age, net);
                 self.leaf_streams.note_partition(age, net);
             }
+            StreamMessage::Signal(Signal::Roster(message)) if let RosterMessage::Goodbye(goodbye) = *message => {
+                if from == core_of(net) {
+                    send_goodbye_down(frame.id, goodbye, net);
+                    self.leaf_streams.note_end_of_run(event_id(from, goodbye.heads[Stream::Reliable as usize]), net);
+                }
+            }
             StreamMessage::Signal(signal) => {
                 self.on_signal(from, [own; 2], signal, local, net);
                 // The end of a hold lets a partial stream skip its last events, which no echo follows.
@@ -159,7 +180,14 @@ impl Streams {
         // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
         if stream == Stream::Reliable {
             self.leaf_streams.note_reported(stream, missed, net);
-            return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
+            let has_first = missed.first.is_some();
+            self.report_reliable_gap_to(gap, Cause::Loss, latest, Some(local), |_| !has_first, &mut net.cx);
+            if has_first {
+                let wanted = self.durables.wanted(&self.journal, |time| time);
+                self.leaf_streams.begin_clearance(gap, latest, &wanted, &mut self.pacer, net);
+                self.report_uncleared(net);
+            }
+            return;
         }
         self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
         let is_retrievable = missed.first.is_some() || gap.is_unreachable();

@@ -19,7 +19,7 @@ use super::base::{Base, Fetcher, base};
 use super::durable::Durables;
 use super::invariants::{Checked, ensure};
 use super::journal::{Deferral, Journal, OnCommit};
-use super::leaf::{Concerned, LeafStreams};
+use super::leaf::{Concerned, LeafStreams, Outcome};
 use super::pacing::Pacer;
 use super::readers::{Readers, Supply};
 use super::replay::Replays;
@@ -145,11 +145,9 @@ impl Streams {
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
+            Timer::ReviewPartition => self.auditor.on_review_due(&self.replays.archive, &base!(owned self), net),
             Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),
-            Timer::EndReliableStream(source, incarnation) => {
-                self.end_reliable_stream(source, incarnation, local, &mut net.cx);
-                self.release_prompt(source, local, net);
-            }
+            Timer::EndReliableStream(source, incarnation) => self.on_end_of_run_due(source, incarnation, local, net),
             Timer::StandIn => self.on_stand_in_due(net),
             Timer::ReportRetired(leaf) => self.on_retirement_due(leaf, local, net),
             Timer::SendBookmarks => {
@@ -328,6 +326,14 @@ impl Streams {
             {
                 self.request_audits(local, net)
             }
+            Signal::NarrowMissed(missed) if is_leaf && stream == Stream::Reliable => {
+                self.leaf_streams.on_finding_for_group(missed, &mut self.pacer, net);
+                self.report_uncleared(net)
+            }
+            Signal::Cleared(source) if is_leaf => {
+                self.leaf_streams.conclude_group(source, Outcome::Cleared, &mut self.pacer, net);
+                self.report_uncleared(net)
+            }
             Signal::NarrowMissed(missed) if is_leaf => self.on_missed(stream, missed, Concerned::Plain, local, net),
             Signal::Missed(missed, scope) if is_leaf => {
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
@@ -339,7 +345,10 @@ impl Streams {
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
             Signal::Partition(age) if is_leaf => self.leaf_streams.note_partition(age, net),
-            Signal::Audited(id, _) if is_leaf => self.leaf_streams.on_audited(stream, id, net),
+            Signal::Audited(id, _) if is_leaf => {
+                self.leaf_streams.on_audited(stream, id, &mut self.pacer, net);
+                self.report_uncleared(net)
+            }
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
             Signal::Capabilities { capabilities, .. } if is_leaf => {
@@ -385,6 +394,7 @@ impl Streams {
             | Signal::Partition(_)
             | Signal::Audited(..)
             | Signal::NarrowMissed(_)
+            | Signal::Cleared(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
     }

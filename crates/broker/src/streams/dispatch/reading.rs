@@ -7,6 +7,7 @@ use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Positi
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
+use crate::streams::auditor::review_soon;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
 use crate::streams::gaps::{Audience, Cause, OutageSelection, report, review_loss};
@@ -71,6 +72,7 @@ impl Streams {
         };
         if origin.1 == Stream::Durable {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
+            self.durables.on_source_returned(event_id(origin.0, read), &mut self.journal, &mut net.cx);
         }
         if proxy != origin.0 {
             if !is_same_offer(known, prompt) {
@@ -95,7 +97,8 @@ impl Streams {
     }
 
     /// Handles a sign of a source's new incarnation. If that broker records the scope of its reliable
-    /// events, their gap waits for the prompt that states it. It also waits if the roster may still bring a goodbye.
+    /// events, their gap waits for the prompt that states it. It also waits if the roster may still bring a goodbye, and
+    /// for the events that precede a goodbye.
     pub(crate) fn on_source_restarted(
         &mut self,
         source: BrokerId,
@@ -104,13 +107,33 @@ impl Streams {
         cx: &mut Context,
     ) {
         let timer = Timer::EndReliableStream(source, incarnation);
+        self.readers.end_at_goodbye(source, &self.journal);
         if self.readers.awaits_roster(source, incarnation, &self.journal, cx) {
             cx.timers.start(timer, cx.now + ROSTER_TIMEOUT);
-        } else if self.sources.run_scopes.get((source, Stream::Reliable)).is_some() {
+        } else if self.sources.run_scopes.get((source, Stream::Reliable)).is_some()
+            || self.readers.expects_rest_of_run(source, incarnation, &self.journal)
+        {
             cx.timers.start(timer, cx.now + cx.config.subscribe_wait);
         } else {
             self.end_reliable_stream(source, incarnation, local, cx);
         }
+    }
+
+    /// Ends the wait that a restart has begun, unless the events of the earlier run are still arriving.
+    pub(super) fn on_end_of_run_due(
+        &mut self,
+        source: BrokerId,
+        incarnation: u64,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        let is_expected = self.readers.expects_rest_of_run(source, incarnation, &self.journal);
+        let moved_at = self.readers.moved_at((source, Stream::Reliable)).filter(|_| is_expected);
+        if let Some(later) = moved_at.map(|at| at + net.cx.config.subscribe_wait).filter(|later| *later > net.cx.now) {
+            return net.cx.timers.set(Timer::EndReliableStream(source, incarnation), Some(later));
+        }
+        self.end_reliable_stream(source, incarnation, local, &mut net.cx);
+        self.release_prompt(source, local, net);
     }
 
     /// Handles the prompt that has waited for a source's roster entry, if there is one.
@@ -136,11 +159,37 @@ impl Streams {
     }
 
     /// Resyncs all streams that a broker serves. Events may have been missed, because a subscription was confirmed
-    /// without that broker or the path to it broke.
+    /// without that broker or the link to it broke.
     pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
+        // A broker that has stopped has published nothing that a later subscription could miss.
+        if !net.router.has_left(proxy) {
+            for origin in self.readers.streams_served_by(proxy) {
+                self.readers.resync(origin, &mut self.pacer, &self.journal, net);
+            }
+        }
+        self.watch_streams(proxy, net);
+    }
+
+    /// Handles the loss of the route to a core broker, whose last events may still be in flight.
+    pub(crate) fn on_route_lost(&mut self, proxy: BrokerId, net: &mut Network) {
+        for origin in self.readers.streams_served_by(proxy) {
+            self.readers.drain(origin, &mut self.pacer, &self.journal, net);
+        }
+        self.watch_streams(proxy, net);
+        self.review_partition_soon(&mut net.cx);
+    }
+
+    /// Lets a hub check which core brokers it is cut off from.
+    pub(super) fn review_partition_soon(&self, cx: &mut Context) {
+        if self.readers.is_hub() {
+            review_soon(cx);
+        }
+    }
+
+    /// Starts the timeouts of the streams that a broker serves, because they have been interrupted.
+    fn watch_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         let origins = self.readers.streams_served_by(proxy);
         for &origin in &origins {
-            self.readers.resync(origin, &mut self.pacer, &self.journal, net);
             self.readers.watch_source(origin, net);
         }
         self.store_for_leaves(origins, &mut net.cx);
@@ -151,6 +200,11 @@ impl Streams {
     /// Sends the fetches that were waiting for a broker to acknowledge this broker's filters.
     pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         for origin in self.readers.streams_served_by(proxy) {
+            if origin.1 == Stream::Durable && self.readers.is_source_reachable(origin, &self.sources, net) {
+                // A source that was only cut off sends no new prompt.
+                let after = event_id(origin.0, self.readers.cursors()[&origin].offset());
+                self.durables.on_source_returned(after, &mut self.journal, &mut net.cx);
+            }
             self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
             if self.readers.reinstate(origin, &self.sources, net) && origin.1 == Stream::Durable {
                 self.replays.add_replay_source(origin.0, base!(self), net);
@@ -158,6 +212,7 @@ impl Streams {
                 self.replays.fetch_for_replays(origin.0, base!(self), net);
             }
         }
+        self.review_partition_soon(&mut net.cx);
         self.readers.expect_prompt(proxy, &self.journal, net);
         self.replays.archive.prompt_follower(proxy, &mut self.pacer, net);
         self.replays.check_waiting_replays(base!(self), net);
@@ -406,16 +461,33 @@ impl Streams {
         local: &Recipients,
         cx: &mut Context,
     ) {
+        self.report_reliable_gap_to(gap, cause, latest, Some(local), |_| true, cx);
+    }
+
+    /// Reports that gap to the stored subscriptions that `is_stored_wanted` selects, and to the others if `local` is given.
+    pub(super) fn report_reliable_gap_to(
+        &mut self,
+        gap: Gap,
+        cause: Cause,
+        latest: Time,
+        local: Option<&Recipients>,
+        is_stored_wanted: impl Fn(&Filter) -> bool,
+        cx: &mut Context,
+    ) {
         let scope = self.sources.run_scopes.of_gap(Stream::Reliable, gap);
         let events = self.journal.gap_filter(gap);
         let may_match =
             |filter: &Filter| events.concerns(filter) && scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
         // A history has no reliable events.
         let is_history = self.journal.is_only_history(latest, cx);
-        let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);
+        let wants = |filter: &Filter, created| {
+            !is_history && created <= Some(latest) && may_match(filter) && is_stored_wanted(filter)
+        };
         let mut audience = self.durables.audience(gap, wants, &mut self.journal, cx);
-        audience.add(local.clients.subscribed_by(latest, may_match));
-        audience.add(self.replays.begun_by(latest, may_match));
+        if let Some(local) = local {
+            audience.add(local.clients.subscribed_by(latest, may_match));
+            audience.add(self.replays.begun_by(latest, may_match));
+        }
         report(gap, cause, audience, cx);
         self.store_cursors_after_gap(gap.until.origin, cx);
     }

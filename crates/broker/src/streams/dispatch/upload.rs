@@ -55,6 +55,10 @@ impl Streams {
         prompt: Position,
         net: &mut Network,
     ) -> Option<Position> {
+        // A backfill that a restart has interrupted has no replay yet that would show its position.
+        if self.durables.has_interrupted_backfills(&self.journal) {
+            return None;
+        }
         let mut position = self.readers.cursors().get(&(leaf, Stream::Durable))?.validated_offset(proxy, prompt)?;
         if self.replays.archive.covers(leaf) {
             self.replays.archive_last_position(leaf, &base!(owned self));

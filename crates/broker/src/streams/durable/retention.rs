@@ -19,7 +19,7 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Entry, Eviction, Journal};
+use crate::streams::journal::{Entry, Eviction, Journal, Subscription};
 use crate::streams::sources::{Holdup, Sources};
 use crate::subscribers::ANY_TIME;
 use crate::{Position, Problem, Refusal, RejectionKind, RetentionPolicy, Time};
@@ -196,7 +196,9 @@ impl Retention {
         };
         let subscriptions = &journal.ledger().subscriptions;
         let still_blocks = |Blocker { name, last }: &Blocker| {
-            !sets.contains(name) && subscriptions.get(name).is_some_and(|it| it.cursor() < *last)
+            // A change of the filter can end a backlog without moving the cursor.
+            let has_backlog = |it: &Subscription| it.waiting > 0 || it.details.needs_count;
+            !sets.contains(name) && subscriptions.get(name).is_some_and(|it| it.cursor() < *last && has_backlog(it))
         };
         if let Some(Kept { blockers, swept_at, .. }) = &mut self.kept {
             blockers.retain(still_blocks);
@@ -290,7 +292,7 @@ impl Retention {
         }
         if net.interest.uplink.is_some()
             && lower.journal.ledger().publishes
-            && lower.sources.has_reader_before(upto, lower.journal, net)
+            && lower.sources.has_unstored_events(upto, lower.journal, &net.cx)
         {
             self.last_unsent_eviction = Some((net.cx.now, lower.sources.holdup(lower.pacer, net)));
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));

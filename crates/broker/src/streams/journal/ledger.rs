@@ -221,6 +221,7 @@ impl Subscription {
             Seek::End => {
                 (self.acked, self.waiting, self.oldest) = (AckedRanges::upto(at), 0, None);
                 details.pending_gaps.clear();
+                details.backfilled.retain(|_, at| at.is_set());
                 if details.backfill.take().is_some() {
                     details.complete_after = Some(at);
                 }
@@ -466,7 +467,7 @@ impl Ledger {
             true => self.publishes && matches!(record, LogRecord::Run(_)),
             false => is_publication(record) && event.is_some(),
         };
-        if concerns_readers && !self.publishes {
+        if concerns_readers && !self.lineage.runs.is_empty() {
             self.lineage.published.note_first(at);
         }
         self.lineage.published.note_entry(at, concerns_readers);

@@ -66,10 +66,13 @@ impl Journal {
 
     /// Whether a reader at `after` is known to need none of the entries up to `until`.
     pub(crate) fn has_nothing_published(&self, after: Position, until: Position) -> bool {
+        !self.may_have_published(after, until) && self.ledger.history.gaps.values().all(|end| *end <= after)
+    }
+
+    /// Whether an event of this broker may lie after `after` and up to `until`.
+    pub(crate) fn may_have_published(&self, after: Position, until: Position) -> bool {
         let lineage = &self.ledger.lineage;
-        !lineage.runs.is_empty()
-            && !lineage.published.may_lie_between(after, until)
-            && self.ledger.history.gaps.values().all(|end| *end <= after)
+        lineage.runs.is_empty() || lineage.published.may_lie_between(after, until)
     }
 
     /// Whether a sealed segment that ends by `until` has events that were published after `after`.

@@ -191,6 +191,18 @@ impl Arrivals {
         Some(seam.map_or(latest.last, |seam| seam.after)).filter(Position::is_set)
     }
 
+    /// The position of the last copy, if that arrived before a time.
+    pub(super) fn last_before(&self, time: Time) -> Option<Position> {
+        self.spans.values().max_by_key(|span| span.arrived_at).filter(|span| span.arrived_at < time).map(|it| it.last)
+    }
+
+    /// Notes that the highest copy is known to be the last one up to this time.
+    pub(super) fn renew(&mut self, time: Time) {
+        if let Some(span) = self.spans.values_mut().next_back() {
+            span.arrived_at = time;
+        }
+    }
+
     /// Forgets the seams before a time, because an audit has crossed them.
     pub(super) fn close_seams(&mut self, time: Time) {
         self.seam.take_if(|seam| seam.time <= time);

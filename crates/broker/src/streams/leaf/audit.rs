@@ -9,6 +9,7 @@
 
 use super::LeafStreams;
 use super::arrivals::{Arrival, Arrivals, Route, Trust};
+use super::clearance::Clearance;
 use super::findings::Continued;
 use super::outage::{Outage, Phase, earliest_start};
 use crate::capabilities::Capability;
@@ -43,6 +44,8 @@ pub(super) struct Audits {
     /// Twice the time that the last late request and its answer have spent in transit on this path.
     measured_margin: Duration,
     pub(super) continued: BTreeMap<Origin, Continued>,
+    /// The checks of the stored filters against findings in reliable events, by source.
+    pub(super) clearances: BTreeMap<BrokerId, Clearance>,
     /// The filter of the last request for durable events.
     pub(super) filter: Option<Filter>,
     /// The filters to which that audit was last narrowed, each with the creation of its oldest subscription.
@@ -135,6 +138,14 @@ impl LeafStreams {
         let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
         let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
         audits.arrivals_of((id.origin, stream), &net.cx).note(Arrival { at: id.into(), route, time, trust, horizon })
+    }
+
+    /// Records that this leaf has been sent all wanted reliable events of its core broker, up to the last one of its run.
+    pub(crate) fn note_end_of_run(&mut self, last: EventId, net: &Network) {
+        if self.audits.open_outage(Stream::Reliable).is_none() {
+            self.note_arrival(last, Stream::Reliable, Passage::of(Stream::Reliable), net);
+            self.audits.arrivals_of((last.origin, Stream::Reliable), &net.cx).renew(net.cx.now);
+        }
     }
 
     /// Records that this leaf has lost its path to the core, or has started without one.
@@ -238,6 +249,9 @@ impl LeafStreams {
                 oldest = oldest.min(net.cx.started_at);
                 wanted.extend(filter.conjunctions());
             }
+            if stream == Stream::Reliable {
+                self.audits.clearances.values_mut().for_each(Clearance::abandon);
+            }
             if wanted.is_empty() || !net.parent_supports(Capability::Signals) {
                 *slot = None;
                 continue;
@@ -251,13 +265,18 @@ impl LeafStreams {
             self.audits.last_request += 1;
             outage.phase = Phase::Requested(self.audits.last_request);
             let start = outage.audited_from(stream, net);
+            // Events of any age may have been uploaded beyond a partition, so a known position decides.
+            let has_left_partition = outage.partition.is_some() && !outage.has_same_core(net);
+            let position = |it: &Arrivals| {
+                it.audit_position(start).or_else(|| it.last_before(start).filter(|_| has_left_partition))
+            };
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
             // The events that a delay has held up can be far older than the outage. A delay from during the outage
             // starts at the core broker's position, which this leaf may not have reached.
             let mut after = net.cx.delays.starts(outage.noticed_at, |client| {
                 stream == Stream::Durable && local.clients.has_subscriptions(client)
             });
-            after.extend(arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))));
+            after.extend(arrivals.filter_map(|(origin, it)| Some((origin.0, position(it)?))));
             let after = after.into_iter().collect();
             // The source measures from the arrival of its fetch.
             let feed = net.cx.own_position(self.audits.last_request);
@@ -288,7 +307,7 @@ impl LeafStreams {
         false
     }
 
-    pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, net: &Network) {
+    pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, pacer: &mut Pacer, net: &mut Network) {
         let is_answered =
             |it: &&mut Outage| it.phase == Phase::Requested(id.number) && id == net.cx.own_position(id.number);
         let Some(outage) = self.audits.outages[stream as usize].as_mut().filter(is_answered) else { return };
@@ -303,6 +322,9 @@ impl LeafStreams {
             for (_, arrivals) in self.audits.arrivals.iter_mut().filter(|(origin, _)| origin.1 == stream) {
                 arrivals.close_seams(crossed);
             }
+        }
+        if stream == Stream::Reliable {
+            self.clear_open_groups(pacer, net);
         }
     }
 

@@ -10,7 +10,7 @@ use super::LeafStreams;
 use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
-use crate::context::Receiver;
+use crate::context::{Context, Receiver};
 use crate::envelope::{
     FeedStart, MAX_FEED_STARTS, Missed, Origin, PositionKind, Recheck, Signal, Stream, StreamMessage,
 };
@@ -32,6 +32,15 @@ pub(crate) enum Concerned {
     Any,
     /// Those that do not retrieve missed events.
     Plain,
+}
+
+/// The step after a finding that had arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// The leaf has all events that existed at the start of the audit.
+    End,
+    Check,
+    GiveUp,
 }
 
 /// The audit of a stream whose first finding had arrived.
@@ -73,10 +82,7 @@ impl LeafStreams {
     ) -> Option<(Gap, Time)> {
         let Missed { source, after, until, first, age } = missed;
         let origin = (source, stream);
-        let received = first.and_then(|first| {
-            let end = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
-            end.or(self.has_delivered(event_id(source, first), stream, &net.cx).then_some(first))
-        });
+        let received = self.received_upto(origin, first, &net.cx);
         if source == net.cx.identity.id
             || received.is_some_and(|last| self.check_after(origin, [last, until], concerned, pacer, net))
         {
@@ -90,6 +96,13 @@ impl LeafStreams {
             return None;
         }
         Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
+    }
+
+    /// The position up to which all wanted events have arrived, if the first one of a finding has.
+    pub(super) fn received_upto(&self, origin: Origin, first: Option<Position>, cx: &Context) -> Option<Position> {
+        let first = first?;
+        let end = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
+        end.or(self.has_delivered(event_id(origin.0, first), origin.1, cx).then_some(first))
     }
 
     /// The start of the gap for durable events that an audit has found after a position. A new core broker may have
@@ -154,24 +167,32 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
+        if !net.supports(core_of(net), Capability::Lineage) {
+            return true;
+        }
+        let next = self.next_after(origin, [after, until]);
+        if next == Next::Check {
+            send(self.recheck(origin, after, concerned, net), origin.1, pacer, net);
+        }
+        next != Next::GiveUp
+    }
+
+    /// Decides whether the audit of a stream continues after an event that has arrived.
+    pub(super) fn next_after(&mut self, origin: Origin, [after, until]: [Position; 2]) -> Next {
         let highest = self.audits.arrivals.get(&origin).map_or(after, |it| it.highest().max(after));
         // A core broker that does not know the end of the stream has sent its backlog before the finding.
         let target =
             if until.is_entry() { until } else { Position { number: highest.number.saturating_add(1), ..highest } };
         let continued = self.audits.continued.entry(origin).or_insert(Continued { target, count: 0 });
-        if after >= continued.target || !net.supports(core_of(net), Capability::Lineage) {
-            return true;
+        if after >= continued.target {
+            return Next::End;
         }
         continued.count += 1;
-        let may_continue = continued.count <= MAX_CONTINUATIONS;
-        if may_continue {
-            send(self.recheck(origin, after, concerned, net), origin.1, pacer, net);
-        }
-        may_continue
+        if continued.count <= MAX_CONTINUATIONS { Next::Check } else { Next::GiveUp }
     }
 
     /// The request that continues the audit of a stream after a position. The outage stays open until its answer.
-    fn recheck(
+    pub(super) fn recheck(
         &mut self,
         origin @ (source, stream): Origin,
         after: Position,
@@ -196,7 +217,7 @@ impl LeafStreams {
     }
 }
 
-fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+pub(super) fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
     let signal = match net.supports(core_of(net), Capability::Inquiries) {
         true => Signal::Recheck(Box::new(request)),
         false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after },

@@ -5,6 +5,7 @@
 
 mod arrivals;
 mod audit;
+mod clearance;
 mod feed;
 mod findings;
 mod inquiries;
@@ -14,6 +15,7 @@ mod tests;
 mod transit;
 mod wanted;
 
+pub(crate) use clearance::Outcome;
 pub(crate) use feed::FeedOrder;
 pub(crate) use findings::Concerned;
 pub(crate) use wanted::Wanted;

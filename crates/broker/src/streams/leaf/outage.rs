@@ -39,7 +39,8 @@ pub(super) enum Phase {
 }
 
 /// An audit whose core broker may not have met all sources. That broker asks the others when they appear, but only while
-/// the path lasts. The audit of an outage before `until` therefore reaches back to `from` again.
+/// the path lasts. The audit of an outage before `until` therefore reaches back to `from` again. So does a later one at
+/// another core broker, if the first has announced a partition that began before `until`.
 #[derive(Clone, Copy, Debug)]
 struct Provisional {
     from: Time,
@@ -58,7 +59,7 @@ impl Outage {
     pub(super) fn begin(previous: Option<Outage>, net: &Network) -> Outage {
         let provisional = match previous {
             Some(open) if open.is_open() => return Outage { phase: Phase::Offline, ..open },
-            audited => audited.filter(|it| it.is_provisional(net.cx.now)).and_then(|it| it.provisional),
+            audited => audited.and_then(|it| it.provisional),
         };
         let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
         let start = if core.is_some() { earliest_start(net) } else { net.cx.started_at };
@@ -93,12 +94,14 @@ impl Outage {
         if self.core.is_some() && !self.has_same_core(net) {
             own = before(self.start, lag).min(self.start_of_partition());
         }
-        self.provisional.map_or(own, |it| own.min(it.from))
+        self.provisional.filter(|it| self.noticed_at < it.until).map_or(own, |it| own.min(it.from))
     }
 
     /// The start of the former core broker's partition, or else that of the outage.
     fn start_of_partition(&self) -> Time {
-        self.partition.map_or(self.start, |since| since.max(before(self.start, MAX_PARTITION_AGE)))
+        let Some(since) = self.partition else { return self.start };
+        let unfinished = self.provisional.filter(|it| since < it.until);
+        unfinished.map_or(since, |it| it.from.min(since)).max(before(self.start, MAX_PARTITION_AGE))
     }
 
     /// Makes the audit that has just ended provisional, if the leaf had another core broker before.

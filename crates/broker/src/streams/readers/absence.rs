@@ -27,9 +27,8 @@ impl Readers {
         let next = Position::start_of(goodbye.incarnation.saturating_add(1));
         if cursor.prompt < next && cursor.offset.is_entry() && goodbye.is_reached(Stream::Reliable, cursor.offset) {
             cursor.ending = Some(Ending { last: cursor.offset, active_at: cursor.active_at, next });
-            (cursor.prompt, cursor.offset) = (next, next);
-            cursor.resync();
-            self.by_proxy.remove(&(cursor.proxy.take().unwrap_or(source), origin));
+            cursor.offset = next;
+            self.close_run(source, next);
         }
     }
 

@@ -54,6 +54,8 @@ pub(crate) enum FollowUp {
     Resync,
     /// Ends the fetch. The caller [marks the cursor](Readers::mark_caught_up) first.
     GoLive,
+    /// Restarts the timeout of an unreachable source, whose messages are still arriving.
+    KeepWaiting,
 }
 
 /// Whether a stream has been read to its end for the first time.
@@ -169,16 +171,24 @@ impl Readers {
     pub(crate) fn end_reliable(&mut self, source: BrokerId, incarnation: u64, now: Time) -> Option<Skipped> {
         let until = Position::start_of(incarnation);
         let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.prompt < until)?;
-        let (had_stream, after) = (cursor.prompt.is_entry(), cursor.offset);
-        cursor.prompt = until;
-        if cursor.is_live() {
-            cursor.phase = Phase::Behind;
-        }
+        let after = cursor.offset;
         // A position without a prompt comes from the log.
-        (had_stream || after.is_entry() && after < until).then(|| {
+        let has_gap = cursor.prompt.is_entry() || after.is_entry() && after < until;
+        if has_gap {
             cursor.offset = after.max(until);
-            Skipped { between: [after, until], lost: None, latest: now }
-        })
+        }
+        self.close_run(source, until);
+        has_gap.then_some(Skipped { between: [after, until], lost: None, latest: now })
+    }
+
+    /// Makes the cursor in a reliable stream wait for the prompt of a run from `next` on. No broker serves it until then.
+    pub(super) fn close_run(&mut self, source: BrokerId, next: Position) {
+        let origin = (source, Stream::Reliable);
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.prompt = next;
+            cursor.resync();
+            self.by_proxy.remove(&(cursor.proxy.take().unwrap_or(source), origin));
+        }
     }
 
     /// Accepts a live event of this size if it is new, the cursor has caught up, and no earlier event is missing.
@@ -202,7 +212,7 @@ impl Readers {
             self.resync(origin, pacer, journal, net);
             return None;
         }
-        if !cursor.is_live() {
+        if !cursor.accepts_live() {
             return None;
         } else if previous > cursor.offset || !journal.may_store(&net.cx) {
             self.resync(origin, pacer, journal, net);
@@ -220,6 +230,7 @@ impl Readers {
         } else {
             FollowUp::AckLater
         };
+        let follow_up = cursor.while_draining(follow_up);
         if has_left_run {
             self.store_cursor_trail(origin, journal, &mut net.cx);
         }
@@ -259,7 +270,7 @@ impl Readers {
                 fetch.note(part, cx.now);
                 fetch.take_credit(part.fetch_id)
             }
-            Phase::Fetching(_) | Phase::Behind | Phase::Live => None,
+            Phase::Fetching(_) | Phase::Behind | Phase::Live | Phase::Draining(_) => None,
         };
         let before = cursor.offset;
         let is_next = part.follows(before);
@@ -288,14 +299,14 @@ impl Readers {
         if moved.is_some() || follow_up == FollowUp::GoLive {
             cursor.validated_under = cursor.prompt;
         }
-        Some((moved, follow_up))
+        Some((moved, cursor.while_draining(follow_up)))
     }
 
     /// Lets a cursor accept live events.
     pub(crate) fn mark_caught_up(&mut self, origin: Origin, now: Time) -> FirstTime {
         let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
         (cursor.phase, cursor.given_up_at) = (Phase::Live, None);
-        cursor.interruptions.end(now);
+        cursor.interruptions.end(now, cursor.offset);
         cursor.start.caught_up_at.get_or_insert(now);
         let before = std::mem::replace(&mut cursor.completion, Completion::At(cursor.offset));
         FirstTime { in_this_run: !matches!(before, Completion::At(_)), ever: before == Completion::Never }
@@ -319,6 +330,7 @@ impl Readers {
             }
             FollowUp::FetchMore => self.fetch_more(origin, pacer, journal, net),
             FollowUp::Resync => self.resync(origin, pacer, journal, net),
+            FollowUp::KeepWaiting => self.watch_source(origin, net),
             FollowUp::GoLive => {
                 net.cx.timers.set(Timer::SourceUnreachable(origin), None);
                 net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);

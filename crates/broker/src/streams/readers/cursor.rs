@@ -3,13 +3,15 @@
 //! A cursor has two independent states: its [`Phase`] in the stream, and the [`Presence`] of its source.
 //! `docs/design/streams.md` draws their transitions.
 
-use super::interruptions::{Interruption, Interruptions};
+use super::interruptions::{DETECTION_MARGIN, Interruption, Interruptions};
 use crate::common::Backoff;
+use crate::context::Context;
 use crate::envelope::{PositionKind, Revision, RosterEntry, RosterState, Trail, is_same_run};
 use crate::interest::Network;
 use crate::streams::fetch::Fetch;
 use crate::streams::signals::Margin;
 use crate::{BrokerId, Gap, Position, Time};
+use std::ops::Range;
 use std::time::Duration;
 
 /// A reader's progress in one stream.
@@ -74,6 +76,17 @@ pub(super) enum Phase {
     Fetching(Fetch),
     /// The cursor has caught up, and accepts live events.
     Live,
+    /// The proxy has lost its route. The cursor accepts the messages that are [still in flight](super::draining).
+    Draining(Drain),
+}
+
+/// The state of a cursor whose proxy has lost its route.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Drain {
+    /// Whether the response to the last fetch has caught up, so that live events follow.
+    pub(super) is_live: bool,
+    /// Whether the proxy has stopped cleanly.
+    pub(super) has_left: bool,
 }
 
 /// The way in which a reader treats a source's [absence](super::absence).
@@ -174,7 +187,7 @@ impl Cursor {
         let mut cursor =
             Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() };
         cursor.start.offset = offset;
-        cursor.interrupt(Time(0));
+        cursor.interruptions.begin(Time(0), offset, Time(0));
         cursor
     }
 
@@ -234,10 +247,14 @@ impl Cursor {
         matches!(self.phase, Phase::Live)
     }
 
+    pub(super) fn accepts_live(&self) -> bool {
+        matches!(self.phase, Phase::Live | Phase::Draining(Drain { is_live: true, .. }))
+    }
+
     pub(super) fn pending_fetch(&self) -> Option<Fetch> {
         match self.phase {
             Phase::Fetching(fetch) => Some(fetch),
-            Phase::Behind | Phase::Live => None,
+            Phase::Behind | Phase::Live | Phase::Draining(_) => None,
         }
     }
 
@@ -346,8 +363,11 @@ impl Cursor {
         has_left
     }
 
-    pub(super) fn interrupt(&mut self, now: Time) {
-        self.interruptions.begin(now, self.offset, self.active_at.unwrap_or(now));
+    /// Notes that the stream cannot be followed. A broker that was suspended notices that only when it wakes.
+    pub(super) fn interrupt(&mut self, cx: &Context) {
+        let is_cause = |it: &&Range<Time>| cx.now <= it.end + DETECTION_MARGIN && self.active_at <= Some(it.start);
+        let since = cx.last_suspend.as_ref().filter(is_cause).map_or(cx.now, |it| it.start);
+        self.interruptions.begin(since, self.offset, self.active_at.unwrap_or(since));
     }
 
     /// The interruption that may include a time, if the cursor has moved since.

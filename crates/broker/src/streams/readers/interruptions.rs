@@ -1,13 +1,14 @@
 //! The periods in which a reader could not follow a stream. The events of such a period pass this broker only at its
 //! end, so a leaf can miss them in an outage that began long after their publication.
 
+use crate::envelope::PositionKind;
 use crate::streams::shared::before;
 use crate::{Position, Time};
 use std::time::Duration;
 
 /// A source can publish into a dead link for this long before its readers notice the interruption.
 pub(crate) const DETECTION_MARGIN: Duration = Duration::from_secs(300);
-/// Shorter interruptions lie within the margin of an audit.
+/// A shorter interruption lies within the margin of an audit, unless it has brought a backlog.
 const MIN_LENGTH: Duration = Duration::from_secs(5);
 /// Beyond this number, the two oldest interruptions count as one.
 const MAX_KEPT: usize = 16;
@@ -45,10 +46,10 @@ impl Interruptions {
         self.current
     }
 
-    pub(super) fn end(&mut self, now: Time) {
-        self.ended.extend(
-            self.current.take().filter(|it| now.since(it.since) >= MIN_LENGTH).map(|start| Ended { start, end: now }),
-        );
+    /// Ends the current interruption, because the reader has caught up at a position.
+    pub(super) fn end(&mut self, now: Time, offset: Position) {
+        let matters = |it: &Interruption| now.since(it.since) >= MIN_LENGTH || it.offset.is_set() && it.offset < offset;
+        self.ended.extend(self.current.take().filter(matters).map(|start| Ended { start, end: now }));
         if self.ended.len() > MAX_KEPT {
             self.ended[0].end = self.ended.remove(1).end;
         }
@@ -72,7 +73,7 @@ mod tests {
         let mut interruptions = Interruptions::default();
         for number in 1..=20 {
             interruptions.begin(time(100 * number), at(number), time(100 * number));
-            interruptions.end(time(100 * number + 50));
+            interruptions.end(time(100 * number + 50), at(number));
         }
         let found = [90, 110, 310, 1_910, 1_960].map(|seconds| interruptions.at(time(seconds)).map(|it| it.offset));
         assert_eq!(found, [None, Some(at(1)), Some(at(1)), Some(at(19)), None]);

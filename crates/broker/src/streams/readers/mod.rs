@@ -6,6 +6,7 @@
 mod absence;
 mod accept;
 mod cursor;
+mod draining;
 mod interruptions;
 mod invariants;
 mod known;
@@ -101,7 +102,7 @@ impl Readers {
             return false;
         };
         cursor.resync();
-        cursor.interrupt(net.cx.now);
+        cursor.interrupt(&net.cx);
         self.by_proxy.remove(&(proxy, origin));
         net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
         self.watch_source(origin, net);
@@ -139,7 +140,7 @@ impl Readers {
     pub(super) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.resync();
-            cursor.interrupt(net.cx.now);
+            cursor.interrupt(&net.cx);
             self.fetch(origin, pacer, journal, net);
         }
     }
@@ -148,7 +149,8 @@ impl Readers {
     /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
     pub(super) fn fetch(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let (source, stream) = origin;
-        let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch(source, net)).and_then(Cursor::proxy);
+        let may_fetch = |it: &&Cursor| it.needs_fetch(source, net) && !it.must_drain(origin, net);
+        let proxy = self.cursors.get(&origin).filter(may_fetch).and_then(Cursor::proxy);
         if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
             return self.present_trail(origin, proxy, pacer, net);
         }
@@ -167,6 +169,9 @@ impl Readers {
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
+        if matches!(cursor.phase, Phase::Draining(_)) {
+            cursor.resync();
+        }
         let retry = net.retry_delay(proxy, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
         if let Some(pending) = cursor.pending_fetch().filter(|_| pacer.is_paced(proxy)) {

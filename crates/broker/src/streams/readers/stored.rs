@@ -48,6 +48,10 @@ impl Readers {
         self.hub = Hub::recover(journal, downtime, cx);
     }
 
+    pub(crate) fn is_hub(&self) -> bool {
+        self.hub.is_some()
+    }
+
     /// Makes this broker a hub. It has then passed nothing on of the streams in which it has no position.
     pub(crate) fn note_leaf(&mut self, journal: &mut Journal, cx: &mut Context) {
         if self.hub.is_none() {

@@ -308,6 +308,8 @@ impl Retrieval {
         if self.phase == Phase::Idle && !awaits_audit && cx.now >= self.path.recovers_until {
             // Only a hole is left, and the outage of this path may be long ago.
             self.start = before(cx.now, RECOVERY_TIME);
+            // The replay reads the other sources by time, and must not overtake the backlog of one that returns.
+            self.path.recovers_until = cx.now + RECOVERY_TIME;
             self.inbox.topics.clear();
         }
         self.inbox.hold(id, event, cx.now);

@@ -250,7 +250,9 @@ impl Retrieval {
         if !self.path.joined.contains(&source) {
             request.active_at = cx.now;
         }
-        if request.continued.as_mut().is_some_and(|it| it.insert(source)) {
+        // A message that no subscription wants says nothing about the backlog that they may lack.
+        let mut is_wanted = || !clients.retrieving_for(event, latest).is_empty();
+        if request.continued.as_mut().is_some_and(|it| !it.contains(&source) && is_wanted() && it.insert(source)) {
             self.inbox.skip_to(id, cx.now);
         }
         let arrived = self.inbox.arrival_of(id);

@@ -3,11 +3,11 @@
 //! A new neighbour gets all entries. It first gets a statement of capabilities, which only a broker with a roster
 //! acknowledges. Nothing is sent while the roster is empty.
 
-use super::{is_kept, send};
+use super::{is_kept, send, signal};
 use crate::capabilities::{Capabilities, Capability};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Profile, RosterEntry, RosterMessage};
+use crate::envelope::{PositionKind, Profile, RosterEntry, RosterMessage, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
@@ -154,6 +154,10 @@ impl Exchange {
                 send(to, RosterMessage::Entries { batch: UNNUMBERED, entries, profiles }, pacer, net);
             }
             let last = RosterMessage::Entries { batch: UNNUMBERED, entries: vec![own.clone()], profiles: Vec::new() };
+            if own.goodbye.is_some_and(|it| it.heads[Stream::Reliable as usize].is_entry()) {
+                // The prompt of the next run follows the reliable events, and must not overtake their goodbye.
+                pacer.send_message(to, net.cx.own_stream(Stream::Reliable), &signal(last.clone()), net);
+            }
             send(to, last, pacer, net);
         }
     }

@@ -268,7 +268,11 @@ impl Sources {
                 }
                 continue;
             };
-            if reader.state == ReaderState::Live {
+            if reader.was_cut_off {
+                // The event would cross that fetch, whose response repeats it.
+                reader.fall_behind();
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            } else if reader.state == ReaderState::Live {
                 live.push((broker, reader.sent));
                 reader.sent(id.into(), event.as_bytes().len(), net.cx.now);
                 if reader.unacked.bytes() > MAX_UNACKNOWLEDGED_BYTES {

@@ -167,6 +167,7 @@ impl Sources {
             return;
         }
         reader.fetch_id = fetch_id;
+        reader.was_cut_off = false;
         reader.retry = Backoff::INITIAL;
         reader.acknowledge(after);
         reader.fall_behind();

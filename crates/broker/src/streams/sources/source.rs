@@ -72,6 +72,8 @@ pub(super) struct Reader {
     /// The id of the last accepted fetch.
     pub(super) fetch_id: Position,
     pub(super) state: ReaderState,
+    /// Whether the route to it has been lost since that fetch, so that it is about to fetch again.
+    pub(super) was_cut_off: bool,
     pub(super) sent: Position,
     /// The time at which messages were last seen to be on their way to the reader.
     pub(super) sent_at: Time,

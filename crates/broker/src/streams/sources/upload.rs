@@ -88,6 +88,11 @@ impl Sources {
         self.upload.uploaded < end && !journal.has_nothing_published(self.upload.uploaded, upto)
     }
 
+    /// Whether such events may be among the entries up to a position, and not only the record of a restore.
+    pub(crate) fn has_unstored_events(&self, upto: Position, journal: &Journal, cx: &Context) -> bool {
+        self.lacks_upload(upto, journal, cx) && journal.may_have_published(self.upload.uploaded, upto)
+    }
+
     /// Handles the offer of the durable stream up to `head`.
     pub(super) fn begin_upload(
         &mut self,

@@ -37,6 +37,12 @@ impl Sources {
             return;
         }
         let has_route = net.router.topology().route(broker).is_some();
+        if !has_route {
+            // A reliable event is sent anyway, because a stop could precede the fetch.
+            for origin in Vec::from_iter(self.streams.origins().filter(|it| it.1 == Stream::Durable)) {
+                self.streams[origin].readers.entry(broker).and_modify(|reader| reader.was_cut_off = true);
+            }
+        }
         for stream in Stream::ALL {
             outlets.pacer.restart_window((broker, stream), has_route);
             if !has_route {

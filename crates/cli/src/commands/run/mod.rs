@@ -196,9 +196,8 @@ fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
         0 => Ok(()),
         events => {
             let events = counted(events, "event", "events");
-            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send")).hint(
-                "raise `shutdown_timeout` for a slow link, add a path around this broker, or publish durable events",
-            ))
+            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send"))
+                .hint("raise `shutdown_timeout` for a slow link, or publish durable events"))
         }
     }
 }

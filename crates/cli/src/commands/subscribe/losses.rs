@@ -11,6 +11,8 @@ pub(super) struct Losses {
     fail_on_gap: bool,
     /// Whether events that are published while the client is disconnected still reach it.
     survives_reconnects: bool,
+    /// The name of the durable subscription, which repeats a gap until a later event is acknowledged.
+    durable: Option<String>,
     gaps: u64,
     /// The sources that were reported as unreachable, and not yet as complete.
     delayed: Vec<BrokerId>,
@@ -19,8 +21,9 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    pub(super) fn new(client: Client, fail_on_gap: bool, survives_reconnects: bool) -> Losses {
-        Losses { client, fail_on_gap, survives_reconnects, gaps: 0, delayed: Vec::new(), dropped: 0 }
+    pub(super) fn new(client: Client, fail_on_gap: bool, is_replay: bool, durable: Option<String>) -> Losses {
+        let survives_reconnects = is_replay || durable.is_some();
+        Losses { client, fail_on_gap, survives_reconnects, durable, gaps: 0, delayed: Vec::new(), dropped: 0 }
     }
 
     /// Warns of losses as they happen. With `--fail-on-gap`, it returns after the first.
@@ -45,7 +48,7 @@ impl Losses {
                 else => pending().await,
             }
             if self.fail_on_gap {
-                return incomplete();
+                return self.incomplete();
             }
         }
     }
@@ -57,7 +60,7 @@ impl Losses {
         }
         self.report_dropped();
         let has_failed = (self.gaps > 0 && must_be_complete) || (self.fail_on_gap && self.gaps + self.dropped > 0);
-        if has_failed { Err(incomplete()) } else { Ok(()) }
+        if has_failed { Err(self.incomplete()) } else { Ok(()) }
     }
 
     fn report(&mut self, gap: Gap) {
@@ -76,8 +79,16 @@ impl Losses {
             tell(format_args!("warning: gap: {events} lost so far, because they arrive faster than they are read"));
         }
     }
-}
 
-fn incomplete() -> Failure {
-    Failure::new("the output may be incomplete: see the gaps above")
+    fn incomplete(&self) -> Failure {
+        let failure = Failure::new("the output may be incomplete: see the gaps above");
+        let has_loss = self.gaps > self.delayed.len() as u64;
+        match self.durable.as_ref().filter(|_| has_loss && self.fail_on_gap) {
+            Some(name) => failure.hint(format!(
+                "the subscription repeats this gap until a later event is acknowledged: run once without \
+                 --fail-on-gap, or discard the gap and the backlog with `enroute durable purge {name}`"
+            )),
+            None => failure,
+        }
+    }
 }

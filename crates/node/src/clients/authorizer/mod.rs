@@ -16,7 +16,7 @@ use crate::security::access::{Principal, Rights};
 use enroute_broker::{Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
-use enroute_wire::{Goodbye, ServerFrame, ShortText, filter_for, refusal_for, supports_narrowing};
+use enroute_wire::{ServerFrame, filter_for, refusal_for, supports_narrowing};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subscriptions::{Kind, Subscription, SubscriptionTable};
@@ -362,7 +362,7 @@ impl ClientAuthorizer {
             let left = left.map(|it| filter_for(self.version, it)).map_err(|it| refusal_for(self.version, it));
             self.send(ServerFrame::Judged { name: name.clone(), left, again });
         } else if let Err(refusal) = left {
-            self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));
+            self.entry.dismiss(&refusal.to_string());
         }
     }
 

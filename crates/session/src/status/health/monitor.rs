@@ -246,7 +246,11 @@ impl HealthMonitor {
         for (counter, (_, episode)) in LOSS_COUNTERS.iter().zip(self.losses) {
             if episode.is_recent(now) {
                 let (lost, age) = (counted(episode.count, counter.unit), self.age(episode, now));
-                let cause = format!("the broker lost {lost} {}{age}", counter.reason);
+                let sources = match &extension.sources_of_losses[..] {
+                    sources @ [_, ..] if counter.kind == "gap" => format!("; the source is broker {}", list(sources)),
+                    _ => String::new(),
+                };
+                let cause = format!("the broker lost {lost} {}{sources}{age}", counter.reason);
                 problems.push(Problem::new(counter.kind, cause, counter.remedy));
             }
         }

@@ -6,12 +6,14 @@
 //!    back as far as the subscription does. A source that is met later thus brings its past in its stream.
 //! 2. Every position that the streams have reached by then is **owed**, as is each matching event that they pass later.
 //! 3. The backfill ends when its replay has reached all owed positions. An unreachable source keeps it open.
-//! 4. A source that is retired before that is a gap.
+//! 4. A source that is retired before that is a gap. One that was retired before the request is a gap only
+//!    [if it returns](super::retired).
 
+use super::retired::store_position;
 use super::{Backfill, Backfills, Stage};
 use crate::capabilities::Capability;
 use crate::context::{Context, Waiter};
-use crate::envelope::{Stream, is_bookmark};
+use crate::envelope::{PositionKind, Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::durable::consumers::Consumers;
 use crate::streams::durable::lower::Lower;
@@ -130,7 +132,7 @@ impl Backfills {
             (Stage::HandingOver(debts), _) => match debts.first_key_value() {
                 Some((&source, &owed)) => return self.settle(key, source, owed, consumers, lower, net),
                 None if is_delayed_table(name, net) => return false,
-                None => self.end(name, lower, net),
+                None => self.conclude(key, lower, net),
             },
         }
         true
@@ -178,18 +180,38 @@ impl Backfills {
             return false;
         };
         debts.remove(&source);
-        // A subscription expects nothing of a source that was retired before it asked, or had left before its start.
-        if let Reach::Retired(at) = reach
-            && (backfill.unreachable.contains(&source)
-                || has_pending_gap(name, source, lower.journal)
-                || is_retired_since_request(name, source, lower.journal, &net.cx))
-            && !has_left_before_start(name, source, lower.journal, &net.cx)
-            && could_match(name, event_id(source, at), lower.journal)
+        let Reach::Retired(at) = reach else { return true };
+        if has_left_before_start(name, source, lower.journal, &net.cx)
+            || !could_match(name, event_id(source, at), lower.journal)
         {
+            return true;
+        }
+        let was_expected = backfill.unreachable.contains(&source)
+            || has_pending_gap(name, source, lower.journal)
+            || is_retired_since_request(name, source, lower.journal, &net.cx);
+        // A leaf gets no prompt that would show the source's return.
+        if was_expected || net.cx.config.leaf && !is_bookmark(owed.upto) {
             let gap = Gap { after: event_id(source, at), until: event_id(source, owed.upto) };
             consumers.record_gap(name, gap, lower.journal, &mut net.cx);
+        } else if at.is_unset() && !net.cx.config.leaf {
+            backfill.retired.insert(source, owed);
         }
         true
+    }
+
+    /// Ends a backfill without debts, unless a retired source has returned meanwhile.
+    fn conclude(&mut self, key @ (namespace, name): &Key, lower: &mut Lower, net: &mut Network) {
+        let Some(backfill) = self.running.get_mut(namespace) else { return };
+        let has_returned = |source: &BrokerId, owed: &mut Owed| !matches!(reach(key, *source, *owed, lower, net), Reach::Retired(at) if at.is_unset());
+        let returned: Debts = backfill.retired.extract_if(.., has_returned).collect();
+        if !returned.is_empty() {
+            backfill.stage = Stage::HandingOver(returned);
+            return;
+        }
+        for source in std::mem::take(&mut backfill.retired).into_keys() {
+            self.skip_history(name, source, lower.journal, &mut net.cx);
+        }
+        self.end(name, lower, net);
     }
 
     fn end(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
@@ -238,7 +260,7 @@ fn has_pending_gap(name: &str, source: BrokerId, journal: &Journal) -> bool {
 }
 
 /// Whether the bound of an absent source permits a later event that a subscription matches.
-fn could_match(name: &str, after: EventId, journal: &Journal) -> bool {
+pub(super) fn could_match(name: &str, after: EventId, journal: &Journal) -> bool {
     let events = journal.gap_filter(Gap::unreachable(after));
     journal.ledger().subscriptions.get(name).is_some_and(|it| events.concerns(&it.filter))
 }
@@ -259,9 +281,8 @@ fn store_positions(key @ (_, name): &Key, lower: &mut Lower, cx: &mut Context) {
     positions.extend(lower.replays.relay_of(key).into_iter().flat_map(Relay::positions));
     for (source, at) in positions {
         let stored = lower.journal.ledger().subscriptions.get(name).and_then(|it| it.details.backfilled.get(&source));
-        if source != cx.identity.id && stored < Some(&at) {
-            let record = LogRecord::Backfilled { name: name.clone(), id: event_id(source, at), age: Duration::ZERO };
-            lower.journal.append(&record, None, OnCommit::Nothing, cx);
+        if source != cx.identity.id && at.is_set() && stored < Some(&at) {
+            store_position(name, event_id(source, at), lower.journal, cx);
         }
     }
 }

@@ -9,6 +9,7 @@
 //! [handover] decides when the backfill ends.
 
 pub(super) mod handover;
+mod retired;
 
 use super::consumers::Consumers;
 use super::lower::{Lower, start_of_gap};
@@ -56,6 +57,8 @@ pub(super) struct Backfills {
     stored_upto: BTreeMap<BrokerId, Position>,
     /// The run of each source that a backfill may have found before the cursor has noticed a restore.
     restored_runs: BTreeMap<BrokerId, RestoredRun>,
+    /// The [retired] sources whose history some subscription lacks.
+    skipped: BTreeSet<BrokerId>,
 }
 
 /// A run below the cursor's, which a restore may have begun. No prompt names it: a leaf gets none, and a restored
@@ -77,6 +80,8 @@ struct Backfill {
     requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
     unreachable: BTreeSet<BrokerId>,
+    /// The owed sources that were retired before its request.
+    retired: Debts,
     stage: Stage,
     /// The earliest time at which it stores its positions again.
     next_store: Time,
@@ -135,10 +140,17 @@ impl Backfills {
         self.running.is_empty()
     }
 
+    /// The subscriptions whose backfills wait to resume after a restart.
+    pub(super) fn interrupted<'a>(&'a self, journal: &'a Journal) -> impl Iterator<Item = &'a Arc<str>> {
+        let subscriptions = &journal.ledger().subscriptions;
+        self.interrupted.iter().filter(|name| subscriptions.get(*name).is_some_and(|it| it.details.backfill.is_some()))
+    }
+
     /// Learns from the recovered ledger how far earlier backfills have come.
     pub(super) fn recover(&mut self, journal: &Journal) {
         for (source, at) in journal.ledger().subscriptions.values().flat_map(|it| &it.details.backfilled) {
             self.note_stored(*source, *at);
+            self.skipped.extend(at.is_unset().then_some(*source));
         }
     }
 
@@ -185,10 +197,7 @@ impl Backfills {
     /// of filter, they would get it from both the log and the backfill.
     pub(super) fn exclude_open(&self, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
         if !self.is_empty() || !self.interrupted.is_empty() {
-            let is_due = |name: &&Arc<str>| {
-                journal.ledger().subscriptions.get(*name).is_some_and(|it| it.details.backfill.is_some())
-            };
-            excluded.extend(self.interrupted.iter().filter(is_due).cloned());
+            excluded.extend(self.interrupted(journal).cloned());
             let running = self.running.values().map(|backfill| backfill.name.clone());
             let names: BTreeSet<Arc<str>> = excluded.drain(..).chain(running).collect();
             excluded.extend(names);
@@ -257,6 +266,7 @@ impl Backfills {
             unacknowledged: None,
             requested,
             unreachable: BTreeSet::new(),
+            retired: Debts::new(),
             stage: Stage::Fetching,
             next_store: net.cx.now,
         };

@@ -162,17 +162,44 @@ impl Consumers {
         journal: &mut Journal,
         net: &mut Network,
     ) -> bool {
+        let was_attached = self.take_out(client, name, crashed);
+        if was_attached {
+            self.dispatch(name, stores, journal, net);
+        }
+        was_attached
+    }
+
+    /// Removes a consumer without passing its events on, and returns whether it was attached.
+    fn take_out(&mut self, client: ClientId, name: &str, crashed: bool) -> bool {
         let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.has(client)) else { return false };
         if consumer.clients().all(|it| it == client) {
             self.catch_up.remove(name);
         }
         if consumer.is_shared {
             consumer.remove(client, crashed);
-            self.dispatch(name, stores, journal, net);
         } else {
             self.by_name.remove(name);
         }
         true
+    }
+
+    /// Detaches clients whose connections the broker is ending. That is no failure of their events, and none of them
+    /// gets the events of another.
+    pub(super) fn dismiss(
+        &mut self,
+        clients: &[ClientId],
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let mut changed = BTreeSet::new();
+        for &client in clients {
+            let names = self.consumed.get(&client).cloned().unwrap_or_default();
+            changed.extend(names.into_iter().filter(|name| self.take_out(client, name, false)));
+        }
+        for name in changed {
+            self.dispatch(&name, stores, journal, net);
+        }
     }
 
     pub(super) fn on_client_disconnected(

@@ -111,6 +111,11 @@ impl Durables {
         self.backfills.review(&self.consumers, stores!(self), lower, net);
     }
 
+    /// Handles the return of a source whose durable stream continues after an id.
+    pub(crate) fn on_source_returned(&mut self, after: crate::EventId, journal: &mut Journal, cx: &mut Context) {
+        self.backfills.report_skipped(after, &self.consumers, journal, cx);
+    }
+
     pub(crate) fn note_rewind(
         &self,
         source: BrokerId,

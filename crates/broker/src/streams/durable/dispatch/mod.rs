@@ -95,6 +95,11 @@ impl Durables {
         self.clients.contains(&client) || self.consumers.knows(client)
     }
 
+    /// Detaches the consumers whose connections the driver is ending.
+    pub(crate) fn dismiss(&mut self, clients: &[ClientId], journal: &mut Journal, net: &mut Network) {
+        self.consumers.dismiss(clients, stores!(self), journal, net);
+    }
+
     /// Releases the subscriptions and the producer id of a client that has disconnected.
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, journal: &mut Journal, net: &mut Network) {
         self.lookups.cancel_lookups(client);
@@ -137,6 +142,10 @@ impl Durables {
     /// Whether a durable subscription or a stored session wants any events.
     pub(crate) fn has_durable_subscriptions(&self) -> bool {
         !self.subscriptions.is_empty() || !self.sets.is_empty() || self.sessions.has_filters()
+    }
+
+    pub(crate) fn has_interrupted_backfills(&self, journal: &Journal) -> bool {
+        self.backfills.interrupted(journal).next().is_some()
     }
 
     pub(crate) fn has_sets(&self) -> bool {
