@@ -1,16 +1,17 @@
 //! The oracle's rules for gaps, which hold in every scenario.
 //!
 //! 1. A gap that reports a source as unreachable needs an outage between that source and the reader.
-//! 2. Any other gap needs a log that is full or has lost entries, a clone, a retirement, or a source of reliable
-//!    events. At a leaf, an outage may also cost a plain subscription durable events. A delay becomes a loss when its
-//!    source is no longer expected, or when a plain subscriber reconnects.
+//! 2. Any other gap needs a cause within its range: an entry that a log has lost or is about to delete, a reliable
+//!    event, the end of a run with a reliable stream, or a retirement. A clone or a faulty disk explains any gap. At a
+//!    leaf, an outage may also cost a plain subscription durable events. A delay becomes a loss when its source is no
+//!    longer expected, or when a plain subscriber reconnects.
 //! 3. A gap excuses no event that follows one which was published after the gap and has arrived. The gap of an
 //!    unreachable source also ends when the network converges with a path to that source.
 
 use super::reliable::{ReliableEvent, ReliableOracle};
 use crate::World;
-use enroute_broker::{BrokerId, ClientId, Gap, Time};
-use std::collections::BTreeSet;
+use enroute_broker::{BrokerId, ClientId, Gap, Position, Time};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The least time for which a broker expects an absent source.
@@ -59,31 +60,39 @@ impl ReportedGaps {
 pub(crate) struct GapCauses {
     /// For each broker, the last convergence at which it had no subscription that could store a gap for later.
     horizons: Vec<Time>,
-    /// The brokers whose retirement was requested.
-    pub(crate) retired: BTreeSet<usize>,
-    /// The brokers whose logs have exceeded a retention limit. A gap is reported before its entries are deleted.
-    pub(crate) over_limit: BTreeSet<usize>,
+    /// The brokers whose retirement was requested, each with its incarnation at the last request.
+    pub(crate) retired: BTreeMap<usize, u64>,
+    /// The last position that retention has tried to delete at each broker. A gap is reported before its entries are
+    /// deleted.
+    pub(crate) over_limit: BTreeMap<usize, Position>,
     /// The brokers that have had the policy `refuse`, under which a full log drops best-effort events.
     pub(crate) refusing: BTreeSet<usize>,
 }
 
 impl ReliableOracle {
-    /// Whether a broker was given a reliable event by the end of a gap. Each later run has a reliable stream too, which
-    /// reports the end of that one.
+    /// Whether a gap includes a reliable event of a broker, or the end of a run that has a reliable stream. Each run
+    /// after the first such event has one.
     fn has_volatile_events(&self, host: usize, gap: Gap) -> bool {
+        let includes_end = gap.after.incarnation < gap.until.incarnation || gap.until.sequence == u64::MAX;
         let mut volatile = self.publications.values().filter(|it| it.host == host && !it.is_durable);
-        volatile.any(|it| it.id.is_none_or(|id| id.incarnation <= gap.until.incarnation))
+        volatile
+            .any(|it| it.is_in(&gap) || it.id.is_none_or(|id| includes_end && id.incarnation <= gap.until.incarnation))
     }
 }
 
 impl World {
     /// Notes a convergence, after which earlier outages explain only the gaps that are stored.
     pub(crate) fn advance_gap_horizons(&mut self) {
+        self.oracle.absences.note_convergence(self.now);
         let homes: BTreeSet<usize> = self.oracle.durable.subscriptions().map(|((home, _), ..)| *home).collect();
         let horizons = &mut self.oracle.gap_causes.horizons;
         horizons.resize(self.hosts.len(), Time(0));
         for (host, horizon) in horizons.iter_mut().enumerate() {
-            if !homes.contains(&host) && !self.filter_sets.is_used() && !self.readers.has_stored(host) {
+            if !homes.contains(&host)
+                && !self.filter_sets.is_used()
+                && !self.readers.has_stored(host)
+                && !self.workers.is_used()
+            {
                 *horizon = self.now;
             }
         }
@@ -106,7 +115,8 @@ impl World {
     fn has_cause(&self, host: usize, client: ClientId, source: usize, gap: Gap) -> bool {
         let causes = &self.oracle.gap_causes;
         let is_faulty = |host: usize| self.hosts[host].disk.has_had_fault || self.hosts[host].has_clone;
-        if is_faulty(source) || is_faulty(host) || causes.retired.contains(&source) {
+        let precedes_retirement = causes.retired.get(&source).is_some_and(|run| gap.after.incarnation <= *run);
+        if is_faulty(source) || is_faulty(host) || precedes_retirement {
             return true;
         }
         let since = causes.horizons.get(host).copied().unwrap_or_default();
@@ -130,10 +140,10 @@ impl World {
             Some(client) => !self.clients[client].subscriptions.is_empty(),
             None => self.readers.is_plain(client),
         };
-        self.hosts[source].disk.losses.entries().next().is_some()
+        self.hosts[source].disk.losses.after(gap.after.into()).next().is_some_and(|at| at <= gap.until.into())
             || (0..self.hosts.len()).any(|hub| self.log(hub).has_lost_archive_of(gap.until.origin))
             || self.oracle.reliable.has_volatile_events(source, gap)
-            || causes.over_limit.contains(&source)
+            || causes.over_limit.get(&source).is_some_and(|upto| Position::from(gap.after) < *upto)
             || causes.refusing.contains(&host)
             || is_plain && was_offline()
             || self.upstream_of(host).iter().any(|&hub| self.log(hub).has_damage_within_archive_of(gap.until.origin))

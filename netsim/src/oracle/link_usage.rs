@@ -14,6 +14,10 @@ use std::time::Duration;
 const MAX_OVERHEAD: f64 = 1.2;
 /// The bytes that each connection may use to synchronise link states, subscriptions and positions.
 const BYTES_PER_CONNECTION: u64 = 3_000;
+/// The smallest send window is probed after this many bytes.
+const PROBE_SPACING: u64 = 2 << 10;
+/// The bytes that may accompany a probe: the probe, its echo, an acknowledgement and a response without events.
+const BYTES_PER_PROBE: u64 = 4 * 64;
 /// The events that each cut may cause to be sent again in each direction. The smallest send window holds this many.
 const EVENTS_PER_CUT: u64 = 2;
 /// That window holds this many bytes of smaller events. They have crossed the links before the one that is cut.
@@ -115,7 +119,8 @@ impl World {
             needed_time = needed_time.max(transfer_time);
             let (needed, sent) = (directions[0] + directions[1], usage.bytes.get(&link).copied().unwrap_or(0));
             let used_directions = directions.iter().filter(|bytes| **bytes > 0).count() as u64;
-            let allowance = connections * BYTES_PER_CONNECTION + used_directions * repeated;
+            let signals = needed / PROBE_SPACING * BYTES_PER_PROBE;
+            let allowance = connections * BYTES_PER_CONNECTION + used_directions * repeated + signals;
             if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + allowance {
                 let name = self.link_name(link);
                 self.complain(format!("too many bytes crossed a slow link: {sent} on {name}, which needed {needed}"));

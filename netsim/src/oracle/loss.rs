@@ -3,8 +3,8 @@
 //! An acknowledged durable event must reach each subscriber whose subscription was active before it was published. The
 //! oracle accepts its absence only if a log really lost it, through retention, damage or a restore, and the subscriber
 //! was notified of a gap that covers it. A gap never excuses an event that the logs have always had,
-//! unless a clone of its source has run at the same time, or the source was retired during a backfill. Under the
-//! retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
+//! unless a clone of its source has run at the same time, or the source was retired before a backfill had read it.
+//! Under the retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
 //! # What no surviving process can know
 //!
@@ -24,7 +24,6 @@
 //!    replay by time. No wall clock excuses anything for a durable subscription.
 //! 6. A leaf's core broker was cut off from a source before it had heard of the stream, and the leaf left it more than
 //!    15 s after the event. Neither knows of that source, and the source does not know the leaf's plain subscriptions.
-//! 7. A subscription has started in the past while a source was retired. No broker expected that source to return.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last

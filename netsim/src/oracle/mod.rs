@@ -176,7 +176,7 @@ pub(crate) struct Oracle {
     pub(crate) calm: bool,
     /// The index of each broker id, as of the last convergence.
     indices: BTreeMap<BrokerId, usize>,
-    pub(crate) sleeper: Option<crate::world::absence::Sleeper>,
+    pub(crate) absences: crate::world::absence::Absences,
     /// The crashed brokers, with the time of the crash.
     pub(crate) down: BTreeMap<BrokerId, Time>,
     pub(crate) failovers: BTreeMap<usize, fencing::CalmFailover>,

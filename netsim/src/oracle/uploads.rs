@@ -159,7 +159,7 @@ impl World {
 
     /// Describes the first event among a leaf's entries that is not uploaded.
     fn missing_upload(&self, leaf: usize, entries: &[LogEntry]) -> Option<String> {
-        if self.oracle.gap_causes.retired.contains(&leaf) {
+        if self.oracle.gap_causes.retired.contains_key(&leaf) {
             return None;
         }
         let is_promised = |event: &ReliableEvent| {
@@ -208,7 +208,7 @@ impl World {
         self.log(proxy).records_of_home(self.hosts[home].id).any(is_in_force)
             && has_had_setting(&uploads.refuses_since, event.host, event)
             && !uploads.is_damaged_since(proxy, event)
-            && !self.oracle.gap_causes.retired.contains(&home)
+            && !self.oracle.gap_causes.retired.contains_key(&home)
     }
 
     /// Describes a proxy's archive, if all proxies have one that covers an event and none has committed it.

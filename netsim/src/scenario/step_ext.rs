@@ -15,7 +15,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 40] = [
+pub(crate) const NAMES: [&str; 41] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -51,6 +51,7 @@ pub(crate) const NAMES: [&str; 40] = [
     "start-reader",
     "reconnect-reader",
     "rewind-reader",
+    "start-workers",
     "check-readers",
     "choose-links",
     "crash-gateways",
@@ -439,6 +440,17 @@ pub enum StepExt {
         /// The reader.
         reader: String,
     },
+    /// Starts five workers that share a durable subscription, with three attempts and an acknowledgement timeout of two
+    /// seconds. Some of their jobs fail or time out. `check-readers` checks them.
+    #[non_exhaustive]
+    StartWorkers {
+        /// The broker.
+        broker: String,
+        /// A new name for the subscription.
+        name: String,
+        /// The filter.
+        filter: String,
+    },
     /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
     #[non_exhaustive]
     CheckReaders {},
@@ -555,6 +567,7 @@ impl StepExt {
             | StepExt::Configure { broker, .. }
             | StepExt::ExpectTombstones { broker, .. }
             | StepExt::StartReader { broker, .. }
+            | StepExt::StartWorkers { broker, .. }
             | StepExt::ReconnectReader { broker: Some(broker), .. }
             | StepExt::EditSet { broker, .. }
             | StepExt::SetArchive { broker, .. }

@@ -1,30 +1,83 @@
 //! Clean stops, sleep and retirement, and the oracle's rule for them.
 //!
-//! A broker that falls asleep in a converged network has been read up to its goodbye by all brokers that it can reach.
-//! Their clients get no gap for that incarnation while it sleeps, when it is retired, or when it wakes. This does not
-//! hold at a leaf whose own path ends with the sleeper.
+//! A broker that stops in a converged network is read up to its goodbye by all brokers that it can reach. Their clients
+//! get no gap for that incarnation while it sleeps, when it is retired, or when it wakes. That includes the events that
+//! are in flight at the stop, unless another fault follows before the network has converged again.
+//!
+//! The rule does not hold at a leaf whose own path ends with the sleeper. Nor does it hold for a broker that may still
+//! be catching up, because the sleeper's reliable stream has begun since the convergence.
 
 use crate::World;
 use crate::world::Host;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
-use enroute_broker::{BrokerId, CommandExt, Gap, InputExt};
+use enroute_broker::{BrokerId, CommandExt, Gap, Input, InputExt, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A broker that has stopped in a converged network.
 #[derive(Debug)]
-pub(crate) struct Sleeper {
+struct Sleeper {
+    host: usize,
     id: BrokerId,
     incarnation: u64,
-    /// The brokers that have read up to its goodbye.
+    /// The brokers that read up to its goodbye.
     readers: BTreeSet<usize>,
+    /// Whether it is still closing its links.
+    is_stopping: bool,
+    /// Whether the rule holds despite other faults, because nothing was in flight at the start of a `sleep` step.
+    outlasts_faults: bool,
+}
+
+/// The oracle's record of clean stops.
+#[derive(Debug, Default)]
+pub(crate) struct Absences {
+    /// The time of the last convergence.
+    converged_at: Time,
+    sleeper: Option<Sleeper>,
+    /// The runs that have been read up to their goodbye, as the source, its incarnation and the reader.
+    read_runs: BTreeSet<(usize, u64, usize)>,
+}
+
+impl Absences {
+    /// Notes a crash or a broken link, which may cost events in flight, or a later run of the sleeper.
+    pub(crate) fn note_fault(&mut self) {
+        self.sleeper.take_if(|it| !it.outlasts_faults);
+    }
+
+    /// Notes that a broker has closed a link between two brokers.
+    pub(crate) fn note_closed_link(&mut self, ends: [usize; 2]) {
+        if !self.sleeper.as_ref().is_some_and(|it| it.is_stopping && ends.contains(&it.host)) {
+            self.note_fault();
+        }
+    }
+
+    pub(crate) fn note_convergence(&mut self, now: Time) {
+        self.converged_at = now;
+        if let Some(Sleeper { host, incarnation, readers, .. }) = &self.sleeper {
+            self.read_runs.extend(readers.iter().map(|reader| (*host, *incarnation, *reader)));
+        }
+    }
+
+    /// Whether a broker has read a run of another one up to its goodbye.
+    pub(crate) fn has_read_run(&self, reader: usize, source: usize, incarnation: u64) -> bool {
+        self.read_runs.contains(&(source, incarnation, reader))
+    }
 }
 
 impl World {
-    /// Stops a broker cleanly. Its last messages have time to arrive before its links end.
+    /// Stops a broker cleanly. As in the node, each link closes behind its own backlog.
     pub(crate) fn stop(&mut self, host: usize) {
+        self.stop_as(host, self.as_sleeper(host));
+    }
+
+    fn stop_as(&mut self, host: usize, sleeper: Option<Sleeper>) {
         self.wake_machine(host);
+        if sleeper.is_some() {
+            self.oracle.absences.sleeper = sleeper;
+        } else {
+            self.oracle.absences.note_fault();
+        }
         self.oracle.disturb();
         self.leave_network(host);
         self.feed_ext(host, InputExt::Stopping);
@@ -32,12 +85,42 @@ impl World {
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
         self.oracle.replays.sleepers.insert(host);
         self.hosts[host].disk.flush(self.now);
+        let sleeper = self.oracle.absences.sleeper.take();
         self.lose_memory(host, "stop");
+        self.oracle.absences.sleeper = sleeper;
         self.disconnect_clients(host);
         self.stop_gateway(host);
         self.hosts[host].is_stopping = true;
+        for (number, side) in self.net.ends_of(host) {
+            if self.net.connections[&number].ends[side].state == EndState::Up {
+                self.close_end(number, side, false);
+            }
+        }
         self.run_for(self.net.propagation_time());
         self.finish_stop(host);
+    }
+
+    /// The rule for a broker that stops now, if it applies.
+    fn as_sleeper(&self, host: usize) -> Option<Sleeper> {
+        let incarnation = self.hosts[host].core.as_ref().filter(|_| self.oracle.calm)?.incarnation();
+        let publications = self.oracle.reliable.publications.values();
+        let mut volatile = publications.filter(|it| it.host == host && !it.is_durable);
+        let first = volatile.find(|it| it.id.is_none_or(|id| id.incarnation == incarnation));
+        if first.is_some_and(|it| it.time >= self.oracle.absences.converged_at) {
+            return None;
+        }
+        let parts = self.net.graph_with_leaves().parts();
+        let below = self.net.leaves_below(host);
+        let readers =
+            (0..self.hosts.len()).filter(|it| parts[*it] == parts[host] && *it != host && !below.contains(it));
+        Some(Sleeper {
+            host,
+            id: self.hosts[host].id,
+            incarnation,
+            readers: readers.collect(),
+            is_stopping: true,
+            outlasts_faults: false,
+        })
     }
 
     /// Runs the first phase of a stop, as the node does if other brokers may rely on it.
@@ -51,8 +134,11 @@ impl World {
         ends.retain(|(number, side)| is_uplink(number) && *side == 1);
         self.hosts[host].is_leaving = true;
         self.stop_gateway(host);
-        self.dismiss_clients(host);
-        self.dismiss_readers(host);
+        let clients = [self.dismiss_clients(host), self.dismiss_readers(host), self.workers.disconnect(host)].concat();
+        self.feed_ext(host, InputExt::Dismissed(clients.clone()));
+        for client in clients {
+            self.feed(host, Input::ClientDisconnected { client });
+        }
         self.feed_ext(host, InputExt::Leaving);
         for (number, side) in ends {
             if self.net.connections.get(&number).is_some_and(|it| it.ends[side].state == EndState::Up) {
@@ -71,19 +157,17 @@ impl World {
         if std::mem::take(&mut self.hosts[host].is_stopping) {
             self.oracle.crashed(host, self.hosts[host].id, &BTreeSet::new(), self.now);
             self.lose_links(host);
+            self.oracle.absences.sleeper.iter_mut().for_each(|it| it.is_stopping = false);
         }
     }
 
     /// Stops a broker, lets a client retire it if one is given, and starts it again after a while.
     pub(crate) fn sleep(&mut self, host: usize, span: Duration, retired_by: Option<usize>) {
-        let Some(incarnation) = self.hosts[host].core.as_ref().map(|core| core.incarnation()) else { return };
-        if self.oracle.calm && self.is_judged() {
-            let (parts, below) = (self.net.graph_with_leaves().parts(), self.net.leaves_below(host));
-            let readers =
-                (0..self.hosts.len()).filter(|it| parts[*it] == parts[host] && *it != host && !below.contains(it));
-            self.oracle.sleeper = Some(Sleeper { id: self.hosts[host].id, incarnation, readers: readers.collect() });
+        if self.hosts[host].core.is_none() {
+            return;
         }
-        self.stop(host);
+        let sleeper = self.as_sleeper(host).map(|it| Sleeper { outlasts_faults: self.is_judged(), ..it });
+        self.stop_as(host, sleeper);
         self.run_for(span / 2);
         if let Some(client) = retired_by {
             self.retire(client, host);
@@ -91,7 +175,7 @@ impl World {
         self.run_for(span / 2);
         self.start(host);
         self.run_for(self.settings.config.grace);
-        self.oracle.sleeper = None;
+        self.oracle.absences.sleeper = None;
     }
 
     /// Lets a client ask its broker to retire another one, which replays then need not report.
@@ -99,14 +183,14 @@ impl World {
         self.oracle.disturb();
         self.oracle.replays.retire(host);
         self.oracle.durable.retire(host, self.oracle.history.moment());
-        self.oracle.gap_causes.retired.insert(host);
+        self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
         let broker = self.hosts[host].id.to_string().into();
         self.ask_ext(client, PendingRequest::Retirement, CommandExt::RetireBroker { broker });
     }
 
     /// Checks that a gap at a broker is not about the sleeper.
     pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, gap: Gap) {
-        let Some(Sleeper { id, incarnation, readers }) = &self.oracle.sleeper else { return };
+        let Some(Sleeper { id, incarnation, readers, .. }) = &self.oracle.absences.sleeper else { return };
         // Retention can delete the events that it acknowledges after waking, before it has reconnected.
         let has_later_loss = || {
             self.oracle.reliable.acknowledged().any(|(_, event)| {
@@ -120,7 +204,7 @@ impl World {
         {
             let reader = &self.hosts[host].name;
             self.complain(format!(
-                "broker {reader} reports a gap after {}, although it has read up to the goodbye",
+                "broker {reader} reports a gap after {}, although the source stopped cleanly",
                 gap.after
             ));
         }

@@ -74,6 +74,7 @@ impl World {
         }
         if let Output::Gap { client, gap } = output {
             self.check_gap_has_cause(host, client, gap);
+            self.check_gap_against_sleeper(host, gap);
         }
         self.time_consumption(host, &output);
         match output {
@@ -87,6 +88,15 @@ impl World {
                 if self.readers.owns(client) =>
             {
                 self.later(Duration::ZERO, Box::new(move |world| world.on_reader_output(client, output)));
+            }
+            Output::ReplyExt { client, .. }
+            | Output::Reply { client, .. }
+            | Output::DeliverDurably { client, .. }
+            | Output::Gap { client, .. }
+            | Output::CaughtUp { client, .. }
+                if self.workers.owns(client) =>
+            {
+                self.later(Duration::ZERO, Box::new(move |world| world.on_worker_output(client, output)));
             }
             Output::ReplyExt { reply: enroute_broker::ReplyExt::SourceComplete(_), .. } => {}
             Output::ReplyExt { client, .. } | Output::Reply { client, .. } | Output::DeliverDurably { client, .. }
@@ -148,7 +158,6 @@ impl World {
             }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
-                self.check_gap_against_sleeper(host, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
                 if self.hosts.iter().any(|it| it.id == gap.until.origin && it.was_restored) {
                     self.oracle.durable.allow_repeats(client.0, gap, &self.oracle.reliable);

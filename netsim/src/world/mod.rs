@@ -23,6 +23,7 @@ pub(crate) mod storage;
 mod suspend;
 mod tombstones;
 mod warm_start;
+pub(crate) mod workers;
 
 use crate::experiment::compare::workload::Workload;
 use crate::oracle::Oracle;
@@ -169,6 +170,7 @@ pub struct World {
     pub(crate) mqtt: Mqtt,
     pub(crate) filter_sets: FilterSets,
     pub(crate) readers: Readers,
+    pub(crate) workers: workers::Workers,
     pub(crate) oracle: Oracle,
     pub(crate) metrics: Metrics,
     /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
@@ -265,6 +267,7 @@ impl World {
             mqtt: Mqtt::default(),
             filter_sets: FilterSets::default(),
             readers: Readers::default(),
+            workers: workers::Workers::default(),
             oracle: Oracle::new(settings.bounds.clone()),
             shared: None,
             bypass: None,

@@ -86,14 +86,30 @@ fn the_schedules_of_past_faults_pass() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// The number of gaps that the clients of a schedule get.
+fn count_gaps(name: &str) -> Option<u64> {
+    let scenario = read_scenario("tests/schedules", name);
+    let seed = scenario.seed;
+    let report = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
+    serde_json::json!(report)["exercised"]["gaps_checked"].as_u64()
+}
+
+/// The oracle accepts the gap of a missed reliable event for any subscription.
+#[test]
+fn the_stop_of_a_hub_is_no_gap_for_a_durable_subscription_that_has_all_its_events() {
+    let names = ["hub-stops-below-durable-subscriptions.toml", "hub-stops-below-many-durable-subscriptions.toml"];
+    assert_eq!(names.map(count_gaps), [Some(2); 2]);
+}
+
+/// The oracle demands no gap for the reliable events of a durable subscription. Each of three consumers gets this one.
+#[test]
+fn a_gap_that_is_being_checked_survives_a_restart() {
+    assert_eq!(count_gaps("source-leaves-during-a-clearance.toml"), Some(3));
+}
+
 /// The oracle accepts any gap of a plain subscriber whose leaf has had an outage.
 #[test]
 fn an_event_from_before_a_subscription_is_no_gap() {
-    let gaps = |name| {
-        let scenario = read_scenario("tests/schedules", name);
-        let seed = scenario.seed;
-        let report = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
-        serde_json::json!(report)["exercised"]["gaps_checked"].as_u64()
-    };
-    assert_eq!(["audit-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"].map(gaps), [None, Some(1)]);
+    let names = ["audit-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"];
+    assert_eq!(names.map(count_gaps), [None, Some(1)]);
 }

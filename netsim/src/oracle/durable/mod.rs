@@ -66,10 +66,6 @@ struct Subscription {
     repeatable: BTreeSet<usize>,
     /// If it starts with the oldest event: the moment of its creation or of that seek.
     backfill: Option<u64>,
-    /// The brokers that were retired then, each with the moment up to which all others had read it.
-    retired: BTreeMap<usize, u64>,
-    /// The brokers that have been retired since, each with the moment of its retirement.
-    retired_later: BTreeMap<usize, u64>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
     /// Whether it has been confirmed with any filter.
@@ -114,10 +110,8 @@ pub(crate) struct DurableOracle {
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
-    /// The retired brokers that have not rejoined a converged network, each with its entry in `joined`.
+    /// The brokers that have been retired, each with the moment of the last request.
     retired: BTreeMap<usize, u64>,
-    /// The last convergence at which each broker had a path to all others.
-    joined: BTreeMap<usize, u64>,
 }
 
 impl DurableOracle {
@@ -258,17 +252,12 @@ impl DurableOracle {
         if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_unchanged) {
             subscription.answered.get_or_insert(moment);
             subscription.backfill = Some(moment);
-            subscription.retired.clone_from(&self.retired);
         }
     }
 
-    /// Notes the request to retire a broker, for whose history no backfill waits any longer. Any subscription may have
-    /// one, because a crash can hide its confirmation.
+    /// Notes the request to retire a broker, for whose history no backfill waits any longer.
     pub(crate) fn retire(&mut self, host: usize, moment: u64) {
-        self.retired.extend(self.joined.get_key_value(&host));
-        for subscription in self.subscriptions.values_mut() {
-            subscription.retired_later.insert(host, moment);
-        }
+        self.retired.insert(host, moment);
     }
 
     /// Releases a subscription from all events that have been published so far.
@@ -479,10 +468,6 @@ impl DurableOracle {
         min_cutoff_age: Duration,
         history: &mut History,
     ) {
-        for source in (0..logs.len()).filter(|source| (0..logs.len()).all(|host| joins(*source, host))) {
-            self.retired.remove(&source);
-            self.joined.insert(source, history.moment());
-        }
         let (at, moment) = self.recent;
         if now.since(at) > min_cutoff_age {
             (self.recent, self.long_ago) = ((now, history.moment()), moment);
@@ -503,7 +488,7 @@ impl DurableOracle {
                 if subscription.has_done(number) {
                     continue;
                 }
-                let excuse = subscription.excuse(promised, *host, logs, reliable);
+                let excuse = subscription.excuse(promised, *host, logs, reliable, &self.retired);
                 let is_new = u64::from(excuse.is_some() && subscription.judged.insert(number));
                 let verdict = history.verdict_mut(client);
                 if excuse == Some(Excuse::Undetectable) {
@@ -545,8 +530,6 @@ impl Subscription {
             gaps: Vec::new(),
             repeatable: BTreeSet::new(),
             backfill: None,
-            retired: BTreeMap::new(),
-            retired_later: BTreeMap::new(),
             is_adopted: false,
             is_placed: false,
             is_on_leaf,
@@ -627,6 +610,7 @@ impl Subscription {
         home: usize,
         logs: &[Log<'_>],
         reliable: &ReliableOracle,
+        retired: &BTreeMap<usize, u64>,
     ) -> Option<Excuse> {
         let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained.
@@ -648,13 +632,9 @@ impl Subscription {
         let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
         let is_reported =
             logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
-        let is_given_up = self.retired_later.get(&event.host).is_some_and(|moment| event.is_older(*moment))
+        let is_given_up = retired.get(&event.host).is_some_and(|moment| event.is_older(*moment))
             && self.gaps.iter().any(|gap| !gap.is_unreachable() && event.is_in(gap));
         let at_home = (is_reported || is_given_up).then_some(Excuse::Reported);
-        // A backfill does not wait for a source that was retired before it began.
-        let is_unexpected = self.retired.get(&event.host).is_some_and(|moment| event.is_older(*moment));
-        at_home
-            .or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
-            .or(is_unexpected.then_some(Excuse::Undetectable))
+        at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
     }
 }

@@ -43,7 +43,6 @@ impl DurableOracle {
             earlier_filters: old.earlier_filters,
             shared: old.shared.map(|shared| shared.after_seek()),
             backfill: old.backfill,
-            retired: self.retired.clone(),
             is_placed: true,
             is_adopted: old.is_adopted,
             moved: moment,

@@ -281,15 +281,11 @@ impl World {
         self.clients.open.retain(|_, answer| answer.replier_after_disconnect() != Some(host));
     }
 
-    /// Disconnects the clients of a broker that is leaving. They connect again when it starts.
-    pub(crate) fn dismiss_clients(&mut self, host: usize) {
-        for client in 0..self.clients.len() {
-            if self.clients[client].host == host
-                && let Some(client) = self.end_session(client)
-            {
-                self.feed(host, Input::ClientDisconnected { client });
-            }
-        }
+    /// Ends the connections of the clients of a broker that is leaving, and returns them. The clients connect again
+    /// when it starts.
+    pub(crate) fn dismiss_clients(&mut self, host: usize) -> Vec<ClientId> {
+        let local = Vec::from_iter((0..self.clients.len()).filter(|client| self.clients[*client].host == host));
+        local.into_iter().filter_map(|client| self.end_session(client)).collect()
     }
 
     fn end_session(&mut self, client: usize) -> Option<ClientId> {
@@ -432,7 +428,8 @@ impl World {
         self.oracle.history.tick();
         // The oracle does not predict the paths to sessions, filter sets, readers and maps of retained messages.
         let is_message = self.mqtt.is_used() && event.get("topic").is_some();
-        let is_predicted = !is_message && !self.filter_sets.is_used() && !self.readers.is_used();
+        let is_predicted =
+            !is_message && !self.filter_sets.is_used() && !self.readers.is_used() && !self.workers.is_used();
         let calm = self.oracle.calm && self.net.reaches_core(host) && is_predicted;
         let (number, event) = match purpose {
             Purpose::Event(Mode::Reliable) => self.oracle.publish_reliably(client, host, false, self.now, event),

@@ -48,6 +48,7 @@ impl World {
         self.resume_gateway(host);
         self.resume_set(host);
         self.resume_readers(host);
+        self.connect_workers(host);
     }
 
     /// The time since 1970 on a broker's machine.
@@ -58,6 +59,7 @@ impl World {
     /// Creates a broker from its machine's stored state.
     pub(crate) fn create(&mut self, host: usize) {
         self.finish_stop(host);
+        self.workers.disconnect(host);
         self.trace(host, &"starts");
         let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.invalidate_links();
@@ -249,6 +251,7 @@ impl World {
             true => self.send_leaf_restriction(hosts, Connection::link(number, side)),
         }
         self.schedule(self.now + self.net.propagation_time(), SimEvent::LinkTrusted);
+        self.note_linked_delays();
         self.on_probe(number, side);
     }
 
@@ -281,6 +284,7 @@ impl World {
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         connection.ends[side].state = EndState::Closed;
         let edge = connection.edge;
+        self.oracle.absences.note_closed_link(self.net.edges[edge].hosts);
         let delay = Duration::from_micros(self.net.edges[edge].delay);
         if connection.broken.is_none() {
             let end = connection.ends[side].last_arrival().max(connection.ends[1 - side].up_at).max(self.now + delay);
@@ -435,6 +439,8 @@ impl World {
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
+        self.workers.disconnect(host);
+        self.oracle.absences.note_fault();
         self.oracle.crashed(host, self.hosts[host].id, &waiting, self.now);
         self.oracle.durable.crash(host, self.net.is_leaf(host));
     }
@@ -488,6 +494,7 @@ impl World {
         let numbers: Vec<u64> = self.net.connections.iter().filter_map(whole).collect();
         self.invalidate_links();
         for number in numbers {
+            self.oracle.absences.note_fault();
             for side in 0..2 {
                 let at = noticed.map_or_else(|| self.after(self.settings.link.detection_us), |at| at[side]);
                 self.schedule(at, SimEvent::Down { connection: number, side });

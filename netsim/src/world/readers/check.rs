@@ -34,12 +34,13 @@ impl World {
             let (name, checked) = (self.hosts[host].name.clone(), self.check_health(host));
             self.report(format_args!("broker {name}"), checked);
         }
+        self.check_workers();
         self.check_next_consumers();
     }
 
     /// Whether a broker is retired and down.
     pub(crate) fn is_gone(&self, host: usize) -> bool {
-        self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains(&host)
+        self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains_key(&host)
     }
 
     /// Checks rule 8, by giving each durable subscription a new consumer.
@@ -59,6 +60,20 @@ impl World {
         }
     }
 
+    /// Notes the delays whose sources a new link has joined with their readers.
+    pub(crate) fn note_linked_delays(&mut self) {
+        if self.readers.by_name.values().all(|it| it.delays.is_empty()) {
+            return;
+        }
+        let parts = self.net.graph_with_leaves().parts();
+        for Reader { host, delays, .. } in self.readers.by_name.values_mut() {
+            let joined = self.hosts.iter().zip(&parts).filter(|(_, part)| **part == parts[*host]);
+            for (source, _) in joined {
+                delays.entry(source.id).and_modify(|delay| _ = delay.first_linked_at.get_or_insert(self.now));
+            }
+        }
+    }
+
     /// Checks rule 7. The delay has held up the events from before the connection that has ended it.
     pub(super) fn check_completion(&mut self, client: ClientId, source: BrokerId) {
         let Some(name) = self.readers.on(client).map(|it| it.plan.name.clone()) else { return };
@@ -67,7 +82,11 @@ impl World {
         else {
             return;
         };
-        let connected = self.net.paths.connected_since(source, reader.host, delay.reported_at).unwrap_or(self.now);
+        let mut connected = self.net.paths.connected_since(source, reader.host, delay.reported_at).unwrap_or(self.now);
+        // The notice for a leaf can wait behind a backlog, and may stem from a connection that was too short to be trusted.
+        if let Some(linked) = delay.first_linked_at.filter(|_| self.net.is_leaf(reader.host)) {
+            connected = connected.min(linked + self.net.propagation_time());
+        }
         let margin = self.net.propagation_time() + RECEIPT_TIME;
         // A source that has said goodbye is complete until the core meets its next run.
         let follows_goodbye = |id: EventId| {
@@ -112,22 +131,34 @@ impl World {
         plan.kind == ReaderKind::Plain && self.net.is_leaf(*host) && self.oracle.reliable.publications.iter().any(lacks)
     }
 
-    /// Whether a broker has reason to think that it has lost reliable events: their run has ended, or it was cut off while
-    /// their source still had them.
+    /// Whether a broker has reason to think that it has lost reliable events: it may have missed the end of their run or
+    /// of a later one, or it was cut off while their source still had them.
     fn may_have_lost_volatile_events(&self, host: usize) -> bool {
         let may_be_lost = |it: &ReliableEvent| {
-            let incarnation = self.hosts[it.host].core.as_ref().map(|core| core.incarnation());
-            it.id.map(|id| id.incarnation) != incarnation
+            it.id.is_none_or(|id| self.may_have_missed_end(host, it.host, id.incarnation))
                 || !self.net.paths.joined(it.host, host, it.time, it.time + self.settings.config.stream_age)
         };
         self.oracle.reliable.publications.values().any(|it| !it.is_durable && may_be_lost(it))
+    }
+
+    /// Whether a source has ended a run, from an incarnation on, that a broker may not have read up to a goodbye.
+    fn may_have_missed_end(&self, host: usize, source: usize, from: u64) -> bool {
+        let current = self.hosts[source].core.as_ref().map(|core| core.incarnation());
+        let mut ended = self.hosts[source].used_incarnations.range(from..).filter(|run| Some(**run) != current);
+        ended.any(|run| !self.oracle.absences.has_read_run(host, source, *run))
+    }
+
+    /// Whether a source is gone, and a broker may not have read it up to a goodbye.
+    fn may_have_lost_to_retirement(&self, host: usize) -> bool {
+        let is_unread = |source: usize| self.may_have_missed_end(host, source, self.hosts[source].incarnation);
+        (0..self.hosts.len()).any(|source| self.is_gone(source) && is_unread(source))
     }
 
     /// Checks rules 3 and 6 for the figures from which a broker's health is derived.
     fn check_health(&mut self, host: usize) -> Checked {
         let has_lost = |client: usize| self.clients[client].host == host && self.verdict(client).lost() > 0;
         let may_have_lost = self.may_have_lost_volatile_events(host)
-            || (0..self.hosts.len()).any(|host| self.is_gone(host))
+            || self.may_have_lost_to_retirement(host)
             || (0..self.clients.len()).any(has_lost)
             || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
         let may_be_delayed = self.may_have_legacy_path(host);
@@ -211,8 +242,7 @@ impl World {
         let info = listed.find(|it| *it.name == *plan.subscription()).ok_or("does not exist")?;
         require(!info.is_backfilling && !info.is_catching_up, "never caught up")?;
         require(info.delayed_sources == 0 || self.may_have_legacy_path(*host), "stays delayed")?;
-        let may_have_lost =
-            self.may_have_lost_volatile_events(*host) || (0..self.hosts.len()).any(|it| self.is_gone(it));
+        let may_have_lost = self.may_have_lost_volatile_events(*host) || self.may_have_lost_to_retirement(*host);
         require(plan.kind != ReaderKind::Table || info.gaps == 0 || may_have_lost, "stays incomplete")?;
         require(info.waiting == 0, "keeps a backlog")
     }

@@ -115,12 +115,9 @@ impl World {
         }
     }
 
-    /// Disconnects the readers of a broker that is leaving.
-    pub(crate) fn dismiss_readers(&mut self, host: usize) {
-        let local = self.readers.by_name.values().filter(|it| it.host == host);
-        for name in Vec::from_iter(local.map(|it| it.plan.name.clone())) {
-            self.disconnect_reader(&name);
-        }
+    /// Ends the connections of the readers of a broker that is leaving, and returns them.
+    pub(crate) fn dismiss_readers(&mut self, host: usize) -> Vec<ClientId> {
+        self.readers.by_name.values_mut().filter(|it| it.host == host).filter_map(Reader::disconnect).collect()
     }
 
     fn disconnect_reader(&mut self, name: &str) -> Option<&mut Reader> {

@@ -39,6 +39,8 @@ pub(super) struct Reader {
 pub(super) struct Delay {
     after: EventId,
     pub(super) reported_at: Time,
+    /// The first time since then at which a new link had joined the two brokers.
+    pub(super) first_linked_at: Option<Time>,
     /// Whether the reader's subscription has ended since, without the delayed events.
     pub(super) is_orphaned: bool,
 }
@@ -254,7 +256,8 @@ impl Reader {
 impl Reader {
     pub(super) fn on_gap(&mut self, gap: Gap, now: Time, moment: u64) {
         if gap.is_unreachable() {
-            self.delays.insert(gap.after.origin, Delay { after: gap.after, reported_at: now, is_orphaned: false });
+            let delay = Delay { after: gap.after, reported_at: now, first_linked_at: None, is_orphaned: false };
+            self.delays.insert(gap.after.origin, delay);
         } else if gap.is_dismissed() {
             self.delays.remove(&gap.after.origin);
         }

@@ -124,7 +124,7 @@ impl World {
         let oldest = disk.log.closed().next().map(|last| last.at);
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
-            self.oracle.gap_causes.over_limit.insert(host);
+            self.oracle.gap_causes.over_limit.insert(host, upto);
             if !self.refuses_when_full(host) {
                 self.oracle.uploads.note_evictable(host, upto);
             }

@@ -25,7 +25,7 @@ pub(super) struct LongOutage {
     /// The number of the action that it precedes.
     action: usize,
     /// Whether the broker stays cut off until it crashes for good and is retired.
-    is_final: bool,
+    pub(super) is_final: bool,
 }
 
 impl LongOutage {

@@ -2,6 +2,7 @@
 //! drawn independently, and the publishers pause only in a [long outage](long_outage). No log loses anything that a
 //! reader needs, even if it is [small](uploads), so no oracle has an excuse.
 
+mod additions;
 mod long_outage;
 mod uploads;
 
@@ -11,6 +12,7 @@ use crate::{
     ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Step, StepExt, Times, Topology,
     pick, seeded,
 };
+use additions::Additions;
 use enroute_broker::Mode;
 use long_outage::LongOutage;
 use rand::RngExt;
@@ -106,6 +108,13 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let clients: Vec<_> = brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
     let uploads = Uploads::draw(seed, &topology.names, &leaf_plans, &clients, &mut features);
     let has_small_logs = uploads.is_some();
+    let has_final_outage = long_outage.as_ref().is_some_and(|it| it.is_final);
+    let additions = Additions {
+        random: seeded(seed, "additions to ordinary faults"),
+        core: topology.names.clone(),
+        brokers: brokers.clone(),
+        features: features.clone(),
+    };
     let draft = Draft {
         // A full log is reviewed every second, which would make an outage of days too expensive.
         long_outage: long_outage.filter(|it| !has_small_logs || !it.lasts_days()),
@@ -123,6 +132,7 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let (signed, mut steps) = (draft.has(Feature::WrongClocks), draft.steps());
     if !has_small_logs {
         widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
+        additions.apply(&mut steps, has_final_outage);
     }
     Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
 }

@@ -1,0 +1,226 @@
+//! Pools of workers that share a durable subscription, with an acknowledgement timeout and a limit on attempts.
+//!
+//! Most jobs succeed. Some are rejected at every attempt, and some outlast the timeout once. Each acknowledged event
+//! must be finished by a worker, or become a dead letter after failures that the workers have caused. A stop of the
+//! broker is not such a failure.
+
+use crate::World;
+use crate::oracle::history::number_of;
+use crate::oracle::require;
+use enroute_broker::output::Output;
+use enroute_broker::{
+    Attachment, ClientId, Command, CommandExt, ConsumerLimits, DurableCommand, DurableOptions, Input, InputExt,
+    Position, Reply, RequestId, StartPosition,
+};
+use enroute_filter::{Event, Filter, Limits};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The attempts after which a job becomes a dead letter. A pool has more workers than that.
+const MAX_ATTEMPTS: u8 = 3;
+const WORKERS: usize = 5;
+const ACK_TIMEOUT: Duration = Duration::from_secs(2);
+const WORK_TIME: Duration = Duration::from_millis(400);
+/// The requests of a worker that have a consequence.
+const CREATE: RequestId = RequestId(1);
+const ATTACH: RequestId = RequestId(2);
+const FINISH: RequestId = RequestId(3);
+
+/// The behaviour of a job, which follows from the number of its publication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Job {
+    Healthy,
+    /// Every worker rejects it.
+    Invalid,
+    /// Its first attempt outlasts the timeout.
+    Slow,
+}
+
+impl Job {
+    fn of(number: usize) -> Job {
+        match number % 11 {
+            3 => Job::Invalid,
+            7 => Job::Slow,
+            _ => Job::Healthy,
+        }
+    }
+}
+
+/// The workers of one subscription.
+#[derive(Debug)]
+struct Pool {
+    host: usize,
+    filter: Filter,
+    connections: Vec<ClientId>,
+    /// The number of the first publication after the subscription's confirmation.
+    first_owed: Option<usize>,
+    /// The publications that have reached a worker.
+    started: BTreeSet<usize>,
+    /// The publications that a worker has acknowledged.
+    finished: BTreeSet<usize>,
+    /// The number of rejections of each publication.
+    rejections: BTreeMap<usize, u32>,
+}
+
+/// The pools of a world.
+#[derive(Debug, Default)]
+pub(crate) struct Workers {
+    pools: BTreeMap<Arc<str>, Pool>,
+    /// The pool of each connection so far.
+    names: BTreeMap<ClientId, Arc<str>>,
+}
+
+impl Workers {
+    pub(crate) fn owns(&self, client: ClientId) -> bool {
+        self.names.contains_key(&client)
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        !self.pools.is_empty()
+    }
+
+    /// The pool of a worker that is connected, with its name.
+    fn pool_of(&mut self, client: ClientId) -> Option<(Arc<str>, &mut Pool)> {
+        let name = self.names.get(&client)?;
+        let pool = self.pools.get_mut(name).filter(|pool| pool.connections.contains(&client))?;
+        Some((name.clone(), pool))
+    }
+
+    /// Ends the connections of a broker's workers, and returns them.
+    pub(crate) fn disconnect(&mut self, host: usize) -> Vec<ClientId> {
+        let local = self.pools.values_mut().filter(|pool| pool.host == host);
+        local.flat_map(|pool| std::mem::take(&mut pool.connections)).collect()
+    }
+}
+
+impl World {
+    pub(crate) fn start_workers(&mut self, host: usize, name: Arc<str>, filter: Filter) {
+        let pool = Pool {
+            host,
+            filter,
+            connections: Vec::new(),
+            first_owed: None,
+            started: BTreeSet::new(),
+            finished: BTreeSet::new(),
+            rejections: BTreeMap::new(),
+        };
+        self.workers.pools.insert(name, pool);
+        self.connect_workers(host);
+    }
+
+    /// Connects the workers of a broker that have no connection.
+    pub(crate) fn connect_workers(&mut self, host: usize) {
+        let is_waiting = |pool: &Pool| pool.host == host && pool.connections.is_empty();
+        let waiting = self.workers.pools.iter().filter(|(_, pool)| is_waiting(pool));
+        let names = Vec::from_iter(waiting.map(|(name, _)| name.clone()));
+        if self.hosts[host].is_serving() {
+            for name in names {
+                (0..WORKERS).for_each(|_| self.connect_worker(&name));
+            }
+        }
+    }
+
+    fn connect_worker(&mut self, name: &Arc<str>) {
+        let client = self.clients.new_connection();
+        let Some(pool) = self.workers.pools.get_mut(name) else { return };
+        pool.connections.push(client);
+        let host = pool.host;
+        let mut options = DurableOptions::default();
+        options.max_attempts = Some(MAX_ATTEMPTS);
+        let create = DurableCommand::Create { filter: pool.filter.clone(), start: StartPosition::End, options };
+        self.workers.names.insert(client, name.clone());
+        self.oracle.disturb();
+        self.feed(host, Input::ClientConnected { client });
+        self.send_from_worker(client, CREATE, create);
+    }
+
+    fn send_from_worker(&mut self, client: ClientId, request: RequestId, command: DurableCommand) {
+        if let Some((name, &mut Pool { host, .. })) = self.workers.pool_of(client) {
+            let command = CommandExt::Durable { name, command };
+            self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+        }
+    }
+
+    pub(crate) fn on_worker_output(&mut self, client: ClientId, output: Output) {
+        let next_publication = self.oracle.publications();
+        let Some((name, pool)) = self.workers.pool_of(client) else { return };
+        match output {
+            Output::Reply { reply: Reply::Refused(refusal), .. } => {
+                self.complain(format!("a worker of {name} was refused: {refusal}"));
+            }
+            Output::Reply { request: CREATE, .. } => {
+                pool.first_owed.get_or_insert(next_publication);
+                let mut attachment = Attachment::default();
+                attachment.shared = Some(ConsumerLimits { at_once: 1, within: Some(ACK_TIMEOUT) });
+                self.send_from_worker(client, ATTACH, DurableCommand::Attach(attachment));
+            }
+            Output::DeliverDurably { at, delivery, .. } => {
+                let event = Event::from_bytes(delivery.event, &Limits::default());
+                let Some(number) = event.ok().as_ref().and_then(number_of) else {
+                    return self.complain(format!("a worker of {name} got an event that was never published"));
+                };
+                let is_late = pool.started.insert(number) && Job::of(number) == Job::Slow;
+                let time = if is_late { ACK_TIMEOUT + WORK_TIME / 2 } else { WORK_TIME };
+                self.later(time, Box::new(move |world| world.finish_job(client, number, at)));
+            }
+            _ => {}
+        }
+    }
+
+    fn finish_job(&mut self, client: ClientId, number: usize, at: Position) {
+        let Some((_, &mut Pool { host, .. })) = self.workers.pool_of(client) else { return };
+        if self.is_suspended(host) {
+            return self.when_awake(host, move |world| world.finish_job(client, number, at));
+        }
+        let Some((name, pool)) = self.workers.pool_of(client) else { return };
+        let command = if Job::of(number) == Job::Invalid {
+            *pool.rejections.entry(number).or_default() += 1;
+            Command::Refuse { name, at, reason: "it is invalid".into() }
+        } else {
+            pool.finished.insert(number);
+            Command::Acknowledge { name, upto: at }
+        };
+        self.feed(host, Input::Command { client, request: FINISH, command });
+    }
+
+    /// Checks that the pools have finished their jobs, and that the invalid ones are dead letters.
+    pub(crate) fn check_workers(&mut self) {
+        let pools = std::mem::take(&mut self.workers.pools);
+        for (name, pool) in &pools {
+            if !self.is_gone(pool.host) {
+                let checked = self.check_pool(name, pool);
+                self.report(format_args!("the pool {name}"), checked);
+            }
+        }
+        self.workers.pools = pools;
+    }
+
+    fn check_pool(&mut self, name: &str, pool: &Pool) -> Result<(), String> {
+        let first_owed = pool.first_owed.ok_or("was never confirmed")?;
+        let owed = self.oracle.reliable.acknowledged().filter(|(number, event)| {
+            *number >= first_owed
+                && pool.filter.matches(&event.event)
+                && !event.has_expired(self.now)
+                && !self.is_gone(event.host)
+        });
+        let mut invalid = 0;
+        for number in Vec::from_iter(owed.map(|(number, _)| number)) {
+            let is_done = if Job::of(number) == Job::Invalid {
+                invalid += 1;
+                pool.rejections.contains_key(&number)
+            } else {
+                pool.finished.contains(&number)
+            };
+            if !is_done {
+                return Err(format!("never finished publication {number}"));
+            }
+            self.oracle.history.count("jobs_checked");
+        }
+        let mut listed = self.hosts[pool.host].core.iter().flat_map(|core| core.status_ext().durable);
+        let info = listed.find(|it| it.name == name).ok_or("has no subscription")?;
+        require(info.waiting == 0, "keeps a backlog")?;
+        require(info.dead_letters >= invalid, "lacks a dead letter")?;
+        Ok(())
+    }
+}
