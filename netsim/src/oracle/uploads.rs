@@ -215,7 +215,8 @@ impl World {
     fn lacking_archive(&self, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
         let leaf = &self.hosts[event.host];
         // An archive leaves a source to its readers if that withholds events, or if its positions may not ascend.
-        let is_covered = !leaf.profile.keep_unwanted_local && !leaf.was_restored && self.settings.bounds.is_empty();
+        let may_diverge = leaf.was_restored || self.oracle.uploads.damaged_at.contains_key(&event.host);
+        let is_covered = !leaf.profile.keep_unwanted_local && !may_diverge && self.settings.bounds.is_empty();
         let lacks = |proxy: &usize| {
             has_had_setting(&self.oracle.uploads.archives_since, *proxy, event)
                 && !self.log(*proxy).has_archived(&event.event)

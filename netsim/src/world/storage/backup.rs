@@ -121,6 +121,7 @@ impl World {
         self.deposed.retain(|_, leader| leader.host != host);
         self.crash(host);
         self.oracle.disturb();
+        self.oracle.absences.note_fault();
         self.oracle.uploads.note_damage(host, self.oracle.history.moment());
         self.trace(host, &fault);
         self.metrics.incidents.add(self.now, || format!("{fault} {}", self.hosts[host].name));
