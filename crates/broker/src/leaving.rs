@@ -2,7 +2,8 @@
 //!
 //! The driver disconnects the clients, closes the links to leaves, and sends [`InputExt::Leaving`](crate::InputExt).
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
-//! both have taken effect, or for [`MAX_LEAVING_TIME`]. The driver then sends `Stopping`, and closes the other links.
+//! both have taken effect and its readers have fetched its reliable events, or for [`MAX_LEAVING_TIME`]. The driver then
+//! sends `Stopping`, and closes the other links.
 
 use crate::broker::Broker;
 use crate::context::Timer;
@@ -47,6 +48,7 @@ impl Broker {
         let is_done = has_no_subscribers
             && net.interest.finish_withdrawal(&mut net.router, &mut net.cx)
             && net.router.is_bypassed(&net.cx)
+            && !self.streams.awaits_reliable_fetch(net)
             && (self.waiting.is_empty() || net.cx.config.leaf);
         if !is_done && elapsed < MAX_LEAVING_TIME {
             net.cx.timers.set(Timer::CheckDeparture, Some(net.cx.now + CHECK_INTERVAL));

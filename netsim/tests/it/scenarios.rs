@@ -101,6 +101,12 @@ fn the_stop_of_a_hub_is_no_gap_for_a_durable_subscription_that_has_all_its_event
     assert_eq!(names.map(count_gaps), [Some(2); 2]);
 }
 
+/// The oracle excuses the gap of a broker that is still catching up.
+#[test]
+fn a_source_that_stops_after_its_first_reliable_events_waits_for_their_readers() {
+    assert_eq!(count_gaps("clean-stop-after-the-first-reliable-events.toml"), None);
+}
+
 /// The oracle demands no gap for the reliable events of a durable subscription. Each of three consumers gets this one.
 #[test]
 fn a_gap_that_is_being_checked_survives_a_restart() {

@@ -73,6 +73,10 @@ impl Streams {
         }
     }
 
+    pub(crate) fn awaits_reliable_fetch(&self, net: &Network) -> bool {
+        self.sources.awaits_reliable_fetch(net)
+    }
+
     fn goodbye(&self, net: &Network) -> Goodbye {
         Goodbye {
             incarnation: net.cx.identity.incarnation,

@@ -98,6 +98,18 @@ impl Sources {
                 .all(is_informed)
     }
 
+    /// Whether a reachable broker has yet to fetch reliable events, which a stop would take with it.
+    pub(crate) fn awaits_reliable_fetch(&self, net: &Network) -> bool {
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
+        // A broker becomes a reader only when its filters have arrived.
+        let is_behind = |broker: BrokerId| {
+            broker != net.cx.identity.id
+                && net.router.reads_streams(broker, &net.cx)
+                && source.readers.get(&broker).is_none_or(|reader| reader.state != ReaderState::Live)
+        };
+        !source.events.is_empty() && net.router.topology().reachable().any(is_behind)
+    }
+
     /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
     pub(super) fn confirm_reliable_stream(&mut self, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];

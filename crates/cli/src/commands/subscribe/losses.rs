@@ -85,8 +85,8 @@ impl Losses {
         let has_loss = self.gaps > self.delayed.len() as u64;
         match self.durable.as_ref().filter(|_| has_loss && self.fail_on_gap) {
             Some(name) => failure.hint(format!(
-                "the subscription repeats this gap until a later event is acknowledged: run once without \
-                 --fail-on-gap, or discard the gap and the backlog with `enroute durable purge {name}`"
+                "the subscription repeats this gap until a newer event is acknowledged: run without --fail-on-gap \
+                 until one has arrived, or discard the gap and the backlog with `enroute durable purge {name}`"
             )),
             None => failure,
         }
