@@ -300,7 +300,7 @@ impl Auditor {
         if first.is_none() {
             state_bound(leaf, origin, base.journal, net);
         } else if let Some(progress) = self.latest.get_mut(&(leaf, origin.1)) {
-            progress.found_at.insert(origin.0, net.cx.now);
+            progress.found_at.entry(origin.0).or_insert(net.cx.now);
         }
         base.pacer.send_signal(leaf, (leaf, origin.1), signal, net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);

@@ -94,7 +94,7 @@ struct Progress {
     /// The covered sources that have to be asked, if the archive is searched.
     suspects: Option<BTreeSet<BrokerId>>,
     plain_filters: Option<Arc<PlainFilters>>,
-    /// The time of the last finding in each source, until the leaf asks to continue there.
+    /// The time of the first finding in each source, until the leaf asks to continue there.
     found_at: BTreeMap<BrokerId, Time>,
 }
 
@@ -146,6 +146,8 @@ impl Auditor {
     ) {
         // A leaf on the path may have held this request back, while the filters for its findings overtook it.
         let plain_filters = self.latest.get(&(leaf, stream)).and_then(|it| it.plain_filters.clone());
+        // Those filters may also still be on their way, with ages from the time of an earlier finding.
+        let found_at = self.latest.get(&(leaf, stream)).map(|it| it.found_at.clone()).unwrap_or_default();
         self.end_audit(leaf, stream, base, net);
         if request.filter.conjunctions().iter().any(has_reserved_constraint) {
             return;
@@ -209,7 +211,7 @@ impl Auditor {
                 pending: 1 + usize::from(archive.is_some()),
                 suspects,
                 plain_filters,
-                found_at: BTreeMap::new(),
+                found_at,
             },
         );
         for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {

@@ -4,7 +4,7 @@ use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retriev
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
-use crate::envelope::Stream;
+use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
@@ -334,12 +334,23 @@ impl Retrieval {
         needs_replay
     }
 
-    /// Delivers the held copies of a source without its earlier messages. Those become a gap if a replay finds them.
+    /// Delivers the held copies of a source without its earlier messages. Those become a gap if an audit has found one,
+    /// or when a replay does.
     fn give_up(&mut self, source: BrokerId, clients: &mut Clients, cx: &mut Context) {
         if self.inbox.has_overflow(source) {
             self.note_loss(cx);
         }
         if let Some(last) = self.inbox.last_held(source) {
+            // The inbox keeps one skipped range, which a later path can replace before the source returns.
+            let is_skipped = |it: &Finding| {
+                it.first.is_set()
+                    && self.inbox.first_held(source).is_some_and(|(held, _)| it.first < held)
+                    && !self.inbox.has_passed(event_id(source, it.first))
+            };
+            if self.findings.get(&source).is_some_and(is_skipped) {
+                self.findings.remove(&source);
+                self.note_loss(cx);
+            }
             self.inbox.skip_to(event_id(source, last), cx.now);
         }
         self.join(source, clients, cx);
