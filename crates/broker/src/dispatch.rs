@@ -364,6 +364,7 @@ impl Broker {
         while let Some(changes) = net.interest.take_changes() {
             if changes.is_remote_cleared {
                 local.groups.clear_remote_members();
+                streams.prompt_unmet_readers(net);
             }
             for change in &changes.remote {
                 local.groups.update_remote_members(change, &mut local.requests, net);

@@ -82,6 +82,11 @@ impl Streams {
         self.sources.prompt(broker, &mut self.pacer, net);
     }
 
+    /// Handles the end of the last publisher, after which no broker answers with the filters that a prompt waits for.
+    pub(crate) fn prompt_unmet_readers(&mut self, net: &mut Network) {
+        self.sources.prompt_unmet_readers(&mut self.pacer, net);
+    }
+
     pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
         self.sources.remove_reader(broker, &mut self.pacer);
     }

@@ -297,6 +297,15 @@ impl Sources {
         }
     }
 
+    /// Prompts the reachable brokers that have not heard of this broker's reliable stream, which may have a gap for them.
+    pub(super) fn prompt_unmet_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        let origin = net.cx.own_stream(Stream::Reliable);
+        let unmet = net.router.topology().reachable().filter(|it| !self.streams[origin].readers.contains_key(it));
+        for broker in Vec::from_iter(unmet.filter(|it| *it != net.cx.identity.id)) {
+            self.prompt_for(origin, broker, pacer, net);
+        }
+    }
+
     fn prompt_for(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let has_begun = self.serves(origin);
         let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
