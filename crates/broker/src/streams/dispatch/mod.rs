@@ -228,6 +228,12 @@ impl Streams {
                 let own = others.iter().find(|(reader, _)| *reader == net.cx.identity.id);
                 self.on_live_event(id, stream, own.map_or(previous, |(_, own)| *own), event, local, net)
             }
+            // The proxy of a restored leaf can still serve a run that has ended here, and would remind for ever.
+            StreamMessage::FetchResponse(part)
+                if part.previous == part.at && self.readers.has_closed(theirs, part.at) =>
+            {
+                self.pacer.send_message(from, theirs, &StreamMessage::Ack { upto: part.at }, net)
+            }
             StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
             StreamMessage::Ack { upto } => {
                 if self.sources.on_ack(from, requested, upto, &self.pacer) {

@@ -181,6 +181,12 @@ impl Readers {
         has_gap.then_some(Skipped { between: [after, until], lost: None, latest: now })
     }
 
+    /// Whether a position lies in a reliable run that has ended for this reader.
+    pub(crate) fn has_closed(&self, origin: Origin, at: Position) -> bool {
+        let cursor = self.cursors.get(&origin).filter(|it| origin.1 == Stream::Reliable && it.proxy.is_none());
+        cursor.is_some_and(|it| it.has_ended() && at < it.prompt)
+    }
+
     /// Makes the cursor in a reliable stream wait for the prompt of a run from `next` on. No broker serves it until then.
     pub(super) fn close_run(&mut self, source: BrokerId, next: Position) {
         let origin = (source, Stream::Reliable);
