@@ -5,7 +5,7 @@
 //!
 //! 1. An absent leaf is awaited without a gap, although it may be publishing at a hub that is unreachable.
 //! 2. A core broker is absent. It may be a source of which this broker has no cursor, or the hub of one. One that has
-//!    stopped cleanly without any durable event does not count, because nobody needs to retire it.
+//!    stopped cleanly without any durable event does not count, because an operator need not retire it.
 //! 3. This broker has restarted, and has not met a source again. The audits of its leaves still owe that source.
 
 use super::{Auditor, DISCOVERY_TIME};
@@ -127,7 +127,8 @@ impl Auditor {
     /// Whether the audits that reach back before this broker's start have yet to search a source.
     fn has_unmet_source(&self, archive: &Archive, base: &Base, net: &Network) -> bool {
         let Some(Restart { lead, named }) = &self.partition.restart else { return false };
-        let (Base { readers, sources, journal, .. }, cx) = (base, &net.cx);
+        let Base { readers, sources, journal, .. } = base;
+        let cx = &net.cx;
         // The backlog of a leaf that had left before the outage has not passed any hub.
         let has_left_earlier = |source: BrokerId| {
             let age = cx.now.since(cx.started_at) + *lead;

@@ -53,7 +53,7 @@ impl Cursor {
         topology.route(proxy).is_none() || stream == Stream::Reliable && drain.has_left && is_run_over
     }
 
-    /// Adapts the reaction to an accepted message. A draining cursor has nobody to answer.
+    /// Adapts the reaction to an accepted message. A draining cursor has no route on which to answer.
     pub(super) fn while_draining(&mut self, follow_up: FollowUp) -> FollowUp {
         let Phase::Draining(drain) = &mut self.phase else { return follow_up };
         drain.is_live |= follow_up == FollowUp::GoLive;
