@@ -25,6 +25,10 @@ use std::time::Duration;
 /// The delay before a question is repeated. It doubles while the position does not advance.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
+/// While the position advances, the delay is this fraction of the upload's time so far, up to a limit. Each question
+/// goes to all readers, so one per second would take a fifth of the slowest links.
+const PROGRESS_DELAY_DIVISOR: u32 = 4;
+const MAX_PROGRESS_DELAY: Duration = Duration::from_secs(8);
 /// The longest delay while a segment waits for its deletion.
 const MAX_URGENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The status names the awaited broker after this time without progress.
@@ -47,6 +51,7 @@ pub(super) struct Upload {
 /// A leaf's wait for its target.
 #[derive(Debug)]
 struct Wait {
+    began_at: Time,
     /// The start of the wait, or its last progress.
     since: Time,
     retry_delay: Duration,
@@ -62,7 +67,11 @@ pub(crate) struct Holdup {
 
 impl Wait {
     fn since(since: Time) -> Wait {
-        Wait { since, retry_delay: FIRST_RETRY_DELAY, awaited: None }
+        Wait { began_at: since, since, retry_delay: FIRST_RETRY_DELAY, awaited: None }
+    }
+
+    fn delay_after_progress(&self, now: Time) -> Duration {
+        (now.since(self.began_at) / PROGRESS_DELAY_DIVISOR).clamp(FIRST_RETRY_DELAY, MAX_PROGRESS_DELAY)
     }
 }
 
@@ -110,7 +119,16 @@ impl Sources {
     /// Handles a checkpoint, which stores the position without an entry.
     pub(crate) fn on_leaf_checkpoint(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
         journal.set_uploaded(self.upload.uploaded);
-        self.ask_about_whole_log(pacer, journal, net);
+        let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
+        // While the events of the last question still wait for the uplink, its next repetition will do.
+        if self.upload.wait.is_some()
+            && sent_up < self.upload.target
+            && journal.may_have_published(sent_up, self.upload.target)
+        {
+            self.upload.target = self.upload.target.max(journal.last_appended());
+        } else {
+            self.ask_about_whole_log(pacer, journal, net);
+        }
     }
 
     /// Handles the driver's regular request to delete the segment that ends at a position.
@@ -237,8 +255,11 @@ impl Sources {
             self.upload.wait = None;
             net.cx.timers.set(Timer::AskStored, None);
         } else if position > before || self.upload.wait.is_none() {
-            self.upload.wait = Some(Wait::since(net.cx.now));
-            self.ask_soon(net);
+            let now = net.cx.now;
+            let wait = self.upload.wait.get_or_insert(Wait::since(now));
+            let retry_delay = wait.delay_after_progress(now);
+            *wait = Wait { began_at: wait.began_at, retry_delay, ..Wait::since(now) };
+            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(retry_delay, net));
         }
     }
 
