@@ -54,6 +54,8 @@ impl Replays {
     /// The lowest position in a leaf's stream among the replays that are catching up with it.
     pub(crate) fn lowest_catch_up(&self, leaf: BrokerId, now: Time) -> Option<Position> {
         let keys = self.fetching_from_leaves.by_leaf.get(&leaf)?;
-        keys.iter().filter_map(|key| catching_up(self.replays.get(key), leaf, now)).map(|it| it.offset).min()
+        // A replay that has gone over to the archive stays at its last match, and needs nothing of the leaf.
+        let asking = |key| self.replays.get(key).filter(|replay| replay.asks(leaf, &self.archive));
+        keys.iter().filter_map(|key| catching_up(asking(key), leaf, now)).map(|it| it.offset).min()
     }
 }

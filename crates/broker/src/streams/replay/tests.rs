@@ -65,3 +65,17 @@ fn a_subsystem_gets_its_results_in_its_queue_and_is_no_audience_of_a_gap() {
     assert_eq!((gap.after.sequence, crossing.resume, crossing.is_damage), (2, resume, false));
     assert_eq!((take_outputs(net).len(), net.cx.counters.gaps), (0, 0));
 }
+
+#[test]
+fn a_replay_that_reads_a_leaf_from_the_archive_keeps_no_event_at_that_leaf() {
+    let mut lower = OwnedBase::default();
+    let net = &mut network();
+    let mut replays = replay(CLIENT, "n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
+    let key = (Namespace::of(CLIENT), "history".into());
+    replays.fetching_from_leaves.insert(PEER, &key, &replays.replays, net.cx.now);
+    assert_eq!(replays.lowest_catch_up(PEER, net.cx.now), Some(at(5)));
+
+    replays.archive.set_covered(PEER, true);
+    replays.replays.get_mut(&key).unwrap().reading = Some(Box::default());
+    assert_eq!(replays.lowest_catch_up(PEER, net.cx.now), None);
+}
