@@ -39,6 +39,11 @@ impl World {
         self.hosts[host].suspension.is_some()
     }
 
+    /// The time from which a machine is running again.
+    pub(crate) fn awake_at(&self, host: usize) -> Time {
+        self.hosts[host].suspension.as_ref().map_or(self.now, |it| it.until)
+    }
+
     /// Ends a machine's suspension, if it has one. Any other fault of the machine does that first.
     pub(crate) fn wake_machine(&mut self, host: usize) {
         let Some(Suspension { since, waiting, .. }) = self.hosts[host].suspension.take() else { return };

@@ -148,9 +148,12 @@ impl World {
     }
 
     fn send_from_reader(&mut self, client: ClientId, purpose: Request) {
+        let Some(host) = self.readers.on(client).map(|reader| reader.host) else { return };
+        // A request's window of time ends when its broker reads it.
+        let arrival = self.awake_at(host);
         let Some(reader) = self.readers.on(client) else { return };
         let awaits_sources = reader.awaits_sources_after(&purpose);
-        let (host, (request, command)) = (reader.host, reader.begin(purpose, self.now));
+        let (request, command) = reader.begin(purpose, arrival);
         match command {
             AnyCommand::Released(command) => self.feed(host, Input::Command { client, request, command }),
             AnyCommand::Extension(command) => {
