@@ -4,10 +4,10 @@
 //! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
 //! Those of sets and states take their content from the [blocks](Checkpoint), in order.
 
-use super::acked::{AckedRanges, before};
+use super::acked::before;
 use super::archive::ArchiveIndex;
 use super::delays::{is_recoverable, is_table};
-use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode};
+use super::entry::{LogRecord, decode};
 use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
@@ -20,9 +20,10 @@ use super::scope::{StoredScope, is_loss, is_publication};
 use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
+use super::subscription::{Details, MAX_PENDING_GAPS, Subscription};
 use crate::common::Checkpoint;
-use crate::envelope::{Origin, PositionKind, Stream, is_same_run};
-use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
+use crate::envelope::{Origin, PositionKind, is_same_run};
+use crate::{BrokerId, Position, Time, chain_digest};
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,222 +46,8 @@ const EXPIRY_SECTION: u8 = 10;
 const SPANS_SECTION: u8 = 11;
 /// There is one such section for each filter set.
 const SET_SECTION: u8 = 12;
+const SKIPPED_HISTORY_SECTION: u8 = 13;
 const STATES_SECTION: u8 = 20;
-
-/// The most gaps that wait for a subscription's next consumer. Each absent site of a fleet can cause one. Beyond this
-/// number, the oldest report of an unreachable source gives way, and without one a new gap is only counted.
-pub(crate) const MAX_PENDING_GAPS: usize = 4_096;
-
-/// A durable subscription.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Subscription {
-    pub(crate) filter: Arc<Filter>,
-    /// The acknowledged ranges of the log.
-    pub(crate) acked: AckedRanges,
-    /// The size of the backlog. It may be too high, but never too low unless [`Details::needs_count`] is set.
-    pub(crate) waiting: u64,
-    /// The running time when the oldest event of the backlog was stored.
-    pub(crate) oldest: Option<Time>,
-    #[serde(skip)]
-    pub(crate) details: Details,
-    /// Counts all additions to the backlog in this incarnation.
-    #[serde(skip)]
-    pub(crate) added: u64,
-    /// Events of the backlog that are not on disk yet.
-    #[serde(skip)]
-    pub(crate) unstored: u64,
-    /// The entry that last changed the filter or the settings.
-    #[serde(skip)]
-    pub(crate) defined_at: Position,
-    /// An entry that is not before the last of its [pending gaps](Details::pending_gaps).
-    #[serde(skip)]
-    pub(crate) last_gap_at: Position,
-    /// The part of the log that its consumers have to read.
-    #[serde(skip)]
-    pub(crate) span: Span,
-    /// The named filters, if this is a filter set. `filter` then only covers them, and selects no events by itself.
-    #[serde(skip)]
-    pub(crate) set: Option<Box<FilterTable>>,
-}
-
-/// The state of a subscription that release 0.1.1 did not store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Details {
-    pub(crate) settings: Settings,
-    /// Whether the filter or cursor has changed since the backlog was counted. Delivery pauses until it is.
-    pub(crate) needs_count: bool,
-    /// The position after which this log has every matching event of other brokers, if that is known.
-    pub(crate) complete_after: Option<Position>,
-    /// Copies of other brokers' durable events up to here are ignored, because a backfill replaces them.
-    refetched_upto: Position,
-    /// The highest cursor before any seek. Redelivered dead letters up to here are not delivered again.
-    finished_upto: Position,
-    /// Set while a backfill runs.
-    pub(crate) backfill: Option<BackfillRange>,
-    /// The last event that the backfill has brought from each broker.
-    pub(crate) backfilled: BTreeMap<BrokerId, Position>,
-    /// Gaps that are reported to each new consumer, until one acknowledges a later event.
-    pub(crate) pending_gaps: Vec<Gap>,
-    pub(crate) gaps: u64,
-    pub(crate) evicted: u64,
-    pub(crate) dead_letters: u64,
-    /// Dead letters up to here have been redelivered.
-    pub(crate) redelivered_upto: Position,
-}
-
-impl Subscription {
-    fn new(filter: Arc<Filter>, at: Position) -> Subscription {
-        let details = Details { complete_after: Some(at), redelivered_upto: at, ..Details::default() };
-        let acked = AckedRanges::upto(at);
-        let span = Span::default();
-        Subscription {
-            filter,
-            acked,
-            waiting: 0,
-            oldest: None,
-            details,
-            added: 0,
-            unstored: 0,
-            defined_at: at,
-            last_gap_at: Position::default(),
-            span,
-            set: None,
-        }
-    }
-
-    /// The position up to which everything is acknowledged.
-    pub(crate) fn cursor(&self) -> Position {
-        self.acked.skip_acked(Position::default())
-    }
-
-    /// Adds an event to the backlog.
-    pub(crate) fn add_to_backlog(&mut self, stored: Time) {
-        self.waiting += 1;
-        self.added += 1;
-        self.oldest.get_or_insert(stored);
-    }
-
-    /// Notes the position of an event or a gap for this subscription.
-    pub(super) fn extend_span(&mut self, at: Position) {
-        self.span.include(at, self.cursor());
-    }
-
-    /// Whether the log is known to have no event and no gap for it. Release 0.1.1 did not record where gaps are.
-    pub(super) fn has_nothing_to_read(&self, last_missing: Position) -> bool {
-        let is_known = !self.details.needs_count && self.details.complete_after.is_some();
-        is_known && self.waiting == 0 && last_missing <= self.cursor()
-    }
-
-    /// Whether it has neither a backlog nor a gap to report, so that a move to the end of the log discards nothing.
-    pub(crate) fn is_drained(&self, last_missing: Position) -> bool {
-        self.has_nothing_to_read(last_missing)
-            && self.details.pending_gaps.is_empty()
-            && self.details.backfill.is_none()
-    }
-
-    /// Whether a durable event of another broker comes, or has come, from a backfill instead of its stream.
-    pub(crate) fn is_backfilled(&self, id: EventId) -> bool {
-        let Details { backfill, backfilled, .. } = &self.details;
-        backfill.is_some() || backfilled.get(&id.origin).is_some_and(|last| Position::from(id) <= *last)
-    }
-
-    /// The id of an entry's event, and its age when it was stored, if the entry is meant for this subscription. The
-    /// caller still has to apply the filter.
-    pub(crate) fn offer(&self, own_name: &str, broker: BrokerId, entry: &Entry) -> Option<(EventId, Duration)> {
-        if self.set.is_some() {
-            let message = entry.record.as_queued().filter(|it| *it.set == *own_name)?;
-            // The set may have been narrowed since.
-            return self.filter.matches(entry.event.as_ref()?).then_some((message.id, message.age));
-        }
-        let is_current = entry.at > self.details.refetched_upto;
-        let is_for_us = |stream: &Option<Stream>, excluded: &[Arc<str>]| {
-            (is_current || *stream != Some(Stream::Durable)) && !excluded.iter().any(|name| **name == *own_name)
-        };
-        match &entry.record {
-            LogRecord::Published { .. } => {
-                let Position { incarnation, number: sequence } = entry.at;
-                Some((EventId { origin: broker, incarnation, sequence }, Duration::ZERO))
-            }
-            LogRecord::Received { id, stream, excluded } => {
-                is_for_us(stream, excluded).then_some((*id, Duration::ZERO))
-            }
-            LogRecord::ReceivedLate { id, stream, excluded, age } => is_for_us(stream, excluded).then_some((*id, *age)),
-            LogRecord::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
-            LogRecord::Redelivered { name, id, age, .. } => {
-                (entry.at > self.details.finished_upto && **name == *own_name).then_some((*id, *age))
-            }
-            _ => None,
-        }
-    }
-
-    fn acknowledge(&mut self, name: &str, range: (Position, Position), events: u64, next: Option<Time>) {
-        self.acked.add(range);
-        self.waiting = self.waiting.saturating_sub(events);
-        // Without `next`, the oldest event has not been read yet. The previous time is an upper bound of its age.
-        self.oldest = next.or(self.oldest).filter(|_| self.waiting > 0);
-        if range.0.max(self.last_gap_at) < range.1 {
-            self.details.pending_gaps.retain(|gap| is_recoverable(name, *gap));
-        }
-    }
-
-    fn set_filter(&mut self, filter: &Filter, at: Position) {
-        if *self.filter != *filter {
-            self.filter = Arc::new(filter.clone());
-            (self.details.needs_count, self.details.complete_after) = (true, Some(at));
-            self.span = Span::upto(at);
-        }
-        self.defined_at = at;
-    }
-
-    fn seek(&mut self, seek: &Seek, at: Position) {
-        self.details.finished_upto = self.details.finished_upto.max(self.cursor());
-        self.span = Span::upto(at);
-        let details = &mut self.details;
-        details.needs_count = *seek != Seek::End;
-        match seek {
-            Seek::End => {
-                (self.acked, self.waiting, self.oldest) = (AckedRanges::upto(at), 0, None);
-                details.pending_gaps.clear();
-                details.backfilled.retain(|_, at| at.is_set());
-                if details.backfill.take().is_some() {
-                    details.complete_after = Some(at);
-                }
-            }
-            Seek::Local(after) => self.acked = AckedRanges::upto(*after),
-            Seek::Network { after, reach } => {
-                self.acked = AckedRanges::upto(*after);
-                (details.refetched_upto, details.complete_after) = (at, Some(at));
-                details.backfill = Some(reach.clone());
-                details.backfilled = reach.after.map(|id| (id.origin, id.into())).into_iter().collect();
-            }
-        }
-    }
-
-    pub(super) fn evict(&mut self, eviction: &Eviction) {
-        self.waiting = self.waiting.saturating_sub(eviction.events + eviction.expired);
-        self.oldest = self.oldest.filter(|_| self.waiting > 0);
-        self.details.evicted += eviction.events;
-        self.details.dead_letters = self.details.dead_letters.saturating_sub(eviction.dead_letters);
-        if let Some(gap) = eviction.gap {
-            self.add_gap(gap);
-        }
-    }
-
-    fn add_gap(&mut self, gap: Gap) {
-        let Details { gaps, pending_gaps, .. } = &mut self.details;
-        *gaps += 1;
-        // A delay ends, and the loss of a dismissed source may be withdrawn, so neither joins an earlier loss.
-        let is_final = !gap.is_unreachable() && !gap.is_dismissed();
-        if let Some(last) = pending_gaps.last_mut().filter(|last| is_final && last.until == gap.after) {
-            last.until = gap.until;
-        } else if pending_gaps.len() < MAX_PENDING_GAPS {
-            pending_gaps.push(gap);
-        } else if let Some(oldest) = pending_gaps.iter().position(|it| it.is_unreachable()) {
-            pending_gaps.remove(oldest);
-            pending_gaps.push(gap);
-        }
-    }
-}
 
 /// The durable subscriptions, producers and stream positions that the log records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -383,6 +170,11 @@ impl Ledger {
                     ledger.set_bytes += table.bytes();
                     ledger.subscriptions.get_mut(&name)?.set = Some(Box::new(table));
                 }
+                SKIPPED_HISTORY_SECTION => {
+                    let (name, sources);
+                    ((name, sources), rest) = decode::<(Arc<str>, _)>(section)?;
+                    ledger.subscriptions.get_mut(&name)?.details.skipped_sources = sources;
+                }
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
             }
@@ -445,6 +237,9 @@ impl Ledger {
         }
         let mut blocks = Vec::new();
         for (name, subscription) in self.subscriptions.iter() {
+            if !subscription.details.skipped_sources.is_empty() {
+                pieces.encode(&(SKIPPED_HISTORY_SECTION, name, &subscription.details.skipped_sources));
+            }
             if let Some(table) = &subscription.set {
                 pieces.encode(&(SET_SECTION, name, table.pages().len()));
                 blocks.extend(table.pages().cloned());
@@ -541,6 +336,12 @@ impl Ledger {
             }),
             LogRecord::Backfilled { name, id, .. } => {
                 self.change(name, |subscription| _ = subscription.details.backfilled.insert(id.origin, (*id).into()));
+            }
+            LogRecord::HistorySkipped { name, source, is_reported } => {
+                self.change(name, |subscription| match is_reported {
+                    true => _ = subscription.details.skipped_sources.remove(source),
+                    false => _ = subscription.details.skipped_sources.insert(*source),
+                })
             }
             LogRecord::BackfillEnded { name } => self.change(name, |subscription| subscription.details.backfill = None),
             LogRecord::SetCreated { name, within, settings } => {
@@ -644,6 +445,7 @@ impl Ledger {
 mod tests {
     use super::super::entry::encode;
     use super::*;
+    use crate::streams::journal::Settings;
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }

@@ -44,6 +44,7 @@ mod sets;
 mod space;
 mod span;
 mod states;
+mod subscription;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -59,7 +60,7 @@ pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings
 pub(crate) use failed_names::MAX_MESSAGE_NAMES;
 pub(crate) use filter_table::{FilterTable, row_size};
 pub(crate) use keys::KeyRecord;
-pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
+pub(crate) use ledger::Ledger;
 pub(crate) use lineage::{Branch, Loss};
 pub(crate) use notes::PartialOutage;
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
@@ -74,6 +75,7 @@ pub(crate) use running_time::{IDLE_RECORD_INTERVAL, has_lenient_sessions};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
 pub(crate) use states::StateRecord;
+pub(crate) use subscription::{MAX_PENDING_GAPS, Subscription};
 pub use summary::{BlockFilter, SummaryBuilder};
 
 use super::shared::FOREVER;

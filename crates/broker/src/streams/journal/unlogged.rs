@@ -2,10 +2,10 @@
 //! without a log. The next checkpoint stores them.
 
 use super::Journal;
-use super::ledger::Subscription;
 use super::retained::RetainedMap;
 use super::sessions::SessionTable;
 use super::span::Span;
+use super::subscription::Subscription;
 use crate::context::Context;
 use crate::{BrokerId, Position, Time};
 use std::collections::BTreeMap;

@@ -150,8 +150,8 @@ impl Backfills {
     pub(super) fn recover(&mut self, journal: &Journal) {
         for (source, at) in journal.ledger().subscriptions.values().flat_map(|it| &it.details.backfilled) {
             self.note_stored(*source, *at);
-            self.skipped.extend(at.is_unset().then_some(*source));
         }
+        self.skipped.extend(journal.ledger().subscriptions.values().flat_map(|it| &it.details.skipped_sources));
     }
 
     fn note_stored(&mut self, source: BrokerId, at: Position) {

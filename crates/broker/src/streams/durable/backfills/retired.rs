@@ -1,8 +1,7 @@
 //! The history that a backfill has not got, because its source was retired before the subscription asked.
 //!
-//! That is no loss while the source stays away. The backfill stores that it has read nothing of the source, which no
-//! other backfill does. If the source returns, its stream continues at this broker's cursor, and the subscription gets
-//! a gap for the events before that.
+//! That is no loss while the source stays away. The backfill stores that it has skipped the source. If the source
+//! returns, its stream continues at this broker's cursor, and the subscription gets a gap for the events before that.
 
 use super::Backfills;
 use super::handover::could_match;
@@ -18,8 +17,12 @@ use std::time::Duration;
 impl Backfills {
     /// Records that a backfill ends without any event of a retired source.
     pub(super) fn skip_history(&mut self, name: &Arc<str>, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
-        self.skipped.insert(source);
-        store_position(name, event_id(source, Position::default()), journal, cx);
+        // A log of the first format has no roster, and takes no later kind of entry.
+        if journal.has_newest_format() {
+            self.skipped.insert(source);
+            let record = LogRecord::HistorySkipped { name: name.clone(), source, is_reported: false };
+            journal.append(&record, None, OnCommit::Nothing, cx);
+        }
     }
 
     /// Reports the history that subscriptions lack of a source whose stream continues after an id.
@@ -35,13 +38,14 @@ impl Backfills {
         }
         let after = event_id(until.origin, Position::default());
         let subscriptions = journal.ledger().subscriptions.iter();
-        let lacking =
-            subscriptions.filter(|(_, it)| it.details.backfilled.get(&until.origin).is_some_and(|at| at.is_unset()));
+        let lacking = subscriptions.filter(|(_, it)| it.details.skipped_sources.contains(&until.origin));
         for name in Vec::from_iter(lacking.map(|(name, _)| name.clone())) {
             if could_match(&name, after, journal) {
                 consumers.record_gap(&name, Gap { after, until }, journal, cx);
             }
             store_position(&name, until, journal, cx);
+            let record = LogRecord::HistorySkipped { name, source: until.origin, is_reported: true };
+            journal.append(&record, None, OnCommit::Nothing, cx);
         }
     }
 }
