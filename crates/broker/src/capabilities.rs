@@ -56,6 +56,8 @@ pub(crate) enum Capability {
     StoredPositions = 21,
     /// The answer that a recheck of reliable events has found nothing, and a core broker's goodbye to its leaves.
     Clearances = 22,
+    /// Events of a catch-up that several readers get in one frame.
+    SharedCatchUp = 23,
 }
 
 /// A set of capabilities.

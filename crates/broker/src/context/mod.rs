@@ -139,6 +139,7 @@ impl Context {
                 .with(Capability::ListedPredecessors)
                 .with(Capability::StoredPositions)
                 .with(Capability::Clearances)
+                .with(Capability::SharedCatchUp)
         } else {
             own
         }

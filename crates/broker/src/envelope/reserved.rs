@@ -16,7 +16,7 @@
 //! | 192 to 200 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later; from 197 only where a summary allows it |
 //! | 190, 191 | [stored sessions](session_kind) |
 //! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
-//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream |
+//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kind 79 has only this form |
 //!
 //! # Numbers that no event or client has
 //!
@@ -75,6 +75,8 @@ pub(super) mod stream_kind {
     pub(crate) const RELAY_ACK: u8 = 76;
     pub(crate) const RELAY_STATUS: u8 = 77;
     pub(crate) const SHARED_FEED_EVENT: u8 = 78;
+    /// Always packed, so that older brokers forward it in the lane of its stream.
+    pub(crate) const SHARED_RESPONSE: u8 = 79;
     /// Precedes the kind of a message of the reliable stream whose numbers are packed.
     pub(crate) const PACKED_RELIABLE: u8 = 128;
     pub(crate) const PACKED_DURABLE: u8 = 129;

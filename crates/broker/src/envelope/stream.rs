@@ -11,6 +11,7 @@
 //! | fetch | prompt, fetch id, after, microseconds |
 //! | live | previous |
 //! | shared live | previous, number of other readers; for each, its id in eight bytes and its own XOR `previous` |
+//! | shared response | previous, at XOR previous, microseconds; then the other readers, as in a shared live event |
 //! | fetch response, replay response | fetch id, previous, at, microseconds |
 //! | ack | upto |
 //! | replay fetch | fetch id, after, microseconds; then the filter |
@@ -39,8 +40,10 @@
 //! [announces downtime](FetchResponse::downtime), and a feed has its [further items](super::FeedItem).
 
 mod fields;
+mod shared;
 
 pub(super) use fields::Numbers;
+pub(crate) use shared::{SharedResponse, predecessor_of};
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
@@ -342,6 +345,7 @@ pub(crate) enum StreamMessage {
     },
     /// One message of a response, or a reminder.
     FetchResponse(FetchResponse),
+    SharedResponse(SharedResponse),
     /// The reader has all its events up to a position.
     Ack {
         upto: Position,
@@ -414,6 +418,7 @@ impl StreamMessage {
         match self {
             StreamMessage::Live { event, .. }
             | StreamMessage::SharedLive { event, .. }
+            | StreamMessage::SharedResponse(SharedResponse { event, .. })
             | StreamMessage::FeedEvent { event, .. }
             | StreamMessage::SharedFeedEvent { event, .. } => Some(event),
             StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => Some(&mut part.event),
@@ -463,6 +468,7 @@ impl StreamMessage {
             StreamMessage::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
             StreamMessage::SharedLive { previous, others, event } => head.write_shared_live(*previous, others, event),
             StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
+            StreamMessage::SharedResponse(shared) => Header { is_packed: true, ..head }.write_shared_response(shared),
             StreamMessage::Ack { upto } => head.write(ACK, &[*upto], [], &[]),
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
                 head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &for_request(filter).to_bytes())
@@ -534,6 +540,7 @@ impl StreamMessage {
                 let previous = numbers.position()?;
                 StreamMessage::SharedLive { previous, others: numbers.predecessors(previous)?, event: numbers.rest }
             }
+            SHARED_RESPONSE => StreamMessage::SharedResponse(numbers.shared_response()?),
             kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
             kind @ REPLAY_RESPONSE..OFFER => StreamMessage::ReplayResponse(numbers.response(kind - REPLAY_RESPONSE)?),
             ACK => StreamMessage::Ack { upto: numbers.position()? },

@@ -19,7 +19,7 @@ use crate::interest::Network;
 use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 
-/// The most that a response sends beyond its credit, as a sum of [`size_of_event`].
+/// The most that a response queues, as a sum of [`size_of_event`]. Only a cursor's may send more beyond its credit.
 pub(super) const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 /// A requester grants credit in steps of this size.
 const CREDIT_STEP: u64 = MAX_RESPONSE_SIZE / 4;

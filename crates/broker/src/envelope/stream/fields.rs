@@ -3,7 +3,7 @@
 use super::{FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_HEADER_BYTES, Stream, micros};
 use crate::capabilities::Capabilities;
 use crate::envelope::reserved::CONTROL_MARKER;
-use crate::envelope::reserved::stream_kind::{DURABLE_FLAG, NAMED_FLAG, PACKED_DURABLE, PACKED_RELIABLE, SHARED_LIVE};
+use crate::envelope::reserved::stream_kind::{DURABLE_FLAG, NAMED_FLAG, PACKED_DURABLE, PACKED_RELIABLE};
 use crate::envelope::{LostRange, for_request};
 use crate::{BrokerId, Position};
 use bytes::{Buf, Bytes};
@@ -46,17 +46,6 @@ impl Numbers {
     /// Reads a statement, which the sender may have omitted.
     pub(in crate::envelope) fn capabilities(&mut self) -> Capabilities {
         Capabilities::from_bits(self.number().unwrap_or(0))
-    }
-
-    /// Reads the readers whose predecessors differ from `previous`. The length of the body limits their number.
-    pub(super) fn predecessors(&mut self, previous: Position) -> Option<Vec<(BrokerId, Position)>> {
-        let mut others = Vec::new();
-        for _ in 0..self.number()? {
-            let (reader, Position { incarnation, number }) = (BrokerId(self.fixed()?), self.position()?);
-            let own = Position { incarnation: incarnation ^ previous.incarnation, number: number ^ previous.number };
-            others.push((reader, own));
-        }
-        Some(others)
     }
 
     pub(super) fn response(mut self, status: u8) -> Option<FetchResponse> {
@@ -107,7 +96,7 @@ impl Header {
         bytes.into()
     }
 
-    fn put(&self, mut number: u64, bytes: &mut Vec<u8>) {
+    pub(super) fn put(&self, mut number: u64, bytes: &mut Vec<u8>) {
         if !self.is_packed {
             return bytes.extend(number.to_le_bytes());
         }
@@ -116,17 +105,6 @@ impl Header {
             number >>= 7;
         }
         bytes.push(number as u8);
-    }
-
-    pub(super) fn write_shared_live(&self, previous: Position, others: &[(BrokerId, Position)], event: &[u8]) -> Bytes {
-        let mut rest = Vec::new();
-        for (reader, own) in others {
-            rest.extend(reader.0.to_le_bytes());
-            self.put(own.incarnation ^ previous.incarnation, &mut rest);
-            self.put(own.number ^ previous.number, &mut rest);
-        }
-        rest.extend(event);
-        self.write(SHARED_LIVE, &[previous], [others.len() as u64], &rest)
     }
 
     pub(super) fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {

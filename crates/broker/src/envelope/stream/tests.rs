@@ -30,6 +30,13 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         since: span,
         filter: Arc::new(Filter::always()),
     });
+    messages.push(StreamMessage::SharedResponse(SharedResponse {
+        previous: a,
+        others: vec![(BrokerId(1), b)],
+        at: c,
+        age: span,
+        event: Bytes::from_static(b"event"),
+    }));
     messages.push(StreamMessage::Offer { prompt: a, head: b, scope: None });
     messages.push(StreamMessage::ProxyEnded { prompt: Some(a) });
     messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });

@@ -31,6 +31,7 @@ use super::statements::{on_statement_from_core, on_statement_from_peer};
 use crate::context::Timer;
 use crate::envelope::{
     FetchResponse, Missed, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
+    predecessor_of,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -225,8 +226,8 @@ impl Streams {
             }
             StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
             StreamMessage::SharedLive { previous, others, event } => {
-                let own = others.iter().find(|(reader, _)| *reader == net.cx.identity.id);
-                self.on_live_event(id, stream, own.map_or(previous, |(_, own)| *own), event, local, net)
+                let previous = predecessor_of(net.cx.identity.id, previous, &others);
+                self.on_live_event(id, stream, previous, event, local, net)
             }
             // The proxy of a restored leaf can still serve a run that has ended here, and would remind for ever.
             StreamMessage::FetchResponse(part)
@@ -234,7 +235,11 @@ impl Streams {
             {
                 self.pacer.send_message(from, theirs, &StreamMessage::Ack { upto: part.at }, net)
             }
-            StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
+            StreamMessage::FetchResponse(part) => {
+                self.readers.note_response_frame(theirs, part.fetch_id, id, &net.cx);
+                self.on_fetch_response(theirs, part, local, net)
+            }
+            StreamMessage::SharedResponse(shared) => self.on_shared_response(theirs, id, shared, local, net),
             StreamMessage::Ack { upto } => {
                 if self.sources.on_ack(from, requested, upto, &self.pacer) {
                     self.publish_queued(local, net);

@@ -3,7 +3,9 @@
 use super::Streams;
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer, Waiter};
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, Verdict, is_same_run};
+use crate::envelope::{
+    Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, SharedResponse, Stream, Verdict, is_same_run,
+};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
@@ -232,6 +234,23 @@ impl Streams {
         let Some(follow_up) = accepted else { return };
         self.deliver_fetched(id, stream, event, None, local, net);
         self.readers.follow_up(origin, follow_up, &mut self.pacer, &self.journal, net);
+    }
+
+    /// Handles an event of a shared catch-up, which also serves the live readers that have fallen behind.
+    pub(super) fn on_shared_response(
+        &mut self,
+        origin: Origin,
+        frame: EventId,
+        shared: SharedResponse,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let Some(fetch_id) = self.readers.fetch_of_shared(origin, frame, &net.cx) else { return };
+        let part = shared.into_part(net.cx.identity.id, fetch_id);
+        match self.readers.cursors()[&origin].accepts_live() {
+            true => self.on_live_event(event_id(origin.0, part.at), origin.1, part.previous, part.event, local, net),
+            false => self.on_fetch_response(origin, part, local, net),
+        }
     }
 
     /// Handles one message of a response, or a reminder of the last position.

@@ -5,14 +5,18 @@
 //! outboxes, so it finds short queues on the links. Requests and acknowledgements bypass them too.
 //!
 //! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
-//! get their events without a window. A new event crosses each link only [once](multicast).
+//! get their events without a window. A new event crosses each link only [once](multicast), and the readers that are
+//! behind share a [second copy](convoy).
 
+mod convoy;
 mod invariants;
+mod membership;
 mod multicast;
 #[cfg(test)]
 mod tests;
 mod window;
 
+pub(super) use convoy::resume_soon;
 pub(super) use multicast::{LiveEvent, Predecessors};
 
 use crate::capabilities::{Capabilities, Capability};
@@ -21,6 +25,7 @@ use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
+use membership::Convoys;
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -35,6 +40,9 @@ pub(super) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
 
 /// Identifies an outbox by its receiver and kind of stream. Drivers may reorder the messages of different kinds.
 pub(super) type Destination = (BrokerId, Stream);
+
+/// The flows whose last waiting messages have been sent, each with its receiver.
+pub(super) type Drained = SmallVec<[(BrokerId, Flow); 1]>;
 
 /// A sequence of messages that must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,16 +119,24 @@ impl Outbox {
         self.window.has_room()
     }
 
+    /// Whether a message is waiting although the window has room.
+    pub(super) fn can_send(&self) -> bool {
+        self.is_busy() && self.has_room()
+    }
+
     fn push(&mut self, waiting: Waiting) {
         self.queues.entry(waiting.outgoing.flow).or_default().push_back(waiting);
     }
 
-    /// Takes a message of the flow whose turn it is.
-    fn pop(&mut self) -> Option<Waiting> {
+    /// Passes the turn to the next flow.
+    fn next_flow(&mut self) -> Option<Flow> {
         let later = self.last_served.and_then(|last| self.queues.range((Excluded(last), Unbounded)).next());
-        let flow = *later.or(self.queues.first_key_value())?.0;
-        self.last_served = Some(flow);
-        self.pop_from(flow)
+        self.last_served = Some(*later.or(self.queues.first_key_value())?.0);
+        self.last_served
+    }
+
+    fn front(&self, flow: Flow) -> Option<&Waiting> {
+        self.queues.get(&flow)?.front()
     }
 
     fn pop_from(&mut self, flow: Flow) -> Option<Waiting> {
@@ -157,6 +173,7 @@ pub(crate) enum Dropped {
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     peers: BTreeMap<BrokerId, Peer>,
+    convoys: Convoys,
     last_probe: u64,
     /// Messages that this broker has sent to itself.
     loopback: VecDeque<(EventId, Bytes)>,
@@ -190,10 +207,14 @@ impl Pacer {
         if let Some(outbox) = self.outbox_mut(destination) {
             outbox.queues.remove(&flow);
         }
+        self.convoys.leave(destination, flow);
     }
 
     pub(super) fn forget(&mut self, broker: BrokerId) {
         self.peers.remove(&broker);
+        for stream in Stream::ALL {
+            self.convoys.leave_all((broker, stream));
+        }
     }
 
     pub(super) fn forget_all(&mut self) {
@@ -295,6 +316,18 @@ impl Pacer {
         }
     }
 
+    /// The same for the receivers of one frame. Those that are still draining would not find the path empty again.
+    fn measure_bases(&mut self, all: &[BrokerId], stream: Stream, net: &mut Network) {
+        if all.iter().any(|to| self.outbox((*to, stream)).is_some_and(|it| it.window.needs_base())) {
+            for to in all {
+                if let Some(outbox) = self.outbox_mut((*to, stream)) {
+                    outbox.window.end_drain();
+                }
+            }
+            self.probe_where(all, stream, SendWindow::needs_base, net);
+        }
+    }
+
     /// Counts a message with a body of this size against the window.
     pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
         let Some(outbox) = self.outbox_mut(destination) else { return };
@@ -367,6 +400,7 @@ impl Pacer {
             || net.interest.leaves.link_to_source(to).is_some();
         if !is_reachable {
             *outbox = Outbox::default();
+            self.convoys.leave_all((to, stream));
             return Dropped::Outbox;
         } else if peer.assumed_until.is_some_and(|until| until <= net.cx.now) {
             self.forget(to);
@@ -396,7 +430,10 @@ impl Pacer {
     pub(super) fn restart_window(&mut self, destination: Destination, has_route: bool) {
         match self.outbox_mut(destination) {
             Some(outbox) if has_route => outbox.window = SendWindow::default(),
-            Some(outbox) => *outbox = Outbox::default(),
+            Some(outbox) => {
+                *outbox = Outbox::default();
+                self.convoys.leave_all(destination);
+            }
             None => {}
         }
     }
@@ -407,20 +444,35 @@ impl Pacer {
         }
     }
 
-    /// Sends the waiting message whose turn it is, if the window has room. Returns its flow, and whether that has
-    /// drained.
-    pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<(Flow, bool)> {
-        let outbox = self.outbox_mut(destination).filter(|outbox| outbox.has_room())?;
-        let mut waiting = outbox.pop()?;
-        let flow = waiting.outgoing.flow;
-        let is_drained = !outbox.has_queued(flow);
+    /// Sends a waiting message for the flow whose turn it is, if the window has room.
+    pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<Drained> {
+        let flow = self.outbox_mut(destination).filter(|outbox| outbox.has_room())?.next_flow()?;
+        let mut drained = Drained::new();
+        match self.convoys.shared_by(destination, flow) {
+            Some(convoy) => self.drive_convoy(convoy, destination.0, &mut drained, net),
+            None => self.send_front(destination, flow, &mut drained, net),
+        }
+        Some(drained)
+    }
+
+    /// Sends the first waiting message of a flow.
+    fn send_front(&mut self, destination: Destination, flow: Flow, drained: &mut Drained, net: &mut Network) {
+        let Some(mut waiting) = self.take_front(destination, flow, drained) else { return };
         if waiting.companions.is_some() {
             self.send_waiting_live(waiting, net);
         } else {
             waiting.outgoing.message.add_age(net.cx.now.since(waiting.since));
             self.send_in_window(&waiting.outgoing, net);
         }
-        Some((flow, is_drained))
+    }
+
+    fn take_front(&mut self, destination: Destination, flow: Flow, drained: &mut Drained) -> Option<Waiting> {
+        let outbox = self.outbox_mut(destination)?;
+        let waiting = outbox.pop_from(flow)?;
+        if !outbox.has_queued(flow) {
+            drained.push((destination.0, flow));
+        }
+        Some(waiting)
     }
 
     #[inline]

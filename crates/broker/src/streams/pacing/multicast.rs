@@ -5,8 +5,8 @@
 //! 2. An event that has to wait for one reader's window waits in the outbox of each such reader, with the list of its
 //!    **companions**. The first window that opens sends it for all of them.
 //! 3. A companion may overdraw its window for that, and for its own earlier events.
-//! 4. A slower companion reaches the limit of its overdraft, and is then a **straggler**. It gets its own copies at its
-//!    own pace, until it has caught up with the others.
+//! 4. A slower companion reaches the limit of its overdraft, and is then a **straggler**. It continues at its own pace,
+//!    or in a [convoy](super::convoy), until it has caught up with the others.
 
 use super::{FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
 use crate::capabilities::Capability;
@@ -25,6 +25,11 @@ const LISTED_BYTES: usize = 10;
 
 /// Readers, each with the position of the previous event that it has been sent.
 pub(crate) type Predecessors = SmallVec<[(BrokerId, Position); 4]>;
+
+/// Whether a frame has room for the predecessors of some readers beside an event.
+pub(super) fn can_list(event_bytes: usize, readers: usize) -> bool {
+    event_bytes + MAX_LISTED_BYTES * readers <= max_event_bytes()
+}
 
 /// A new event of a stream.
 #[derive(Clone, Debug)]
@@ -101,7 +106,7 @@ impl Pacer {
     }
 
     /// Sends an event to some readers, and to its companions after their earlier events.
-    fn send_with_companions(
+    pub(super) fn send_with_companions(
         &mut self,
         live: &LiveEvent,
         mut readers: Predecessors,
@@ -109,7 +114,7 @@ impl Pacer {
         net: &mut Network,
     ) {
         for &companion in companions {
-            while let Some(waiting) = self.take_live((companion, live.origin), live.id.into()) {
+            while let Some(waiting) = self.take_live((companion, live.origin), live.id.into(), net) {
                 match waiting.outgoing.message {
                     StreamMessage::Live { previous, .. } if waiting.outgoing.id == live.id => {
                         readers.push((companion, previous))
@@ -125,26 +130,33 @@ impl Pacer {
 
     /// Takes a companion's next message if that is a new event up to a position, and rules 3 and 4 allow it. It also
     /// takes the announcement of a leaf's delay, which would otherwise keep the events behind it from sharing frames.
-    fn take_live(&mut self, (to, origin): (BrokerId, Origin), upto: Position) -> Option<Waiting> {
+    fn take_live(&mut self, (to, origin): (BrokerId, Origin), upto: Position, net: &Network) -> Option<Waiting> {
+        let is_in_convoy = self.convoys.has((to, origin.1), Flow::Stream(origin.0));
         let outbox = self.outbox_mut((to, origin.1))?;
         let next = &outbox.queues.get(&Flow::Stream(origin.0))?.front()?.outgoing;
         if matches!(&next.message, StreamMessage::FetchResponse(part) if part.delay().is_some()) {
             return outbox.pop_from(Flow::Stream(origin.0));
         }
         let at = Position::from(next.id);
-        if !matches!(next.message, StreamMessage::Live { .. }) || at > upto || outbox.is_straggler && at < upto {
+        if !matches!(next.message, StreamMessage::Live { .. }) || at > upto {
             return None;
         }
-        outbox.is_straggler = !outbox.window.can_overdraw();
-        (!outbox.is_straggler).then(|| outbox.pop_from(Flow::Stream(origin.0))).flatten()
+        outbox.is_straggler = (outbox.is_straggler || is_in_convoy) && at < upto || !outbox.window.can_overdraw();
+        if outbox.is_straggler {
+            self.join_convoy(to, origin, net);
+            return None;
+        }
+        let waiting = outbox.pop_from(Flow::Stream(origin.0));
+        self.convoys.leave((to, origin.1), Flow::Stream(origin.0));
+        waiting
     }
 
     /// Sends an event in as few frames as its readers understand, and counts it against their windows.
     fn send_frames(&mut self, live: &LiveEvent, readers: &[(BrokerId, Position)], net: &mut Network) {
         let stream = live.origin.1;
         let all: SmallVec<[BrokerId; 4]> = readers.iter().map(|(to, _)| *to).collect();
-        self.probe_where(&all, stream, |window| window.needs_base(), net);
-        let can_list = live.event.len() + MAX_LISTED_BYTES * readers.len() <= max_event_bytes();
+        self.measure_bases(&all, stream, net);
+        let can_list = can_list(live.event.len(), readers.len());
         let is_long = LISTED_BYTES * readers.len() > live.event.len();
         let is_uniform = readers.iter().all(|(_, previous)| *previous == readers[0].1);
         let mut frames: BTreeMap<Form, Predecessors> = BTreeMap::new();

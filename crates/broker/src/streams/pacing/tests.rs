@@ -26,9 +26,9 @@ fn flows_take_turns_when_an_echo_frees_the_window() {
     let (net, [a, b]) = (&mut network(), [at(1), at(2)].map(Flow::Replay));
     let mut pacer = with_waiting(&[a, a, b], net);
     assert_eq!(pacer.send_next(DESTINATION, net), None);
-    for expected in [(a, false), (b, true), (a, true)] {
+    for expected in [None, Some((PEER, b)), Some((PEER, a))] {
         assert!(pacer.on_echo(DESTINATION, pacer.last_probe, net));
-        assert_eq!(pacer.send_next(DESTINATION, net), Some(expected));
+        assert_eq!(pacer.send_next(DESTINATION, net), Some(Drained::from_iter(expected)));
     }
 }
 

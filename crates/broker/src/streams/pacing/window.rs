@@ -4,6 +4,9 @@
 //! before its probe and measures the round trip. The shortest round trip is the **base**, and any excess is time spent
 //! in queues. The rule for the window resembles that of FAST TCP: the bytes in flight are scaled by the ratio of the
 //! target round trip to the measured one, and a constant is added, which makes senders share a link.
+//!
+//! A member of a [convoy](super::convoy) also counts the bytes that it has **ceded** to other members. Those may not
+//! cross its own bottleneck, so a second account limits its own bytes to what its path has been seen to carry.
 
 use crate::Time;
 use std::collections::VecDeque;
@@ -18,6 +21,8 @@ const MAX_WINDOW: u64 = 16 << 20;
 /// The factor by which messages that other readers get anyway may exceed a window. Another reader's window can grow
 /// fourfold with one echo, just before the same echo of this reader arrives.
 const OVERDRAFT: u64 = 6;
+/// The overdraft admits this many messages of any size.
+const OVERDRAFT_MESSAGES: usize = 4;
 /// The time that events may spend in queues, in addition to half of the base.
 const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(150);
 /// The base of a window that has collapsed is measured again after this long, and after at least 20 round trips.
@@ -33,13 +38,15 @@ enum Phase {
     Open,
     /// Nothing is sent until all probes have been echoed.
     Draining,
+    /// Nothing is sent until the next echo.
+    Held,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     Base,
-    /// Measures the round trip with this many bytes in flight.
-    Load(u64),
+    /// Measures the round trip with bytes in flight.
+    Load,
     /// Replaces probes that may have been lost.
     Retry,
 }
@@ -48,8 +55,8 @@ enum Purpose {
 struct Probe {
     number: u64,
     sent_at: Time,
-    /// The bytes that were sent before it.
-    upto: u64,
+    total: Mark,
+    own: Mark,
     purpose: Purpose,
 }
 
@@ -60,16 +67,76 @@ pub(super) struct Sample {
     pub(super) measured_at: Time,
 }
 
-/// See the [module documentation](self).
+/// The state of an account when a probe was sent.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    sent: u64,
+    in_flight: u64,
+}
+
+/// A count of bytes, and the limit on those in flight.
 #[derive(Debug)]
-pub(super) struct SendWindow {
-    phase: Phase,
+struct Account {
     /// The results of the rule for the last echoes. The largest counts, so one delayed echo has no effect.
     estimates: [u64; 4],
     /// The bytes that have been sent, those before the last probe, and those before the last echoed one.
     sent: u64,
     probed: u64,
     confirmed: u64,
+}
+
+impl Default for Account {
+    fn default() -> Account {
+        Account { estimates: [INITIAL_WINDOW; 4], sent: 0, probed: 0, confirmed: 0 }
+    }
+}
+
+impl Account {
+    fn limit(&self) -> u64 {
+        self.estimates.into_iter().fold(MIN_WINDOW, u64::max)
+    }
+
+    fn is_below(&self, limits: u64) -> bool {
+        (self.sent - self.confirmed) / limits < self.limit()
+    }
+
+    fn needs_probe(&self) -> bool {
+        self.sent - self.probed >= (self.limit() / 4).clamp(MIN_PROBE_SPACING, MAX_PROBE_SPACING)
+    }
+
+    fn on_probe_sent(&mut self) -> Mark {
+        self.probed = self.sent;
+        Mark { sent: self.sent, in_flight: self.sent - self.confirmed }
+    }
+
+    /// Applies the rule.
+    fn adapt(&mut self, in_flight: u64, round_trip: Duration, base: Duration, may_shrink: bool) {
+        let scaled = u128::from(in_flight) * (base + allowance(base)).as_micros() / round_trip.as_micros().max(1);
+        let mut estimate = scaled.min(4 * u128::from(in_flight)) as u64;
+        if round_trip - base < allowance(base) / 4 {
+            estimate = estimate.max(2 * in_flight);
+        }
+        estimate += MIN_PROBE_SPACING;
+        if !may_shrink {
+            estimate = estimate.max(self.limit());
+        }
+        self.estimates.rotate_left(1);
+        self.estimates[3] = estimate.min(MAX_WINDOW);
+    }
+}
+
+/// The time that events may spend in queues.
+fn allowance(base: Duration) -> Duration {
+    base / 2 + QUEUEING_ALLOWANCE
+}
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct SendWindow {
+    phase: Phase,
+    /// The receiver's own bytes, and those that it has ceded.
+    total: Account,
+    own: Account,
     probes: VecDeque<Probe>,
     base: Option<Sample>,
     latest: Option<Sample>,
@@ -77,31 +144,16 @@ pub(super) struct SendWindow {
     timeouts: u32,
 }
 
-impl Default for SendWindow {
-    fn default() -> SendWindow {
-        SendWindow {
-            phase: Phase::Measuring,
-            estimates: [INITIAL_WINDOW; 4],
-            sent: 0,
-            probed: 0,
-            confirmed: 0,
-            probes: VecDeque::new(),
-            base: None,
-            latest: None,
-            timeouts: 0,
-        }
-    }
-}
-
 impl SendWindow {
     /// Whether the confirmed bytes, the open probes and the sent bytes are in this order.
     pub(super) fn is_consistent(&self) -> bool {
-        let probes = self.probes.iter().map(|probe| probe.upto);
-        [self.confirmed].into_iter().chain(probes).chain([self.probed, self.sent]).is_sorted()
+        let probes = self.probes.iter().map(|probe| probe.total.sent);
+        [self.total.confirmed].into_iter().chain(probes).chain([self.total.probed, self.total.sent]).is_sorted()
     }
 
-    fn limit(&self) -> u64 {
-        self.estimates.into_iter().fold(MIN_WINDOW, u64::max)
+    /// Whether the bytes in flight are below a multiple of the window.
+    fn is_below(&self, windows: u64) -> bool {
+        self.total.is_below(windows) && self.own.is_below(windows)
     }
 
     /// Whether another message may be sent. It may be larger than the room that is left.
@@ -109,22 +161,40 @@ impl SendWindow {
     /// A message that fills the window alone may be followed by a second one. Otherwise only one link of the path
     /// would be busy at a time.
     pub(super) fn has_room(&self) -> bool {
-        let is_one_message = self.probes.len() == 1 && self.probed == self.sent;
-        self.phase != Phase::Draining && (self.sent - self.confirmed < self.limit() || is_one_message)
+        let is_one_message = self.probes.len() == 1 && self.total.probed == self.total.sent;
+        matches!(self.phase, Phase::Measuring | Phase::Open) && (self.is_below(1) || is_one_message)
     }
 
     /// Whether a message may be sent that crosses the first link in any case.
     pub(super) fn can_overdraw(&self) -> bool {
-        self.has_room() || self.phase != Phase::Draining && (self.sent - self.confirmed) / OVERDRAFT < self.limit()
+        self.is_below(OVERDRAFT) || self.probes.len() < OVERDRAFT_MESSAGES
+    }
+
+    /// Closes the window until the next echo. A probe must be in flight.
+    pub(super) fn hold(&mut self) {
+        if self.phase == Phase::Open {
+            self.phase = Phase::Held;
+        }
     }
 
     /// Admits any number of bytes, for a sender that will handle no further echo.
     pub(super) fn remove_limit(&mut self) {
-        (self.phase, self.estimates) = (Phase::Open, [u64::MAX; 4]);
+        self.phase = Phase::Open;
+        self.total.estimates = [u64::MAX; 4];
+        self.own.estimates = [u64::MAX; 4];
     }
 
     pub(super) fn on_sent(&mut self, bytes: usize) {
-        self.sent += bytes as u64;
+        self.own.sent += bytes as u64;
+        self.on_ceded(bytes);
+    }
+
+    pub(super) fn on_ceded(&mut self, bytes: usize) {
+        self.total.sent += bytes as u64;
+        // The path cannot drain while the window of another reader keeps it busy.
+        if self.phase == Phase::Draining {
+            self.phase = Phase::Open;
+        }
     }
 
     /// Whether a probe has to precede the next message.
@@ -133,7 +203,7 @@ impl SendWindow {
     }
 
     pub(super) fn needs_probe(&self) -> bool {
-        self.sent - self.probed >= (self.limit() / 4).clamp(MIN_PROBE_SPACING, MAX_PROBE_SPACING)
+        self.total.needs_probe() || self.own.needs_probe()
     }
 
     pub(super) fn has_probes(&self) -> bool {
@@ -148,13 +218,14 @@ impl SendWindow {
         let purpose = match self.phase {
             _ if self.timeouts > 0 => Purpose::Retry,
             Phase::Measuring => Purpose::Base,
-            Phase::Open | Phase::Draining => Purpose::Load(self.sent - self.confirmed),
+            Phase::Open | Phase::Draining | Phase::Held => Purpose::Load,
         };
         if self.phase == Phase::Measuring {
             self.phase = Phase::Open;
         }
-        self.probed = self.sent;
-        self.probes.push_back(Probe { number, sent_at: now, upto: self.sent, purpose });
+        let total = self.total.on_probe_sent();
+        let own = self.own.on_probe_sent();
+        self.probes.push_back(Probe { number, sent_at: now, total, own, purpose });
     }
 
     /// The time without an echo after which another probe is sent. No event is sent again because of it.
@@ -174,38 +245,39 @@ impl SendWindow {
         let Some(probe) = self.probes.drain(..=place).next_back() else { return };
         let round_trip = now.since(probe.sent_at);
         let sample = Sample { round_trip, measured_at: now };
-        (self.confirmed, self.latest, self.timeouts) = (probe.upto, Some(sample), 0);
+        self.total.confirmed = probe.total.sent;
+        self.own.confirmed = probe.own.sent;
+        self.latest = Some(sample);
+        self.timeouts = 0;
+        if self.phase == Phase::Held {
+            self.phase = Phase::Open;
+        }
         let known = self.base.filter(|base| base.round_trip < round_trip && !matches!(probe.purpose, Purpose::Base));
         let Sample { round_trip: base, measured_at } = *self.base.insert(known.unwrap_or(sample));
-        if let Purpose::Load(in_flight) = probe.purpose {
-            let is_delayed = self.adapt(in_flight, round_trip, base);
+        if let Purpose::Load = probe.purpose {
+            // Few bytes in flight say nothing about the path, unless even those are delayed.
+            let is_delayed = round_trip - base > allowance(base);
+            let has_ceded = probe.own.in_flight < probe.total.in_flight;
+            self.total.adapt(probe.total.in_flight, round_trip, base, is_delayed);
+            self.own.adapt(probe.own.in_flight, round_trip, base, is_delayed && !has_ceded);
             // A path that has become longer, or is loaded by others, would otherwise keep the window at its minimum.
-            if is_delayed && self.limit() <= INITIAL_WINDOW && now.since(measured_at) > BASE_LIFETIME.max(20 * base) {
+            if is_delayed
+                && self.total.limit() <= INITIAL_WINDOW
+                && now.since(measured_at) > BASE_LIFETIME.max(20 * base)
+            {
                 self.phase = Phase::Draining;
             }
         }
-        if self.phase == Phase::Draining && self.probes.is_empty() {
-            self.phase = Phase::Measuring;
+        if self.probes.is_empty() {
+            self.end_drain();
         }
     }
 
-    /// Applies the rule, and returns whether the round trip exceeds the target.
-    fn adapt(&mut self, in_flight: u64, round_trip: Duration, base: Duration) -> bool {
-        let allowance = base / 2 + QUEUEING_ALLOWANCE;
-        let queueing = round_trip - base;
-        let scaled = u128::from(in_flight) * (base + allowance).as_micros() / round_trip.as_micros().max(1);
-        let mut estimate = scaled.min(4 * u128::from(in_flight)) as u64;
-        if queueing < allowance / 4 {
-            estimate = estimate.max(2 * in_flight);
+    /// Lets the next probe of a draining window measure the base.
+    pub(super) fn end_drain(&mut self) {
+        if self.phase == Phase::Draining {
+            self.phase = Phase::Measuring;
         }
-        estimate += MIN_PROBE_SPACING;
-        // Few bytes in flight say nothing about the path, unless even those are delayed.
-        if queueing <= allowance {
-            estimate = estimate.max(self.limit());
-        }
-        self.estimates.rotate_left(1);
-        self.estimates[3] = estimate.min(MAX_WINDOW);
-        queueing > allowance
     }
 }
 
@@ -235,7 +307,7 @@ mod tests {
 
         /// Returns the share of the rate that is used, and the longest time that a message is queued.
         fn run(&mut self, rate: u64, round_trip: Duration, span: Duration) -> (f64, Duration) {
-            let (end, confirmed, mut longest) = (self.now + span, self.window.confirmed, Duration::ZERO);
+            let (end, confirmed, mut longest) = (self.now + span, self.window.total.confirmed, Duration::ZERO);
             while self.now < end {
                 while self.window.has_room() {
                     if self.window.needs_base() {
@@ -255,7 +327,7 @@ mod tests {
                     self.probe(round_trip);
                 }
             }
-            ((self.window.confirmed - confirmed) as f64 / rate as f64 / span.as_secs_f64(), longest)
+            ((self.window.total.confirmed - confirmed) as f64 / rate as f64 / span.as_secs_f64(), longest)
         }
     }
 
@@ -283,6 +355,20 @@ mod tests {
             window.on_probe_sent(number, Time::default());
         }
         assert!(!window.has_room());
+    }
+
+    #[test]
+    fn ceded_bytes_do_not_open_the_window_for_a_burst_of_own_ones() {
+        let mut window = SendWindow::default();
+        for number in 0..10 {
+            window.on_ceded(1 << 20);
+            window.on_probe_sent(number, Time::default());
+            window.on_echo(number, Time::default());
+        }
+        window.on_ceded(1 << 20);
+        assert!(window.has_room());
+        window.on_sent(INITIAL_WINDOW as usize);
+        assert!(!window.has_room() && window.needs_probe());
     }
 
     #[test]

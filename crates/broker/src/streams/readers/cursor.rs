@@ -4,6 +4,7 @@
 //! `docs/design/streams.md` draws their transitions.
 
 use super::interruptions::{DETECTION_MARGIN, Interruption, Interruptions};
+use super::shared::ResponseStart;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::envelope::{PositionKind, Revision, RosterEntry, RosterState, Trail, is_same_run};
@@ -41,6 +42,7 @@ pub(crate) struct Cursor {
     pub(super) last_fetch: u64,
     /// Responses to fetches with a lower number are ignored.
     pub(super) first_valid_fetch: u64,
+    pub(super) response_start: Option<ResponseStart>,
     /// The margin of a fetch without a position, until its response begins.
     pub(super) margin: Option<Margin>,
     /// Twice the time that the response to the last late fetch has taken.
@@ -247,7 +249,7 @@ impl Cursor {
         matches!(self.phase, Phase::Live)
     }
 
-    pub(super) fn accepts_live(&self) -> bool {
+    pub(crate) fn accepts_live(&self) -> bool {
         matches!(self.phase, Phase::Live | Phase::Draining(Drain { is_live: true, .. }))
     }
 

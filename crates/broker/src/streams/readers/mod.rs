@@ -10,6 +10,7 @@ mod draining;
 mod interruptions;
 mod invariants;
 mod known;
+mod shared;
 mod stored;
 #[cfg(test)]
 mod tests;

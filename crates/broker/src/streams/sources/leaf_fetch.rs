@@ -16,7 +16,7 @@ use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, PositionKind, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::fetch::{Fetch, RESPONSE_SILENCE};
-use crate::streams::pacing::Pacer;
+use crate::streams::pacing::{Flow, Pacer};
 use crate::{BrokerId, LinkId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
@@ -490,6 +490,9 @@ impl Sources {
     /// Ends all fetches from a stream whose path has ended or changed. The requesters get their positions first, so
     /// that no range crosses the uplink again because it had no event for them.
     pub(super) fn end_leaf_fetches(&mut self, origin: Origin, outlets: &mut Outlets, net: &mut Network) {
+        for reader in self.streams[origin].readers.keys() {
+            outlets.pacer.leave_convoy((*reader, origin.1), Flow::Stream(origin.0));
+        }
         for paused in self.paused.values_mut() {
             paused.retain(|_, response| response.origin != origin);
         }

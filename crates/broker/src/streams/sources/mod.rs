@@ -4,6 +4,7 @@
 //! module applies to it too.
 
 mod admission;
+mod allowance;
 mod compat;
 mod invariants;
 mod leaf_fetch;

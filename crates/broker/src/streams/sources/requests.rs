@@ -51,6 +51,7 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
+        outlets.pacer.introduce_again((to, origin.1), flow_of(origin, request));
         if !self.is_answering(to, origin, request, outlets, net) {
             let (flow, id) = (flow_of(origin, request), net.cx.next_control_id());
             let message = StreamMessage::Signal(Signal::Ended(request));
@@ -74,7 +75,7 @@ impl Sources {
             _ => 0,
         });
         let unsent = sizes.sum();
-        if self.find_response(to, origin, request).is_some_and(|response| response.grant(size, unsent))
+        if self.find_response(to, origin, request).is_some_and(|response| response.allowance.grant(size, unsent))
             && let Some(response) = self.take_paused((to, origin.1), flow_of(origin, request))
         {
             self.resume_response(response, outlets, net);

@@ -1,17 +1,17 @@
 //! A source's responses to fetches. Recent events come from memory, and older ones from the log. A proxy gets the older
 //! events of a leaf broker's stream from that leaf.
 //!
-//! A response that has used up its credit is **paused** while its messages wait in the outbox. It
-//! ends if they have all left before more credit arrives, and the reader then fetches again.
+//! A response that has used up its [allowance](super::allowance) is **paused** while its messages wait in the outbox. It
+//! ends if it has no credit when they have all left, and the reader then fetches again.
 
 use super::Sources;
+use super::allowance::Allowance;
 use super::outlets::Outlets;
 use super::positions::Probe;
 use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
-use crate::context::Timer;
 use crate::envelope::{
     Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream, StreamMessage,
     is_barrier,
@@ -19,7 +19,7 @@ use crate::envelope::{
 use crate::interest::Network;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
-use crate::streams::pacing::{Flow, Outgoing};
+use crate::streams::pacing::{Flow, Outgoing, resume_soon};
 use crate::streams::shared::FOREVER;
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{After, BrokerId, Position, Time};
@@ -44,9 +44,7 @@ pub(crate) struct Response {
     previous: Position,
     /// The position up to which the stream has been scanned.
     pub(super) at: Position,
-    /// The size of the events sent so far, and how much of it the reader has granted credit for.
-    size: u64,
-    credited: u64,
+    pub(super) allowance: Allowance,
     /// The downtime that was last announced to the reader.
     downtime: Duration,
     pub(super) probe: Option<Probe>,
@@ -94,8 +92,7 @@ impl Response {
             filter,
             previous: at,
             at,
-            size: 0,
-            credited: 0,
+            allowance: Allowance::default(),
             downtime: Duration::ZERO,
             probe: None,
             limit: None,
@@ -110,14 +107,7 @@ impl Response {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.size - self.credited >= MAX_RESPONSE_SIZE
-    }
-
-    /// Records credit, and returns whether the response may continue. Credit cannot cover the `unsent` size, which is
-    /// still in the outbox.
-    pub(super) fn grant(&mut self, size: u64, unsent: u64) -> bool {
-        self.credited = size.min(self.size.saturating_sub(unsent)).max(self.credited);
-        !self.is_full()
+        self.allowance.is_full()
     }
 
     pub(super) fn request(&self) -> Request {
@@ -173,6 +163,7 @@ impl Sources {
         reader.fall_behind();
         self.discard_flow((from, origin.1), response.flow(), outlets.pacer);
         self.reminders.set((from, origin), Some(net.cx.now + net.retry_delay(from, INITIAL_RETRY_DELAY)));
+        let response = Response { allowance: Allowance::of_cursor(&net.cx.config), ..response };
         self.begin_response(response, since + IMPLIED_MARGIN, outlets, net);
     }
 
@@ -184,6 +175,7 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
+        let can_share = response.filter.is_none() && !part.event.is_empty();
         let message = match response.filter {
             Some(_) if response.to == net.cx.identity.id => {
                 return outlets.requester.on_response(part, self, outlets.pacer, outlets.journal, net);
@@ -191,8 +183,12 @@ impl Sources {
             Some(_) => StreamMessage::ReplayResponse(part),
             None => StreamMessage::FetchResponse(part),
         };
-        let (to, origin, flow, id) = (response.to, response.origin, response.flow(), net.cx.next_control_id());
-        outlets.pacer.send_in_order(Outgoing { to, origin, flow, id, message }, net);
+        let id = net.cx.next_control_id();
+        let outgoing = Outgoing { to: response.to, origin: response.origin, flow: response.flow(), id, message };
+        match can_share {
+            true => outlets.pacer.send_fetched(outgoing, net),
+            false => outlets.pacer.send_in_order(outgoing, net),
+        }
     }
 
     /// Sends the position of a response without an event.
@@ -378,7 +374,7 @@ impl Sources {
             }
             self.announce_downtime(response, age.downtime, outlets, net);
             let event = event.as_bytes().clone();
-            response.size += size_of_event(event.len());
+            response.allowance.used += size_of_event(event.len());
             response.previous = at;
             let part = FetchResponse {
                 fetch_id,
@@ -398,7 +394,7 @@ impl Sources {
         let (source, visible_head) = (&self.streams[response.origin], self.visible_head(&response, net));
         let last = source.events.partition_point(|kept| kept.at <= visible_head);
         let end = last.min(start + MAX_SCANNED_EVENTS);
-        let (mut next, size_before) = (start, response.size);
+        let (mut next, size_before) = (start, response.allowance.used);
         while next < end && !response.is_full() {
             let Retained { at, published, delay, event, .. } = self.streams[response.origin].events[next].clone();
             let age = Age { running: net.cx.uptime().since(published), downtime: delay };
@@ -407,7 +403,7 @@ impl Sources {
         }
         // A replay without a match in all these events is likely to find few in the next ones. Unlike the memory, the
         // log can skip them.
-        let is_sparse = response.filter.is_some() && response.size == size_before && next > start;
+        let is_sparse = response.filter.is_some() && response.allowance.used == size_before && next > start;
         if is_sparse && last > next + MAX_SCANNED_EVENTS && response.origin == net.cx.own_stream(Stream::Durable) {
             self.send_progress(&mut response, outlets, net);
             let after = After::Position(response.at);
@@ -450,21 +446,22 @@ impl Sources {
         net: &mut Network,
     ) {
         let (to, origin, flow) = (response.to, response.origin, response.flow());
-        let has_more = status == FetchStatus::HasMore && !response.is_full();
+        let has_more = status == FetchStatus::HasMore && response.allowance.has_credit();
         let outbox = outlets.pacer.outbox((to, origin.1)).filter(|_| response.at.is_set());
         let Some(outbox) = outbox.filter(|outbox| has_more || outbox.has_queued(flow)) else {
             return self.end_response(&response, status, outlets, net);
         };
         if !outbox.has_queued(flow) {
             // The delay ends the current input, so that a long scan does not hold up other work.
-            net.cx.timers.set(Timer::Resume(to, origin.1), Some(net.cx.now + Duration::from_micros(1)));
+            resume_soon((to, origin.1), net);
         }
         self.paused.entry((to, origin.1)).or_default().insert(flow, response.clone());
         self.note_response(&response, ReaderState::Behind, net);
     }
 
     /// Handles a paused response whose messages have all been sent.
-    pub(super) fn on_response_drained(&mut self, response: Response, outlets: &mut Outlets, net: &mut Network) {
+    pub(super) fn on_response_drained(&mut self, mut response: Response, outlets: &mut Outlets, net: &mut Network) {
+        response.allowance.on_drained();
         if !response.is_full() {
             self.resume_response(response, outlets, net);
         } else if !self.is_superseded(&response) {
@@ -500,6 +497,7 @@ impl Sources {
             return;
         }
         let (to, origin, is_live) = (response.to, response.origin, status == FetchStatus::CaughtUp);
+        outlets.pacer.leave_convoy((to, origin.1), response.flow());
         self.note_response(response, if is_live { ReaderState::Live } else { ReaderState::Behind }, net);
         let delay = if is_live { INITIAL_RETRY_DELAY } else { net.retry_delay(to, INITIAL_RETRY_DELAY) };
         self.reminders.set((to, origin), Some(net.cx.now + delay));
@@ -515,7 +513,9 @@ impl Sources {
         if response.filter.is_none()
             && let Some(reader) = self.streams[response.origin].readers.get_mut(&response.to)
         {
-            reader.note_response(response.at, (response.size - response.credited) as usize, state, net.cx.now);
+            // The whole allowance would leave no room for live events, so the reader would fall behind again.
+            let size = response.allowance.uncredited().min(MAX_RESPONSE_SIZE);
+            reader.note_response(response.at, size as usize, state, net.cx.now);
         }
     }
 
@@ -579,7 +579,7 @@ impl Sources {
         let is_needed = |lost: &LostStart| !outlets.journal.has_nothing_published(response.at, lost.until);
         if let Some(LostStart { until, least_age: age }) = page.lost.filter(is_needed) {
             // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
-            if responds_to_proxy(&response, net) && response.size > 0 {
+            if responds_to_proxy(&response, net) && response.allowance.used > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, outlets, net);
             }
             let is_damage = !outlets.journal.may_have_evicted(until);

@@ -3,12 +3,13 @@
 use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
+use super::source::ReaderState;
 use crate::common::PeerFilter;
 use crate::context::Context;
 use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Deferral, Journal, OnCommit, ReadOwner, ReadResult};
-use crate::streams::pacing::{Destination, Dropped, Flow, Pacer};
+use crate::streams::pacing::{Destination, Dropped, Flow, Outbox, Pacer, resume_soon};
 use crate::{After, BrokerId, EventId};
 use std::sync::Arc;
 
@@ -54,10 +55,22 @@ impl Sources {
 
     /// Sends the reliable events that wait for a window, because only this broker's memory has them.
     pub(super) fn flush_reliable(&mut self, outlets: &mut Outlets, net: &mut Network) {
-        for to in outlets.pacer.paced_brokers() {
-            outlets.pacer.remove_limit((to, Stream::Reliable));
-            self.release((to, Stream::Reliable), outlets, net);
+        let destinations = Vec::from_iter(outlets.pacer.paced_brokers().into_iter().map(|to| (to, Stream::Reliable)));
+        for destination in &destinations {
+            outlets.pacer.remove_limit(*destination);
         }
+        for destination in destinations {
+            self.release(destination, outlets, net);
+            while self.has_postponed_events(destination, outlets.pacer) {
+                self.on_resume_due(destination.0, destination.1, outlets, net);
+            }
+        }
+    }
+
+    /// Whether events for a cursor wait only for the end of the current input.
+    fn has_postponed_events(&self, destination: Destination, pacer: &Pacer) -> bool {
+        let is_paused = self.paused.get(&destination).is_some_and(|all| all.values().any(|it| it.filter.is_none()));
+        pacer.outbox(destination).is_some_and(|outbox| outbox.has_room() && (outbox.is_busy() || is_paused))
     }
 
     /// Sends the waiting messages of an outbox while its window has room. At a leaf broker, they take turns with the
@@ -76,15 +89,44 @@ impl Sources {
         }
     }
 
+    /// Sends one waiting message, and returns whether further ones may follow during this input.
     fn release_one(&mut self, destination: Destination, outlets: &mut Outlets, net: &mut Network) -> bool {
-        let Some((flow, is_drained)) = outlets.pacer.send_next(destination, net) else { return false };
+        let Some(drained) = outlets.pacer.send_next(destination, net) else { return false };
         if net.interest.uplink.is_some() {
             self.extend_hold(destination.1, net);
         }
-        if is_drained && let Some(response) = self.take_paused(destination, flow) {
-            self.on_response_drained(response, outlets, net);
+        let mut is_scanning = false;
+        for (to, flow) in drained {
+            is_scanning |= self.on_flow_drained((to, destination.1), flow, outlets, net);
         }
-        true
+        // The responses of a convoy queue even what the window has room for, so nothing else ends a long scan.
+        let must_yield = is_scanning && outlets.pacer.outbox(destination).is_some_and(Outbox::can_send);
+        if must_yield {
+            resume_soon(destination, net);
+        }
+        !must_yield
+    }
+
+    /// Continues the response of a flow whose queue is empty. Returns whether it has paused again before the head.
+    fn on_flow_drained(
+        &mut self,
+        destination: Destination,
+        flow: Flow,
+        outlets: &mut Outlets,
+        net: &mut Network,
+    ) -> bool {
+        let Some(response) = self.take_paused(destination, flow) else {
+            if let Flow::Stream(source) = flow
+                && let Some(reader) = self.streams[(source, destination.1)].readers.get(&destination.0)
+                && reader.state == ReaderState::Live
+            {
+                outlets.pacer.leave_convoy(destination, flow);
+            }
+            return false;
+        };
+        self.on_response_drained(response, outlets, net);
+        let paused = self.paused.get(&destination).and_then(|paused| paused.get(&flow));
+        paused.is_some_and(|it| it.filter.is_none() && it.at < self.visible_head(it, net))
     }
 
     /// Continues the work for a destination that was put off until now.
