@@ -155,7 +155,7 @@ impl World {
         TIME_PER_CONNECTION + round_trip * ROUND_TRIPS_PER_CONNECTION
     }
 
-    fn link_name(&self, link: usize) -> String {
+    pub(super) fn link_name(&self, link: usize) -> String {
         let [from, to] = self.net.edges[link].hosts.map(|host| &self.hosts[host].name);
         format!("{from} - {to}")
     }

@@ -33,6 +33,7 @@ mod leftovers;
 mod link_usage;
 pub(crate) mod loss;
 pub(crate) mod paths;
+pub(crate) mod recovery;
 mod regions;
 pub(crate) mod reliable;
 pub(crate) mod replays;
@@ -166,6 +167,7 @@ pub(crate) struct Oracle {
     pub(crate) retained: retained::RetainedOracle,
     /// Set while the use of links is measured.
     pub(crate) link_usage: Option<LinkUsage>,
+    pub(crate) recovery: Option<recovery::Recovery>,
     region_copies: regions::RegionCopies,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,

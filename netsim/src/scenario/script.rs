@@ -1,6 +1,7 @@
 //! Expands a scenario's clients and steps to actions, for both simulated and real brokers.
 
 use super::error::ensure;
+use crate::oracle::recovery::RecoveryRules;
 use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
 use crate::scenario::recording::Recording;
@@ -375,6 +376,18 @@ impl Script {
             }
             StepExt::MeasureLinks {} => simulator_only(World::measure_links),
             StepExt::CheckLinks {} => simulator_only(World::check_links),
+            StepExt::MeasureRecovery { within_ms, late_ms, together, unaffected, exempt } => {
+                let hosts = |names: Vec<String>| names.iter().map(|it| self.names.broker(it)).collect::<Result<_, _>>();
+                let rules = RecoveryRules {
+                    within: Duration::from_millis(within_ms.into()),
+                    late: Duration::from_millis(late_ms),
+                    together: hosts(together)?,
+                    unaffected: hosts(unaffected)?,
+                    exempt: hosts(exempt)?,
+                };
+                simulator_only(move |world| world.measure_recovery(rules))
+            }
+            StepExt::CheckRecovery {} => simulator_only(World::check_recovery),
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
             StepExt::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
             StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),

@@ -15,7 +15,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 41] = [
+pub(crate) const NAMES: [&str; 43] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -36,6 +36,8 @@ pub(crate) const NAMES: [&str; 41] = [
     "seek",
     "measure-links",
     "check-links",
+    "measure-recovery",
+    "check-recovery",
     "fail-over",
     "publish-once",
     "retain",
@@ -243,6 +245,27 @@ pub enum StepExt {
     /// Stops measuring, and checks the bytes and the time that the deliveries took on links with a limited bandwidth.
     #[non_exhaustive]
     CheckLinks {},
+    /// Starts measuring how subscribers recover from a fault while publishing continues.
+    #[non_exhaustive]
+    MeasureRecovery {
+        /// The time after which no delivery may be late, in milliseconds.
+        within_ms: u32,
+        /// The latency above which a delivery is late, in milliseconds. Default: 2,000.
+        #[serde(default = "default::<2_000>")]
+        late_ms: u64,
+        /// The core brokers that were cut off together. They may get two copies of an event between them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        together: Vec<String>,
+        /// The brokers whose deliveries may never be late.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unaffected: Vec<String>,
+        /// The brokers whose deliveries may always be late.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        exempt: Vec<String>,
+    },
+    /// Stops measuring, and checks the latencies and the copies on links with a limited bandwidth. Use it after `settle`.
+    #[non_exhaustive]
+    CheckRecovery {},
     /// Replaces the leader of a replicated broker. A successor recovers from the committed part of the log, while the
     /// old leader runs on with its links and can commit nothing. The broker is replicated for the whole scenario.
     #[non_exhaustive]

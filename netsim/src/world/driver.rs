@@ -76,6 +76,7 @@ impl World {
             self.check_gap_has_cause(host, client, gap);
             self.check_gap_against_sleeper(host, gap);
         }
+        self.time_recovery(host, &output);
         self.time_consumption(host, &output);
         match output {
             Output::ReplyExt { client, .. }

@@ -453,6 +453,7 @@ impl World {
             self.net.connections.remove(&number);
         }
         if let Some(Input::Event { frame, .. }) = &input {
+            self.count_recovery_copy(edge, frame);
             self.metrics.count_arrival((edge, &self.net.edges[edge]), 1 - side, frame, transit);
             if let Some(workload) = &mut self.workload {
                 workload.crossed(frame, [from, host]);

@@ -27,6 +27,7 @@ mod ordinary;
 mod planning;
 mod random;
 mod recordings;
+mod recovery;
 mod replays;
 mod reports;
 mod scenarios;

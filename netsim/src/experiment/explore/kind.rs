@@ -1,6 +1,7 @@
 //! The kinds of schedules.
 
 use super::ordinary::ordinary_schedule;
+use super::recovery::recovery_schedule;
 use super::schedule::{archive_schedule, mqtt_schedule, schedule, set_schedule};
 use super::slow_links::slow_link_schedule;
 use crate::{Scenario, ScenarioError};
@@ -23,16 +24,20 @@ pub enum ScheduleKind {
     Sets,
     /// Leaves whose core brokers keep archives.
     Archives,
+    /// Many readers behind a limited link, which recover from a fault while publishing continues.
+    Recovery,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 6] = [Self::Ordinary, Self::General, Self::SlowLinks, Self::Mqtt, Self::Sets, Self::Archives];
+    const ALL: [Self; 7] =
+        [Self::Ordinary, Self::General, Self::SlowLinks, Self::Mqtt, Self::Sets, Self::Archives, Self::Recovery];
 
     /// The kinds that a seed runs by default, in order.
     pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = ScheduleKind> {
         Self::ALL.into_iter().filter(move |kind| match kind {
             Self::Mqtt => seed % 2 == 1,
             Self::Sets => seed % 4 == 2,
+            Self::Recovery => seed.is_multiple_of(16),
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -45,6 +50,7 @@ impl ScheduleKind {
             Self::Mqtt => mqtt_schedule(seed, brokers),
             Self::Sets => set_schedule(seed, brokers),
             Self::Archives => archive_schedule(seed, brokers),
+            Self::Recovery => Ok(recovery_schedule(seed)),
         }
     }
 
@@ -56,6 +62,7 @@ impl ScheduleKind {
             Self::Mqtt => "mqtt",
             Self::Sets => "sets",
             Self::Archives => "archives",
+            Self::Recovery => "recovery",
         }
     }
 }

@@ -9,6 +9,7 @@ mod mqtt;
 mod operations;
 mod ordinary;
 mod races;
+mod recovery;
 mod requests;
 mod schedule;
 mod shrink;

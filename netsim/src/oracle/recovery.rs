@@ -1,0 +1,129 @@
+//! Checks the recovery from a fault while publishing continues, from `measure-recovery` to `check-recovery`.
+//!
+//! 1. After a deadline, no delivery is late. Publishing has to outlast that deadline, because any backlog drains once it stops.
+//! 2. No delivery is late at a broker that the fault has not affected.
+//! 3. A limited link carries at most two copies of an event for the brokers that were cut off together, and one for
+//!    each other broker that delivers it. The rule applies to the sum over all events.
+
+use crate::World;
+use enroute_broker::output::Output;
+use enroute_broker::{EventFrame, Time, event_of};
+use enroute_filter::{Event, Limits};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// One copy serves the live readers, and one those that are behind.
+const SHARED_COPIES: usize = 2;
+
+/// See [`StepExt::MeasureRecovery`](crate::StepExt::MeasureRecovery).
+#[derive(Debug, Default)]
+pub(crate) struct RecoveryRules {
+    pub(crate) within: Duration,
+    pub(crate) late: Duration,
+    pub(crate) together: BTreeSet<usize>,
+    pub(crate) unaffected: BTreeSet<usize>,
+    pub(crate) exempt: BTreeSet<usize>,
+}
+
+/// The measurements since a `measure-recovery` step.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    rules: RecoveryRules,
+    started_at: Time,
+    last_publication: Time,
+    /// The time of the last late delivery, and its broker.
+    last_late: Option<(Time, usize)>,
+    /// The longest latency at an unaffected broker, and that broker.
+    longest_unaffected: Option<(Duration, usize)>,
+    /// The brokers that have delivered each publication.
+    receivers: BTreeMap<usize, BTreeSet<usize>>,
+    /// The events that have crossed each limited link.
+    copies: BTreeMap<usize, usize>,
+}
+
+impl Recovery {
+    fn allowed_copies(&self) -> usize {
+        let allowed = |receivers: &BTreeSet<usize>| {
+            let sharing = receivers.intersection(&self.rules.together).count();
+            sharing.min(SHARED_COPIES) + receivers.len() - sharing
+        };
+        self.receivers.values().map(allowed).sum()
+    }
+}
+
+impl World {
+    pub(crate) fn measure_recovery(&mut self, rules: RecoveryRules) {
+        self.oracle.recovery = Some(Recovery { rules, started_at: self.now, ..Recovery::default() });
+    }
+
+    /// Measures the first delivery of an event at a broker.
+    pub(crate) fn time_recovery(&mut self, host: usize, output: &Output) {
+        let Some(recovery) = &mut self.oracle.recovery else { return };
+        let (Output::Deliver { delivery, .. } | Output::DeliverDurably { delivery, .. }) = output else { return };
+        let Ok(event) = Event::from_bytes(delivery.event.clone(), &Limits::default()) else { return };
+        let Some((number, published)) = self.metrics.latency.publication(&event) else { return };
+        recovery.last_publication = recovery.last_publication.max(published);
+        if !recovery.receivers.entry(number).or_default().insert(host) {
+            return;
+        }
+        let latency = self.now.since(published);
+        if recovery.rules.unaffected.contains(&host) {
+            recovery.longest_unaffected = recovery.longest_unaffected.max(Some((latency, host)));
+        } else if latency > recovery.rules.late && !recovery.rules.exempt.contains(&host) {
+            recovery.last_late = Some((self.now, host));
+        }
+    }
+
+    pub(crate) fn count_recovery_copy(&mut self, link: usize, frame: &EventFrame) {
+        if let Some(recovery) = &mut self.oracle.recovery
+            && self.net.edges[link].bandwidth.is_some()
+            && event_of(&frame.event, &Limits::default()).is_some()
+        {
+            *recovery.copies.entry(link).or_default() += 1;
+        }
+    }
+
+    /// Stops measuring, and checks the rules.
+    pub(crate) fn check_recovery(&mut self) {
+        let Some(recovery) = self.oracle.recovery.take() else {
+            return self.complain("`check-recovery` needs an earlier `measure-recovery` step".into());
+        };
+        self.check_lag(&recovery);
+        if let Some((latency, host)) = recovery.longest_unaffected {
+            self.note_figure("milliseconds of delay at unaffected brokers", latency);
+            if latency > recovery.rules.late {
+                let name = &self.hosts[host].name;
+                self.complain(format!("the fault of another broker delayed an event by {latency:.1?} at {name}"));
+            }
+        }
+        let allowed = recovery.allowed_copies();
+        for (&link, &copies) in &recovery.copies {
+            if copies > allowed && !recovery.rules.together.is_empty() {
+                let name = self.link_name(link);
+                self.complain(format!(
+                    "a catch-up was not shared: {copies} events crossed {name}, which needed {allowed}"
+                ));
+            }
+        }
+    }
+
+    fn check_lag(&mut self, recovery: &Recovery) {
+        let within = recovery.rules.within;
+        if recovery.last_publication.since(recovery.started_at) <= within {
+            self.complain("the recovery is unproven, because no event was published after its deadline".into());
+        }
+        let Some((at, host)) = recovery.last_late else { return };
+        let took = at.since(recovery.started_at);
+        self.note_figure("milliseconds until the lag was normal", took);
+        if took > within {
+            let name = &self.hosts[host].name;
+            self.complain(format!(
+                "the lag did not return to normal within {within:?}: {name} was late after {took:.1?}"
+            ));
+        }
+    }
+
+    fn note_figure(&mut self, name: &'static str, span: Duration) {
+        *self.oracle.history.exercised.entry(name).or_default() += span.as_millis() as u64;
+    }
+}
