@@ -9,7 +9,10 @@
 //! 3. The window shrinks only when all probes have been late for a while, so jitter does not reduce it.
 //! 4. If probes are late even at the smallest window, the path has changed. The link drains, and measures a new base.
 //!    A saturated link also does that about once a minute, because its queue would hide a shorter round trip.
-//! 5. The link is **slow** from the moment that events wait for a distant acknowledgement. It is fast again when it has
+//! 5. Whole writes can keep a window above its smallest size, and a longer path then looks like a full link. So late probes
+//!    also cause a **check**: the link drains, and an empty probe shows whether the base has risen. If it has not, the
+//!    link is full, and there is no further check until its rate changes.
+//! 6. The link is **slow** from the moment that events wait for a distant acknowledgement. It is fast again when it has
 //!    shown a high rate, or when one of the two brokers turns out to be the bottleneck.
 
 use crate::Moment;
@@ -42,6 +45,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A base is valid for this time, and for at least this many horizons, so that measuring it costs little throughput.
 const BASE_LIFETIME: Duration = Duration::from_secs(60);
 const BASE_LIFETIME_HORIZONS: u32 = 30;
+/// Checks are at least this many horizons apart, because each leaves the link idle for two round trips.
+const CHECK_SPACING_HORIZONS: u32 = 10;
+/// A full link is checked again after this many horizons, if its rate has changed by this factor. Losses alone can do that.
+const FULL_CHECK_SPACING_HORIZONS: u32 = 60;
+const RATE_CHANGE: f64 = 1.25;
 
 /// The size and the treatment of the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +79,21 @@ struct Probe<T> {
     is_alone: bool,
 }
 
+/// See rule 5. Rates are in bytes per second.
+#[derive(Clone, Copy, Debug)]
+enum Check<T> {
+    Never,
+    /// The link drains, or the empty probe is in flight.
+    Running {
+        rate: f64,
+    },
+    /// It has a rate if the link was full.
+    Done {
+        at: T,
+        rate: Option<f64>,
+    },
+}
+
 /// The state of one direction of a link. It has no clock of its own.
 #[derive(Debug)]
 pub struct Window<T> {
@@ -83,6 +106,7 @@ pub struct Window<T> {
     base: Option<Duration>,
     base_measured_at: Option<T>,
     late_since: Option<T>,
+    check: Check<T>,
     /// Whether events are waiting for an acknowledgement.
     is_blocked: bool,
     is_slow: bool,
@@ -100,6 +124,7 @@ impl<T> Default for Window<T> {
             base: None,
             base_measured_at: None,
             late_since: None,
+            check: Check::Never,
             is_blocked: false,
             is_slow: false,
             sent_without_waiting: 0,
@@ -115,11 +140,16 @@ impl<T: Moment> Window<T> {
 
     /// Whether waiting events may be sent now. If not, a probe is in flight whose acknowledgement may change that.
     pub fn try_send(&mut self) -> bool {
-        self.is_blocked = !self.probes.is_empty() && (self.in_flight >= self.size || self.base.is_none());
+        self.is_blocked = !self.probes.is_empty() && (self.in_flight >= self.size || self.is_measuring());
         if self.is_blocked {
             self.sent_without_waiting = 0;
         }
         !self.is_blocked
+    }
+
+    /// Whether the next write must have no events, because their time on a slow line would count as delay.
+    pub fn needs_empty_probe(&self) -> bool {
+        matches!(self.check, Check::Running { .. }) && self.probes.is_empty()
     }
 
     /// Records a write, after which more events may be waiting. Returns whether a probe must follow it.
@@ -135,7 +165,7 @@ impl<T: Moment> Window<T> {
         // A write ends with a whole event, so it is usually somewhat smaller than its allowance.
         let is_due = block >= self.block_size() * 3 / 4
             || block >= MIN_BLOCK_BYTES && now - block_started >= PROBE_INTERVAL
-            || self.base.is_none();
+            || self.is_measuring();
         if !is_due {
             self.unprobed = Some((block, block_started));
             return false;
@@ -151,6 +181,12 @@ impl<T: Moment> Window<T> {
         let Some(probe) = self.probes.pop_front() else { return false };
         self.in_flight -= probe.block;
         let round_trip = now - probe.sent_at;
+        if let Check::Running { rate } = self.check
+            && probe.is_alone
+        {
+            self.finish_check(rate, round_trip, now);
+            return true;
+        }
         let base = match self.base {
             Some(base) => base.min(round_trip),
             None if probe.is_alone => {
@@ -183,7 +219,7 @@ impl<T: Moment> Window<T> {
 
     fn resize(&mut self, probe: &Probe<T>, base: Duration, horizon: Duration, now: T) {
         let round_trip = now - probe.sent_at;
-        let has_met_queue = round_trip > base + base / 8;
+        let has_met_queue = is_above(base, round_trip);
         let span = if has_met_queue { horizon } else { horizon.max(base.mul_f64(STARTUP_GAIN)) };
         let elapsed = round_trip.max(probe.sending_time).max(Duration::from_micros(1));
         let gain = span.div_duration_f64(elapsed).min(MAX_GAIN);
@@ -194,15 +230,49 @@ impl<T: Moment> Window<T> {
         } else if now - *self.late_since.get_or_insert(now) >= 2 * horizon {
             if self.size == MIN_WINDOW {
                 self.base = None;
+            } else if self.is_blocked {
+                self.check_if_due(probe.in_flight as f64 / round_trip.as_secs_f64(), horizon, now);
             }
-            (self.size, self.late_since) = (measured, None);
+            self.size = measured;
+            self.late_since = None;
         }
+    }
+
+    fn check_if_due(&mut self, rate: f64, horizon: Duration, now: T) {
+        let is_due = match self.check {
+            Check::Never => true,
+            Check::Running { .. } => false,
+            Check::Done { at, rate: None } => now - at >= CHECK_SPACING_HORIZONS * horizon,
+            Check::Done { at, rate: Some(full) } => {
+                now - at >= FULL_CHECK_SPACING_HORIZONS * horizon && rate.max(full) > RATE_CHANGE * rate.min(full)
+            }
+        };
+        if is_due {
+            self.check = Check::Running { rate };
+        }
+    }
+
+    fn finish_check(&mut self, rate: f64, round_trip: Duration, now: T) {
+        let is_full = self.base.is_some_and(|base| !is_above(base, round_trip));
+        self.check = Check::Done { at: now, rate: is_full.then_some(rate) };
+        self.base = self.base.map(|base| base.max(round_trip));
+        self.late_since = None;
+    }
+
+    /// Whether the next probe has to cross an empty link.
+    fn is_measuring(&self) -> bool {
+        self.base.is_none() || matches!(self.check, Check::Running { .. })
     }
 
     fn block_size(&self) -> u64 {
         // The time to send a large block would count towards the base.
         if self.base.is_none() { MIN_BLOCK_BYTES } else { MIN_BLOCK_BYTES.max(self.size / BLOCKS_PER_WINDOW) }
     }
+}
+
+/// Whether a round trip exceeds the base by more than jitter.
+fn is_above(base: Duration, round_trip: Duration) -> bool {
+    round_trip > base + base / 8
 }
 
 #[cfg(test)]
@@ -216,6 +286,8 @@ mod tests {
         /// The time when the link has sent all that it was given.
         free_at: Duration,
         acks: VecDeque<Duration>,
+        event_bytes: usize,
+        checks: u32,
     }
 
     impl Path {
@@ -223,7 +295,7 @@ mod tests {
             let now = Duration::ZERO;
             let mut window = Window::default();
             assert!(window.on_write(0, false, now), "a link starts with a probe");
-            Path { window, now, free_at: now, acks: [now + round_trip].into() }
+            Path { window, now, free_at: now, acks: [now + round_trip].into(), event_bytes: 1, checks: 0 }
         }
 
         /// Returns the share of the link's rate that was used, and the mean queueing delay, in the second half of the time.
@@ -232,7 +304,10 @@ mod tests {
             let (mut busy, mut queued, mut writes) = (Duration::ZERO, Duration::ZERO, 0);
             while self.now < end {
                 while self.window.try_send() {
-                    let bytes = self.window.allowance().bytes;
+                    let is_empty = self.window.needs_empty_probe();
+                    self.checks += u32::from(is_empty);
+                    let events = if is_empty { 0 } else { (self.window.allowance().bytes / self.event_bytes).max(1) };
+                    let bytes = events * self.event_bytes;
                     let sending_time = Duration::from_secs_f64(bytes as f64 * 8.0 / bits_per_second);
                     if self.now >= half {
                         busy += sending_time;
@@ -280,6 +355,31 @@ mod tests {
         for (rate, round_trip, max_queue) in [(1e6, 100, 110), (1e6, 3_500, 3_500), (64e3, 100, 800), (5e6, 50, 110)] {
             let (used, queue) = path.saturate(rate, millis(round_trip), Duration::from_secs(400));
             assert!(used > 0.9 && queue <= millis(max_queue), "{rate} bit/s, {round_trip} ms: {used}, {queue:?}");
+        }
+    }
+
+    #[test]
+    fn the_window_finds_a_longer_round_trip_with_events_of_any_size() {
+        for event_bytes in [100, 1_000, 3_000, 20_000, 50_000, 250_000] {
+            for (before, after) in [(10, 80), (10, 110), (10, 210), (10, 610), (100, 170), (100, 400)] {
+                let mut path = Path { event_bytes, ..Path::new(millis(before)) };
+                // The first rise meets an idle link, and the second a full one.
+                for rise in 1..=2 {
+                    let (used, _) = path.saturate(100e6, millis(after), millis(40 * after));
+                    assert!(used > 0.75, "{event_bytes} bytes, rise {rise} from {before} to {after} ms: {used}");
+                    path.saturate(100e6, millis(before), Duration::from_secs(12));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_full_link_is_checked_at_most_once_and_keeps_its_base() {
+        for event_bytes in [100, 20_000, 200_000] {
+            let mut path = Path { event_bytes, ..Path::new(millis(100)) };
+            path.saturate(1e6, millis(100), Duration::from_secs(50));
+            assert!(path.checks <= 1, "{event_bytes} bytes: {} checks", path.checks);
+            assert_eq!(path.window.base, Some(millis(100)), "{event_bytes} bytes");
         }
     }
 

@@ -41,6 +41,10 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
         // The first probe measures the round trip of the empty link.
         self.write_with_probe(BytesMut::new()).await?;
         while let Some(allowance) = self.wait().await {
+            if link.window.as_ref().is_some_and(|window| window.lock().needs_empty_probe()) {
+                self.write_with_probe(BytesMut::new()).await?;
+                continue;
+            }
             let is_active = link.compression.is_active(allowance.is_slow);
             let limit = match &self.compressor {
                 Some(compressor) if is_active => compressor.input_for(allowance.bytes),
