@@ -304,8 +304,7 @@ impl NodeBuilder {
         for address in config.announce.iter().filter(|_| FULL_FEATURED && is_proxied) {
             swarm.add_external_address(address.clone());
         }
-        let mut streams = swarm.behaviour().streams.new_control();
-        let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
+        let acceptors = Acceptors::register(&mut swarm.behaviour_mut().connections);
 
         let (mut control, mut control_inputs) = mpsc::channel(CONTROL_CAPACITY);
         if FULL_FEATURED && let Some(replicated) = &mut replicated {
@@ -364,7 +363,6 @@ impl NodeBuilder {
             transport_options.failed_peers.clone(),
             replicated_files.as_ref(),
             swarm,
-            streams,
         );
         if handles.admission.network().is_some() {
             tasks.spawn_until_stopped(revocation_client::follow(clients.clone(), file_writer.clone()));

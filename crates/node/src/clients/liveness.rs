@@ -33,7 +33,7 @@ impl ClientConnection {
             match tokio::time::timeout_at(deadline, self.pinger.ping()).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) if error.kind() == std::io::ErrorKind::Unsupported => std::future::pending().await,
-                // The ping may have used the connection of another client with the same key, which has since ended.
+                // Opening the stream can time out behind a backlog.
                 Ok(Err(_)) => tokio::time::sleep_until(deadline).await, // sleep: the client's own pings are progress
                 Err(_) => {}
             }

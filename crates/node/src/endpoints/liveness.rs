@@ -2,14 +2,13 @@
 //!
 //! The rules are those of [`enroute_link::keep_alive`].
 
+use crate::endpoints::activity::Activity;
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
 use enroute_link::keep_alive::{CHECK_INTERVAL, KeepAlive, PING_AFTER_BYTES, PING_PAUSE};
 use enroute_session::LinkTraffic;
-use enroute_transport::ConnectionMeter;
 use parking_lot::Mutex;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -26,21 +25,18 @@ const RATE_INTERVAL: Duration = Duration::from_secs(5);
 /// See the [module documentation](self).
 pub(crate) struct Liveness {
     keep_alive: KeepAlive,
-    /// `None` if the transport has no byte stream. The streams' own counts then take its place.
-    meter: Option<ConnectionMeter>,
+    pub(crate) activity: Activity,
     /// The bytes that the connection had carried before this link.
     earlier_bytes: [u64; 2],
-    /// The read counters of both streams.
-    reads: [Arc<AtomicU64>; 2],
     state: Mutex<State>,
 }
 
 struct State {
     /// The arrival time of the last control frame.
     heard_at: Instant,
-    /// The progress counter at the last check, and the length of the checks since it has last changed.
-    progress: u64,
-    silence: Duration,
+    /// Each stream's progress at the last check, and the length of the checks since it has last changed.
+    progress: [u64; 2],
+    silences: [Duration; 2],
     round_trip: Duration,
     /// The sent bytes that are known to have arrived.
     confirmed: u64,
@@ -57,22 +53,30 @@ struct State {
     is_growing: bool,
 }
 
+impl State {
+    fn record_check(&mut self, progress: [u64; 2], period: Duration) {
+        for (stream, silence) in self.silences.iter_mut().enumerate() {
+            *silence = if progress[stream] == self.progress[stream] { *silence + period } else { Duration::ZERO };
+        }
+        self.progress = progress;
+    }
+
+    fn silence(&self) -> Duration {
+        self.silences[0].max(self.silences[1])
+    }
+}
+
 impl Liveness {
-    pub(crate) fn new(
-        keep_alive: KeepAlive,
-        round_trip: Duration,
-        reads: [Arc<AtomicU64>; 2],
-        meter: Option<ConnectionMeter>,
-    ) -> Liveness {
-        if let Some(meter) = meter.as_ref().filter(|_| keep_alive.is_quiet()) {
-            meter.set_quiet();
+    pub(crate) fn new(keep_alive: KeepAlive, round_trip: Duration, activity: Activity) -> Liveness {
+        if keep_alive.is_quiet() {
+            activity.set_quiet();
         }
         let now = Instant::now();
-        let bytes = meter.as_ref().map_or([0; 2], |meter| [meter.bytes_sent(), meter.bytes_received()]);
+        let bytes = activity.bytes().unwrap_or_default();
         let state = State {
             heard_at: now,
-            progress: u64::MAX,
-            silence: Duration::ZERO,
+            progress: [u64::MAX; 2],
+            silences: [Duration::ZERO; 2],
             round_trip,
             confirmed: bytes[0],
             confirmed_best_effort: 0,
@@ -82,7 +86,7 @@ impl Liveness {
             rates: [0; 2],
             is_growing: false,
         };
-        Liveness { keep_alive, meter, earlier_bytes: bytes, reads, state: Mutex::new(state) }
+        Liveness { keep_alive, activity, earlier_bytes: bytes, state: Mutex::new(state) }
     }
 
     pub(crate) fn on_control_frame(&self) {
@@ -104,8 +108,8 @@ impl Link {
     /// The bytes sent and received, on the wire if they are known.
     fn bytes(&self) -> [u64; 2] {
         let (counts, get) = (&self.counts, |count: &AtomicU64| count.load(Ordering::Relaxed));
-        match &self.liveness.meter {
-            Some(meter) => [meter.bytes_sent(), meter.bytes_received()],
+        match self.liveness.activity.bytes() {
+            Some(bytes) => bytes,
             None => [
                 get(&counts.control_bytes_sent) + get(&counts.event_bytes_sent),
                 get(&counts.control_bytes_received) + get(&counts.event_bytes_received),
@@ -163,20 +167,14 @@ impl Link {
     /// Returns when the link has carried nothing for too long. It counts checks instead of elapsed time, so that a pause
     /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
     pub(crate) async fn silence(&self) {
-        let Liveness { keep_alive, meter, reads, state, .. } = &self.liveness;
+        let Liveness { keep_alive, activity, state, .. } = &self.liveness;
         let period = keep_alive.check_period();
         let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.tick().await;
         loop {
-            let reads: u64 = reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
-            let progress = reads + meter.as_ref().map_or(0, ConnectionMeter::progress);
-            let silence = {
-                let mut state = state.lock();
-                state.silence = if progress == state.progress { state.silence + period } else { Duration::ZERO };
-                state.progress = progress;
-                state.silence
-            };
+            state.lock().record_check(activity.progress(), period);
+            let silence = state.lock().silence();
             if silence >= keep_alive.timeout(self.liveness.round_trip()) {
                 return;
             }
@@ -211,20 +209,35 @@ impl Link {
             let mut bytes = self.bytes();
             match pinger.open().await {
                 Ok(()) => bytes = self.ping(&mut pinger, &report).await,
-                Err(error) if error.kind() == std::io::ErrorKind::Unsupported => return std::future::pending().await,
+                Err(error) if error.kind() == std::io::ErrorKind::Unsupported => loop {
+                    self.pause_between_pings(&mut pinger).await;
+                },
                 Err(error) => tracing::debug!(%error, "cannot open a stream for pings"),
             }
             let answered_at = Instant::now();
             // After a failure, the next round opens the stream.
             let _ = pinger.renew().await;
             loop {
-                tokio::time::sleep(PING_PAUSE).await; // sleep: the pause between pings
+                self.pause_between_pings(&mut pinger).await;
                 let carried = [0, 1].map(|direction| self.bytes()[direction] - bytes[direction]);
                 if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), carried) {
                     break;
                 }
             }
         }
+    }
+
+    /// No heartbeats arrive on the data connection of a split link. Opening a stream there makes any release answer.
+    async fn pause_between_pings(&self, pinger: &mut Pinger) {
+        let Liveness { keep_alive, activity, .. } = &self.liveness;
+        let end = Instant::now() + PING_PAUSE;
+        while activity.is_split && Instant::now() < end {
+            tokio::time::sleep(keep_alive.heartbeat).await; // sleep: the pause between heartbeats
+            if pinger.renew().await.is_ok() {
+                activity.on_answer();
+            }
+        }
+        tokio::time::sleep_until(end).await; // sleep: the pause between pings
     }
 
     /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
@@ -238,12 +251,13 @@ impl Link {
                 Ok(Ok(())) => break,
                 Ok(Err(_)) => return bytes,
                 // A dead link is not a slow one.
-                Err(_) if self.liveness.state.lock().silence > 2 * CHECK_INTERVAL => {}
+                Err(_) if self.liveness.state.lock().silence() > 2 * CHECK_INTERVAL => {}
                 Err(_) => _ = report(sent_at.elapsed()).await,
             }
             wait = sent_at.elapsed();
         }
         let took = sent_at.elapsed();
+        self.liveness.activity.on_answer();
         self.liveness.state.lock().round_trip = took;
         self.confirm(bytes[0], best_effort);
         report(took).await;

@@ -2,36 +2,31 @@
 //!
 //! libp2p's own pings have one interval for all connections, and time out behind a backlog.
 
+use crate::endpoints::connection::Connection;
 use futures::{AsyncReadExt, AsyncWriteExt};
-use libp2p::{PeerId, Stream, ping};
-use libp2p_stream::{Control, OpenStreamError};
+use libp2p::{Stream, ping};
 use std::io;
 
 /// The protocol's fixed payload size.
 const PING_BYTES: usize = 32;
 
-/// Sends pings to one peer.
+/// Sends pings on one connection.
 pub(crate) struct Pinger {
-    streams: Control,
-    peer: PeerId,
+    connection: Connection,
     /// `None` before the first ping, and after one that has failed or was cancelled.
     stream: Option<Stream>,
 }
 
 impl Pinger {
-    pub(crate) fn new(streams: Control, peer: PeerId) -> Pinger {
-        Pinger { streams, peer, stream: None }
+    pub(crate) fn new(connection: Connection) -> Pinger {
+        Pinger { connection, stream: None }
     }
 
     /// Opens the stream if necessary, which takes a round trip of its own. If the peer lacks the protocol, the error
     /// has the kind [`io::ErrorKind::Unsupported`].
     pub(crate) async fn open(&mut self) -> io::Result<()> {
         if self.stream.is_none() {
-            let stream = self.streams.open_stream(self.peer, ping::PROTOCOL_NAME).await;
-            self.stream = Some(stream.map_err(|error| match error {
-                OpenStreamError::UnsupportedProtocol(_) => io::ErrorKind::Unsupported.into(),
-                error => io::Error::other(error),
-            })?);
+            self.stream = Some(self.connection.open(ping::PROTOCOL_NAME).await?);
         }
         Ok(())
     }

@@ -68,6 +68,7 @@ impl LinkFrames {
                     let what = "it acknowledges a probe that was not sent".into();
                     return Err(WireError::Malformed { kind: Kind::Message, what });
                 }
+                link.liveness.activity.on_answer();
                 link.events.wake();
             }
             LinkFrame::Compressed(block) if link.compression.mode != Compression::Off => {

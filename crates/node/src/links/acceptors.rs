@@ -2,6 +2,7 @@
 
 use crate::clients::liveness::ClientConnection;
 use crate::clients::{self, ClientContext};
+use crate::endpoints::connection::{Connection, Connections, InboundStreams};
 use crate::endpoints::ping::Pinger;
 use crate::links::handshake::{self, PendingDataStreams};
 use crate::links::swarm::report_handshake_error;
@@ -10,9 +11,7 @@ use crate::security::access::Principal;
 use crate::tasks::Tasks;
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL};
-use futures::StreamExt;
-use libp2p::{PeerId, Stream, StreamProtocol};
-use libp2p_stream::{AlreadyRegistered, Control, IncomingStreams};
+use libp2p::Stream;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
@@ -22,53 +21,51 @@ const MAX_PENDING_HANDSHAKES: usize = 512;
 
 /// The inbound streams of the broker and client protocols. They are registered before the node listens.
 pub(crate) struct Acceptors {
-    control: IncomingStreams,
-    data: IncomingStreams,
-    clients: IncomingStreams,
-    streams: Control,
+    control: InboundStreams,
+    data: InboundStreams,
+    clients: InboundStreams,
 }
 
 impl Acceptors {
-    pub(crate) fn register(streams: &mut Control) -> Result<Acceptors, AlreadyRegistered> {
-        Ok(Acceptors {
-            control: streams.accept(StreamProtocol::new(BROKER_PROTOCOL))?,
-            data: streams.accept(StreamProtocol::new(EVENT_PROTOCOL))?,
-            clients: streams.accept(StreamProtocol::new(CLIENT_PROTOCOL))?,
-            streams: streams.clone(),
-        })
+    pub(crate) fn register(connections: &mut Connections) -> Acceptors {
+        Acceptors {
+            control: connections.accept(BROKER_PROTOCOL),
+            data: connections.accept(EVENT_PROTOCOL),
+            clients: connections.accept(CLIENT_PROTOCOL),
+        }
     }
 
-    /// Spawns one task per protocol. It does nothing but accept, because libp2p drops streams that arrive while it is
-    /// busy.
+    /// Spawns one task per protocol. It does nothing but accept, because only a few streams can wait for it.
     pub(crate) fn spawn(self, context: &Arc<LinkContext>, clients: &Arc<ClientContext>) {
         let awaited = Arc::new(PendingDataStreams::default());
         let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
         let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
-        let (streams, link_streams) = (self.streams.clone(), self.streams);
-        accept(&context.tasks, context, self.control, move |context, peer, stream| {
+        accept(&context.tasks, context, self.control, move |context, connection, stream| {
             let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
-            let streams = link_streams.clone();
+            let peer = connection.peer;
             Some(async move {
-                let established = handshake::accept(&context, &awaited, peer, stream).await;
+                let established = handshake::accept(&context, &awaited, connection, stream).await;
                 drop(slot);
                 match established {
-                    Ok(established) => links::run(context, established, None, streams).await,
+                    Ok(established) => links::run(context, established, None).await,
                     Err(error) => report_handshake_error(&context, peer, &error),
                 }
             })
         });
-        accept(&context.tasks, context, self.data, move |context, peer, stream| {
+        accept(&context.tasks, context, self.data, move |context, connection, stream| {
             let (slot, awaited) = (slots.clone().try_acquire_owned().ok()?, awaited.clone());
             Some(async move {
                 let _slot = slot;
-                if let Err(error) = handshake::accept_data(&awaited, peer, stream).await {
+                let peer = connection.peer;
+                if let Err(error) = handshake::accept_data(&awaited, connection, stream).await {
                     report_handshake_error(&context, peer, &error);
                 }
             })
         });
-        accept(&context.tasks, clients, self.clients, move |context, peer, mut stream| {
-            let principal = Principal::Peer(peer.to_string(), None);
-            let (meter, pinger) = (ConnectionMeter::of(&mut stream), Pinger::new(streams.clone(), peer));
+        accept(&context.tasks, clients, self.clients, move |context, connection, mut stream| {
+            let principal = Principal::Peer(connection.peer.to_string(), None);
+            let meter = ConnectionMeter::of(&mut stream);
+            let pinger = Pinger::new(connection);
             Some(clients::serve(
                 context,
                 principal,
@@ -83,13 +80,13 @@ impl Acceptors {
 fn accept<C: Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
     tasks: &Arc<Tasks>,
     context: &Arc<C>,
-    mut streams: IncomingStreams,
-    serve: impl Fn(Arc<C>, PeerId, Stream) -> Option<F> + Send + 'static,
+    mut streams: InboundStreams,
+    serve: impl Fn(Arc<C>, Connection, Stream) -> Option<F> + Send + 'static,
 ) {
     let (spawner, context) = (tasks.clone(), context.clone());
     tasks.spawn_until_stopped(async move {
-        while let Some((peer, stream)) = streams.next().await {
-            if let Some(task) = serve(context.clone(), peer, stream) {
+        while let Some((connection, stream)) = streams.recv().await {
+            if let Some(task) = serve(context.clone(), connection, stream) {
                 spawner.spawn(task);
             }
         }

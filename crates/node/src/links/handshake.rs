@@ -4,22 +4,27 @@
 //! reason. The dialler then opens the data stream and sends the link's id, which the other broker echoes. The link
 //! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
 //! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
+//!
+//! Both streams use the connection that was dialled for the link. A dialler before release 0.1.6 may use two connections.
 
 use crate::channels::swarm::DialFailure;
 use crate::config::links::Signatures;
+use crate::endpoints::activity::Activity;
+use crate::endpoints::connection::Connection;
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
 use crate::links::{LinkContext, renewal};
 use crate::membership::roster;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, Neighbour, Role};
+use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
     HelloRefused, LinkFeatures, RefusalCode, Traffic, WireError,
 };
 use libp2p::{PeerId, Stream, StreamProtocol};
-use libp2p_stream::{Control, OpenStreamError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::io;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;
@@ -53,9 +58,20 @@ pub(crate) struct Established {
     pub(crate) features: LinkFeatures,
     pub(crate) control: FramedStream,
     pub(crate) data: FramedStream,
+    /// The connection of the data stream.
+    pub(crate) connection: Connection,
+    /// Whether the control stream has another connection.
+    pub(crate) is_split: bool,
 }
 
 impl Established {
+    /// The counters of the link's connections.
+    pub(crate) fn activity(&mut self) -> Activity {
+        let reads = [self.control.reads(), self.data.reads()];
+        let meters = [&mut self.control, &mut self.data].map(|stream| ConnectionMeter::of(stream.get_mut().get_mut()));
+        Activity::new(reads, meters, self.is_split)
+    }
+
     /// Describes the neighbour for the core.
     pub(crate) fn neighbour(&self) -> Neighbour {
         let Hello { broker, role, incarnation, start_nonce, dialled_by, dial, .. } = self.hello;
@@ -91,8 +107,8 @@ pub(crate) enum HandshakeError {
     RefusedLocally(HelloRefused),
     #[error("the remote peer is not an Enroute broker: it does not support {0}")]
     NotABroker(String),
-    #[error("{0}")]
-    Open(String),
+    #[error("failed to open stream: {0}")]
+    Open(io::Error),
     #[error("protocol violation by the remote peer: {0}")]
     Protocol(String),
     #[error("{0}")]
@@ -127,17 +143,19 @@ pub(crate) struct PendingDataStreams {
 
 struct PendingDataStream {
     own_features: LinkFeatures,
-    /// Takes the stream and the neighbour's features.
-    sender: oneshot::Sender<(FramedStream, LinkFeatures)>,
+    sender: oneshot::Sender<DataStream>,
+}
+
+/// An inbound data stream that has been acknowledged.
+struct DataStream {
+    frames: FramedStream,
+    /// The neighbour's features.
+    features: LinkFeatures,
+    connection: Connection,
 }
 
 impl PendingDataStreams {
-    fn expect(
-        &self,
-        peer: PeerId,
-        hello: &Hello,
-        own_features: LinkFeatures,
-    ) -> oneshot::Receiver<(FramedStream, LinkFeatures)> {
+    fn expect(&self, peer: PeerId, hello: &Hello, own_features: LinkFeatures) -> oneshot::Receiver<DataStream> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, pending| !pending.sender.is_closed());
@@ -153,15 +171,15 @@ impl PendingDataStreams {
 /// Performs the dialler's side of the handshake. `spare` says whether another path to the peer exists.
 pub(crate) async fn dial(
     context: &LinkContext,
-    streams: &mut Control,
-    peer: PeerId,
+    connection: Connection,
     spare: bool,
 ) -> Result<Established, HandshakeError> {
+    let peer = connection.peer;
     let (role, expected) = if context.local.is_leaf() { (Role::Leaf, Role::Parent) } else { (Role::Core, Role::Core) };
     let hello = context.local.hello(context.local.broker, context.local.next_dial(), role, spare);
     let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
     let first = encode(&ControlFrame::Hello(hello))?;
-    let (control, frame, round_trip) = open(streams, peer, BROKER_PROTOCOL, Traffic::Control, &first).await?;
+    let (control, frame, round_trip) = open(&connection, BROKER_PROTOCOL, Traffic::Control, &first).await?;
     let (version, answer) = match or_protocol_error(ControlFrame::decode(&frame))? {
         ControlFrame::HelloAck(HelloAck { version, hello }) => (version, hello),
         ControlFrame::HelloRefused(HelloRefused { code: RefusalCode::Busy, text }) => {
@@ -199,20 +217,30 @@ pub(crate) async fn dial(
     let hello = DataHello { dialled_by, dial };
     let features = context.local.settings.compression().features();
     let first = encode_data_hello(hello, Some(features.with(LinkFeatures::RENEWALS)))?;
-    let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
+    let (data, frame, second) = open(&connection, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
     let round_trip = round_trip.min(second);
-    Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, features, control, data })
+    Ok(Established {
+        peer,
+        version,
+        hello: answer,
+        own_incarnation,
+        round_trip,
+        features,
+        control,
+        data,
+        connection,
+        is_split: false,
+    })
 }
 
 /// Opens a stream, sends its first frame and waits for the reply. Also returns the round-trip time. A stream that is
 /// dropped without a reply is opened again.
 async fn open(
-    streams: &mut Control,
-    peer: PeerId,
+    connection: &Connection,
     protocol: &'static str,
     traffic: Traffic,
     first: &[u8],
@@ -224,9 +252,9 @@ async fn open(
             tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: retry delay
         }
         let tried = tokio::time::timeout(STEP_TIMEOUT, async {
-            let stream = streams.open_stream(peer, StreamProtocol::new(protocol)).await.map_err(|e| match e {
-                OpenStreamError::UnsupportedProtocol(protocol) => HandshakeError::NotABroker(protocol.to_string()),
-                error => HandshakeError::Open(error.to_string()),
+            let stream = connection.open(StreamProtocol::new(protocol)).await.map_err(|error| match error.kind() {
+                io::ErrorKind::Unsupported => HandshakeError::NotABroker(protocol.to_owned()),
+                _ => HandshakeError::Open(error),
             })?;
             let mut frames = FramedReader::new(stream.compat(), traffic);
             let sent = Instant::now();
@@ -248,9 +276,10 @@ async fn open(
 pub(crate) async fn accept(
     context: &LinkContext,
     awaited: &PendingDataStreams,
-    peer: PeerId,
+    control_connection: Connection,
     stream: Stream,
 ) -> Result<Established, HandshakeError> {
+    let peer = control_connection.peer;
     let mut control = FramedReader::new(stream.compat(), Traffic::Control);
     let hello = match read_hello(&mut control).await {
         Ok(hello) => hello,
@@ -273,16 +302,17 @@ pub(crate) async fn accept(
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
     let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
-    let (data, features) = data.map_err(|_| HandshakeError::Ended)?;
+    let DataStream { frames: data, features, connection } = data.map_err(|_| HandshakeError::Ended)?;
+    let is_split = connection.id != control_connection.id;
     // Negotiating the data stream's protocol has taken a second round trip.
     let round_trip = acknowledged_at.elapsed() / 2;
-    Ok(Established { peer, version, hello, own_incarnation, round_trip, features, control, data })
+    Ok(Established { peer, version, hello, own_incarnation, round_trip, features, control, data, connection, is_split })
 }
 
 /// Passes an inbound data stream to the handshake that waits for it.
 pub(crate) async fn accept_data(
     awaited: &PendingDataStreams,
-    peer: PeerId,
+    connection: Connection,
     stream: Stream,
 ) -> Result<(), HandshakeError> {
     let mut data = FramedReader::new(stream.compat(), Traffic::Data);
@@ -293,12 +323,12 @@ pub(crate) async fn accept_data(
         DataFrame::Hello(hello) => hello,
         DataFrame::Event(_) => return Err(HandshakeError::Protocol("an event before the hello".into())),
     };
-    let link = awaited.take(peer, hello);
+    let link = awaited.take(connection.peer, hello);
     let link = link.ok_or_else(|| HandshakeError::Protocol("a data stream without a control stream".into()))?;
     // An older release gets exactly its own hello back.
     let own_features = Some(link.own_features).filter(|_| features != LinkFeatures::default());
     send(data.get_mut(), &encode_data_hello(hello, own_features)?).await?;
-    link.sender.send((data, features)).map_err(|_| HandshakeError::Ended)
+    link.sender.send(DataStream { frames: data, features, connection }).map_err(|_| HandshakeError::Ended)
 }
 
 /// Tells the dialler the reason if the error is a refusal by this broker. Returns the error.

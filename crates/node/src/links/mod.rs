@@ -38,10 +38,8 @@ use crate::tasks::Tasks;
 use bytes::BytesMut;
 use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of, is_housekeeping};
 use enroute_link::window::Window;
-use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use libp2p::PeerId;
-use libp2p_stream::Control;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -109,15 +107,11 @@ enum TaskEnd {
 }
 
 /// Runs a link from the end of its handshake until it closes. `target` is present if this broker dialled.
-pub(crate) async fn run(
-    context: Arc<LinkContext>,
-    mut established: Established,
-    target: Option<DialTarget>,
-    streams: Control,
-) {
-    let meter = ConnectionMeter::of(established.control.get_mut().get_mut());
+pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established, target: Option<DialTarget>) {
+    let activity = established.activity();
     let neighbour = established.neighbour();
-    let Established { peer, version, hello, round_trip, features, control, data, .. } = established;
+    let Established { peer, version, hello, round_trip, features, control, data, connection, is_split, .. } =
+        established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
     let is_demanded = !dialled && !hello.spare;
     context.admission.queue_revocation_exchange(peer);
@@ -133,7 +127,7 @@ pub(crate) async fn run(
         neighbour,
         software: hello.software.to_string(),
         dialled,
-        liveness: Liveness::new(keep_alive, round_trip, [control.reads(), data.reads()], meter),
+        liveness: Liveness::new(keep_alive, round_trip, activity),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         window: features.contains(LinkFeatures::PROBES).then(|| Window::default().into()),
@@ -166,11 +160,14 @@ pub(crate) async fn run(
             let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target, is_demanded }).await;
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
+        if is_split {
+            tracing::debug!("the neighbour has opened this link on two connections");
+        }
         let up = Instant::now();
         let is_open = context.tasks.open_links.token();
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
-            never = link.measure_round_trips(Pinger::new(streams, peer), report_round_trip) => match never {},
+            never = link.measure_round_trips(Pinger::new(connection), report_round_trip) => match never {},
             never = renewal::serve(&context, &link, peer, received_renewals, features, presented) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };

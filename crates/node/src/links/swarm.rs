@@ -22,7 +22,6 @@ use libp2p::core::transport::ListenerId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
-use libp2p_stream::Control;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +65,6 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     context: Arc<LinkContext>,
     remote_addresses: Arc<RemoteAddresses>,
     swarm: Swarm<Behaviour>,
-    streams: Control,
     peers: Peers,
     failed_peers: FailedPeers,
     /// `None` if this broker does not choose neighbours itself.
@@ -84,7 +82,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         failed_peers: FailedPeers,
         replicated: Option<&ReplicatedFiles>,
         swarm: Swarm<Behaviour>,
-        streams: Control,
     ) -> Self {
         let mut peers = if context.local.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
@@ -104,7 +101,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             context,
             remote_addresses,
             swarm,
-            streams,
             peers,
             failed_peers,
             mesh,
@@ -275,11 +271,11 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     fn on_dialled(&mut self, connection: ConnectionId, peer: PeerId) {
         if let Some(entry) = self.peers.dialled(connection) {
             self.peers.connected(entry, peer);
-            return self.start_handshake(DialTarget::Peer(entry), peer);
+            return self.start_handshake(DialTarget::Peer(entry), peer, connection);
         }
         // A measurement waits for the ping that every new connection starts with.
         if let Some((member, false)) = self.mesh.as_ref().and_then(|mesh| mesh.dialled(connection)) {
-            self.start_handshake(DialTarget::Member(member), peer);
+            self.start_handshake(DialTarget::Member(member), peer, connection);
         }
     }
 
@@ -291,7 +287,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             let wanted = mesh.measured(member, took, &linked, Instant::now());
             tracing::debug!(%peer, ?took, wanted, "measured the round trip to a broker");
             if wanted {
-                self.start_handshake(DialTarget::Member(member), peer);
+                self.start_handshake(DialTarget::Member(member), peer, connection);
             } else {
                 self.swarm.close_connection(connection);
             }
@@ -299,7 +295,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     }
 
     /// Starts the broker handshake on an established connection.
-    fn start_handshake(&mut self, target: DialTarget, peer: PeerId) {
+    fn start_handshake(&mut self, target: DialTarget, peer: PeerId, connection: ConnectionId) {
         if self.peers.is_linked(peer) {
             // The peer has been linked in the meantime.
             return match (target, &mut self.mesh) {
@@ -309,14 +305,16 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             };
         }
         let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.is_spare(&peer, &self.peers.linked(), Instant::now()));
-        let (context, mut streams) = (self.context.clone(), self.streams.clone());
+        let connection = self.swarm.behaviour().connections.dialled(connection);
+        let context = self.context.clone();
         self.context.tasks.spawn(async move {
+            let dial = async { handshake::dial(&context, connection.ok_or(HandshakeError::Ended)?, spare).await };
             let established = tokio::select! {
-                established = handshake::dial(&context, &mut streams, peer, spare) => established,
+                established = dial => established,
                 () = context.tasks.stopping.cancelled() => return,
             };
             match established {
-                Ok(established) => links::run(context, established, Some(target), streams).await,
+                Ok(established) => links::run(context, established, Some(target)).await,
                 Err(error) => {
                     report_handshake_error(&context, peer, &error);
                     // The swarm task outlives this one.
@@ -443,7 +441,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     mesh.link_down(&peer, loss, reason, now);
                 }
                 if loss == LinkLoss::Silent {
-                    // The connection may look alive for minutes, and new streams over it would be dead too.
+                    // The connection may look alive for minutes, and an older neighbour would open new streams on it.
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
             }

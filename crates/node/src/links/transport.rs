@@ -1,6 +1,7 @@
 //! The libp2p swarm: transports and behaviours.
 
 use crate::NodeError;
+use crate::endpoints::connection::Connections;
 use crate::links::connection_limit::ConnectionLimit;
 use enroute_transport::TransportOptions;
 use libp2p::identity::Keypair;
@@ -28,7 +29,7 @@ pub(crate) const REPLICATED: &str = " (replicated)";
 
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
-    pub(crate) streams: libp2p_stream::Behaviour,
+    pub(crate) connections: Connections,
     pub(crate) identify: identify::Behaviour,
     /// Answers pings, and measures each new connection once.
     pub(crate) ping: ping::Behaviour,
@@ -54,10 +55,9 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
     let is_replicated = options.handover.is_some();
     let software = format!("enroute/{}{}", env!("CARGO_PKG_VERSION"), if is_replicated { REPLICATED } else { "" });
     let behaviour = Behaviour {
-        streams: libp2p_stream::Behaviour::new(),
+        connections: Connections::default(),
         identify: identify::Behaviour::new(
-            // With the address cache, opening a stream on a connection that has just closed would dial an address that
-            // the peer reported, bypassing the configured address and any proxy there.
+            // The addresses that a peer reports must never replace the configured one, which may be that of a proxy.
             identify::Config::new("/enroute/1".into(), key)
                 .with_agent_version(software)
                 .with_hide_listen_addrs(is_replicated)

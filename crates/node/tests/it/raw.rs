@@ -133,17 +133,27 @@ pub(crate) fn client_hello(versions: VersionRange) -> ClientFrame {
 
 /// Performs the handshake of a broker that speaks these versions. Returns the control stream and the data stream.
 pub(crate) async fn link_in(peer: &mut RawPeer, versions: VersionRange) -> (Stream, Stream) {
+    let (control, name) = open_control(peer, versions).await;
+    (control, open_data(peer, name).await)
+}
+
+/// The first half of that handshake. Also returns the link's id.
+pub(crate) async fn open_control(peer: &mut RawPeer, versions: VersionRange) -> (Stream, DataHello) {
     let hello = hello_of(peer, versions);
     let name = DataHello { dialled_by: hello.dialled_by, dial: hello.dial };
     let mut control = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
     let frame = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
     assert_eq!(frame.kind, Kind::HelloAck, "{frame:?}");
+    (control, name)
+}
+
+pub(crate) async fn open_data(peer: &mut RawPeer, name: DataHello) -> Stream {
     let mut bytes = BytesMut::new();
     DataFrame::Hello(name).encode(&mut bytes).unwrap();
     let mut data = peer.open(EVENT_PROTOCOL, &bytes).await;
     let frame = next_frame(&mut data, &mut FrameReader::new(Traffic::Data)).await;
     assert_eq!(DataFrame::decode(frame).unwrap(), DataFrame::Hello(name));
-    (control, data)
+    data
 }
 
 /// Writes messages to a control stream.
