@@ -126,7 +126,7 @@ pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use envelope::{
     Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_housekeeping,
-    is_recoverable, response_without_event, restore_tests, without_event, without_retained,
+    is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,
 };
 pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,

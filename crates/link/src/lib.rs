@@ -8,6 +8,7 @@
 
 pub mod compression;
 pub mod keep_alive;
+pub mod urgent;
 pub mod window;
 
 use std::ops::{Add, Sub};

@@ -223,6 +223,11 @@ impl Wire {
         self.sides[side].queue.bytes() as u64
     }
 
+    /// Whether a side accepts a frame even if its queue is full.
+    pub(crate) fn has_reserve_for(&self, side: usize, frame: &EventFrame) -> bool {
+        self.sides[side].queue.has_reserve_for(frame)
+    }
+
     /// An estimate of the time until a side has sent all that it has.
     pub(crate) fn backlog(&self, side: usize, now: Time) -> Duration {
         let Side { queue, compressor, free_at, .. } = &self.sides[side];
@@ -314,6 +319,10 @@ impl Wire {
                 if let Writer::Blocked = side.writer {
                     side.writer = Writer::Ready(now);
                 }
+            }
+            Task::WriteEvents if side.window.needs_empty_probe() => {
+                side.writer = Writer::Ready(now);
+                self.write_with_probe(number, 0, now, sink);
             }
             Task::WriteEvents if side.window.try_send() => {
                 side.writer = Writer::Ready(now + WRITE_TIME);

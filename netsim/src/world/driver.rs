@@ -309,7 +309,7 @@ impl World {
             self.count_region_copy([host, to], &frame);
             self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
-        if self.net.is_full(number, side, bytes, self.now) {
+        if self.net.is_full(number, side, &frame, bytes, self.now) {
             // A full queue loses events without a fault, so the paths of this period are not checked.
             if self.oracle.calm {
                 self.oracle.disturb();

@@ -2,6 +2,8 @@
 
 use super::reply;
 use super::reserved::CONTROL_MARKER;
+use super::reserved::lookup_kind::{ANSWER, QUERY};
+use super::reserved::session_kind::{DECLINED, SEGMENT};
 use super::reserved::stream_kind::{DURABLE_FLAG, PACKED_RELIABLE};
 use crate::EventFrame;
 
@@ -37,8 +39,16 @@ impl Lane {
 /// Whether dropping a frame loses no event. Streams, sessions and lookups repeat their messages or report the failure.
 #[doc(hidden)]
 pub fn is_recoverable(frame: &EventFrame) -> bool {
-    Lane::of(frame) != Lane::Live
-        || reply::read_id(frame.id).is_none() && matches!(frame.event[..], [CONTROL_MARKER, 80 | 81 | 190 | 191, ..])
+    Lane::of(frame) != Lane::Live || is_urgent(frame)
+}
+
+/// Whether a frame belongs to a lookup or to the channel of stored sessions, which carries their locks. Clients wait for
+/// these frames, so they may overtake all others, also those of their own lane.
+#[doc(hidden)]
+#[inline]
+pub fn is_urgent(frame: &EventFrame) -> bool {
+    matches!(frame.event[..], [CONTROL_MARKER, QUERY | ANSWER | SEGMENT | DECLINED, ..])
+        && reply::read_id(frame.id).is_none()
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
 };
-pub use lane::{Lane, is_recoverable};
+pub use lane::{Lane, is_recoverable, is_urgent};
 pub(crate) use lookup::{Announcement, Location, LookupMessage, SESSIONS_NAME, asks_for_sessions, name_hash};
 pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,

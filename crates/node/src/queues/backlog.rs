@@ -124,8 +124,13 @@ impl Backlog {
             Err(rejected) => return rejected,
         };
         keep();
-        self.moved = (self.moved.0 + 1, self.moved.1 + size);
+        self.add_moved(size);
         Queued { outcome, wake_up: WakeUp::NotNeeded }
+    }
+
+    /// Counts an event that the owner stores, whatever the limits are.
+    pub(crate) fn add_moved(&mut self, size: usize) {
+        self.moved = (self.moved.0 + 1, self.moved.1 + size);
     }
 
     /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.

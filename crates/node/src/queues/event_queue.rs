@@ -2,12 +2,16 @@
 //!
 //! On a slow link, the queue sorts its events into [lanes](Lane), which take turns. A fresh event then waits for at most
 //! one write of each stream's backlog. The limits apply to all lanes together.
+//!
+//! [Urgent](is_urgent) frames wait apart on a link of any speed, and get every second write. A full queue still accepts
+//! some of them.
 
 use crate::config::FullLink;
-use crate::queues::backlog::{Backlog, Queued};
+use crate::queues::backlog::{Backlog, Queued, WakeUp};
 use crate::queues::frame_queue::Chunk;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{EventFrame, Lane, is_housekeeping, is_recoverable};
+use enroute_broker::{EventFrame, Lane, is_housekeeping, is_recoverable, is_urgent};
+use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
     DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, can_encode, encode_event_frame, event_frame_size,
@@ -32,6 +36,10 @@ struct State {
     waiting: Backlog,
     /// The sorted events, which are older than those in `waiting`.
     lanes: Lanes,
+    /// These frames count as queued in `waiting`, as the sorted ones do.
+    urgent: VecDeque<Bytes>,
+    urgent_bytes: usize,
+    turns: Turns,
     /// The chunk that the writer took last.
     writing: Bytes,
     /// The offset in `writing` of the first event of which no byte has been written.
@@ -42,6 +50,35 @@ struct State {
     best_effort_written: u64,
     /// The events that came after the queue was finished. They are not written, but are taken back.
     late: Backlog,
+}
+
+impl State {
+    fn push_urgent(&mut self, frame: &EventFrame) -> Queued {
+        let mut bytes = BytesMut::with_capacity(event_frame_size(frame));
+        if let Err(error) = encode_event_frame(frame, &mut bytes) {
+            tracing::error!(%error, "a message that cannot be encoded is dropped");
+            return Queued::NOTHING;
+        }
+        let size = bytes.len();
+        let wake_up = if self.urgent.is_empty() { WakeUp::AfterBatch } else { WakeUp::NotNeeded };
+        let is_reserved = self.urgent_bytes < URGENT_RESERVE_BYTES;
+        let keep = || {
+            self.urgent.push_back(bytes.freeze());
+            self.urgent_bytes += size;
+        };
+        if !is_reserved {
+            return self.waiting.put_moved(size, keep);
+        }
+        keep();
+        self.waiting.add_moved(size);
+        Queued { wake_up, ..Queued::NOTHING }
+    }
+
+    fn take_urgent(&mut self, limit: usize) -> Option<Chunk> {
+        let chunk = take_frames(&mut self.urgent, limit)?;
+        self.urgent_bytes -= chunk.bytes.len();
+        Some(chunk)
+    }
 }
 
 /// The class of a frame in the counts of written events.
@@ -109,22 +146,26 @@ impl Lanes {
         }
     }
 
-    /// Takes frames of the next lane that has any: at least one, and otherwise at most `limit` bytes.
+    /// Takes frames of the next lane that has any.
     fn take(&mut self, limit: usize) -> Option<Chunk> {
         let mut turns = (0..Lane::COUNT).map(|turn| (self.next + turn) % Lane::COUNT);
         let index = turns.find(|index| !self.frames[*index].is_empty())?;
         self.next = index + 1;
-        let (lane, mut chunk) = (&mut self.frames[index], Chunk { bytes: BytesMut::new(), frames: 0 });
-        while let Some(frame) = lane.pop_front_if(|frame| chunk.frames == 0 || chunk.bytes.len() + frame.len() <= limit)
-        {
-            chunk.bytes.extend_from_slice(&frame);
-            chunk.frames += 1;
-        }
-        if lane.is_empty() {
-            *lane = VecDeque::new();
-        }
-        Some(chunk)
+        take_frames(&mut self.frames[index], limit)
     }
+}
+
+/// Takes at least one frame, and otherwise at most `limit` bytes.
+fn take_frames(frames: &mut VecDeque<Bytes>, limit: usize) -> Option<Chunk> {
+    let mut chunk = Chunk { bytes: BytesMut::from(&frames.pop_front()?[..]), frames: 1 };
+    while let Some(frame) = frames.pop_front_if(|frame| chunk.bytes.len() + frame.len() <= limit) {
+        chunk.bytes.extend_from_slice(&frame);
+        chunk.frames += 1;
+    }
+    if frames.is_empty() {
+        *frames = VecDeque::new();
+    }
+    Some(chunk)
 }
 
 /// Keeps the queues of all links near `share` bytes together. Beyond it, those above an equal part accept no more
@@ -149,6 +190,9 @@ impl EventQueue {
         let state = Mutex::new(State {
             waiting,
             lanes: Lanes::default(),
+            urgent: VecDeque::new(),
+            urgent_bytes: 0,
+            turns: Turns::default(),
             writing: Bytes::new(),
             sent_offset: 0,
             classes: Classes::None,
@@ -166,10 +210,16 @@ impl EventQueue {
         }
         let only = Classes::One(Class::of(frame));
         state.classes = if [Classes::None, only].contains(&state.classes) { only } else { Classes::Several };
+        let counted = state.waiting.dropped;
+        let put = |backlog: &mut Backlog| backlog.put(event_frame_size(frame), |out| encode_event_frame(frame, out));
+        let queued = if state.waiting.finished {
+            put(&mut state.late)
+        } else if is_urgent(frame) {
+            state.push_urgent(frame)
+        } else {
+            put(&mut state.waiting)
+        };
         let State { waiting, late, .. } = &mut *state;
-        let counted = waiting.dropped;
-        let backlog = if waiting.finished { &mut *late } else { &mut *waiting };
-        let queued = backlog.put(event_frame_size(frame), |out| encode_event_frame(frame, out));
         waiting.dropped += std::mem::take(&mut late.dropped);
         if waiting.dropped != counted && is_recoverable(frame) {
             waiting.dropped = counted;
@@ -222,7 +272,12 @@ impl EventQueue {
                 state.lanes.sort(chunk.bytes.freeze());
             }
         }
-        state.writing = match state.lanes.take(limit.min(MAX_BLOCK_BYTES)) {
+        let has_others = state.waiting.queued().0 > state.urgent.len();
+        let moved = match state.turns.is_urgent_next(!state.urgent.is_empty(), has_others) {
+            true => state.take_urgent(limit.min(MAX_BLOCK_BYTES)),
+            false => state.lanes.take(limit.min(MAX_BLOCK_BYTES)),
+        };
+        state.writing = match moved {
             Some(chunk) => {
                 state.waiting.release_moved(chunk.frames, chunk.bytes.len());
                 chunk.bytes.freeze()
@@ -274,7 +329,7 @@ impl EventQueue {
             }
         };
         read(writing.get(sent_offset..).unwrap_or_default());
-        while let Some(piece) = state.lanes.take(MAX_BLOCK_BYTES) {
+        while let Some(piece) = state.take_urgent(MAX_BLOCK_BYTES).or_else(|| state.lanes.take(MAX_BLOCK_BYTES)) {
             state.waiting.release_moved(piece.frames, piece.bytes.len());
             read(&piece.bytes);
         }
@@ -402,6 +457,35 @@ mod tests {
             assert!((7..=9).all(|sequence| push(&queue, sequence, 100)));
             assert_eq!((0..4).flat_map(|_| take_two(&queue, is_slow)).collect::<Vec<_>>(), expected);
             assert_eq!(queue.fill(), Fill::Empty);
+        }
+    }
+
+    /// Queues a segment of the channel for stored sessions.
+    fn push_urgent(queue: &EventQueue, sequence: u64) -> Queued {
+        let event = [&[0xe5, 190][..], &[0; 98]].concat().into();
+        queue.push(&EventFrame { event, ..frame(sequence, 0) })
+    }
+
+    #[test]
+    fn urgent_frames_pass_a_full_queue_on_any_link_and_leave_it_every_second_write() {
+        for (policy, is_slow) in [(FullLink::Drop, true), (FullLink::Drop, false), (FullLink::PushBack, false)] {
+            let queue = EventQueue::new(1, policy, 6, usize::MAX);
+            assert!((1..=6).all(|sequence| push(&queue, sequence, 100)));
+            assert_eq!(push_urgent(&queue, 7).wake_up, WakeUp::AfterBatch);
+            assert!((8..=11).all(|sequence| push_urgent(&queue, sequence) == Queued::NOTHING));
+            assert_eq!((0..3).flat_map(|_| take_two(&queue, is_slow)).collect::<Vec<_>>(), [7, 8, 1, 2, 9, 10]);
+            assert_eq!(sequences(&queue.take_unsent()), [11, 3, 4, 5, 6]);
+            assert_eq!(queue.backlog().queued(), (0, 0));
+        }
+    }
+
+    #[test]
+    fn beyond_their_reserve_urgent_frames_have_the_limits_of_the_queue() {
+        for max_bytes in [1_000, 2 * URGENT_RESERVE_BYTES] {
+            let queue = queue(usize::MAX, max_bytes);
+            assert!((0..20_000).all(|sequence| push_urgent(&queue, sequence).outcome == PushOutcome::Done));
+            assert!(queue.backlog().queued().1.abs_diff(max_bytes.max(URGENT_RESERVE_BYTES)) < 200);
+            assert_eq!(queue.dropped(), 0, "their senders repeat them");
         }
     }
 

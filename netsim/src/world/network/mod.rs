@@ -12,7 +12,7 @@ pub(crate) mod transport;
 
 use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
-use enroute_broker::{LONG_WAY, Time};
+use enroute_broker::{EventFrame, LONG_WAY, Time};
 use link::{Connection, Edge, End, EndState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -158,12 +158,13 @@ impl Network {
         self.paths.record(now, self.brokers, links);
     }
 
-    /// Whether the event queue at one side of a connection lacks room for `bytes` more. An empty queue always has room.
-    pub(super) fn is_full(&self, number: u64, side: usize, bytes: u64, now: Time) -> bool {
+    /// Whether the event queue at one side of a connection lacks room for a frame of `bytes`. An empty one has room.
+    pub(super) fn is_full(&self, number: u64, side: usize, frame: &EventFrame, bytes: u64, now: Time) -> bool {
         let connection = &self.connections[&number];
         let edge = &self.edges[connection.edge];
-        if let Some(queued) = connection.wire.as_ref().map(|it| it.wire.queued_bytes(side)) {
-            return queued > 0 && queued + bytes > edge.queue;
+        if let Some(wire) = connection.wire.as_ref().map(|it| &it.wire) {
+            let queued = wire.queued_bytes(side);
+            return queued > 0 && queued + bytes > edge.queue && !wire.has_reserve_for(side, frame);
         }
         let Some(bandwidth) = edge.impairments.bandwidth.or(edge.bandwidth) else { return false };
         let backlog = connection.ends[side].events.backlog(now).as_secs_f64();

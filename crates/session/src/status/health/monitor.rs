@@ -254,7 +254,8 @@ impl HealthMonitor {
                 problems.push(Problem::new(counter.kind, cause, counter.remedy));
             }
         }
-        let remedy = "give the link more bandwidth, narrow the filters beyond it, or raise `link_queue_events`";
+        let remedy = "give the link more bandwidth, publish less, or narrow the filters beyond it; larger \
+                      `link_queue_events` and `link_queue_bytes` help only with bursts, and lengthen the delay";
         problems.extend(self.drops(&self.links, now).map(|cause| Problem::new("slow_link", cause, remedy)));
         let remedy = "speed up the subscriber, narrow its filter, or use a durable subscription";
         problems.extend(self.drops(&self.clients, now).map(|cause| Problem::new("slow_client", cause, remedy)));
