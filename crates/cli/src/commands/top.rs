@@ -94,7 +94,7 @@ impl Rates<'_> {
 
     fn render(&self, report: &StatusReport, rows: usize) -> String {
         let status = &report.status;
-        let names = Names::of(status);
+        let names = Names::of(report);
         let (now, before) = (&status.broker.counters, &self.before.broker.counters);
         let [published, delivered, forwarded] =
             [(now.published, before.published), (now.delivered, before.delivered), (now.forwarded, before.forwarded)]

@@ -10,7 +10,7 @@ use crate::table::{Table, count, counted, printable};
 use clap::Args;
 use enroute_broker::diagnostics::{is_internal_client, is_internal_filter};
 use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
-use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
+use enroute_client::{BrokerTrace, Client, NodeStatus, StatusReport, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,11 +75,11 @@ async fn print(client: &Client, event: Event, json: bool, details: bool) -> Resu
     if json {
         output.json(&Answer { trace: &trace, hints })?;
     } else {
-        let status = client.status().await.map_err(failed)?;
+        let report = client.status_report().await.map_err(failed)?;
         if !details {
-            hide_internals(&mut trace, &status);
+            hide_internals(&mut trace, &report.status);
         }
-        output.line(render(&trace, &status))?;
+        output.line(render(&trace, &report))?;
         for (index, hint) in hints.iter().enumerate() {
             output.line(format_args!(
                 "{}hint: {}",
@@ -132,8 +132,8 @@ fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
 /// A recipient, the route to it, and whether it matches.
 type Line<'a> = (String, String, &'a Verdict);
 
-fn render(trace: &Trace, status: &NodeStatus) -> String {
-    let names = Names::of(status);
+fn render(trace: &Trace, report: &StatusReport) -> String {
+    let names = Names::of(report);
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let brokers = brokers.map(|broker| broker_line(broker, &names));
     let lines: Vec<Line<'_>> = trace.subscriptions.iter().map(subscription_line).chain(brokers).collect();
@@ -249,7 +249,7 @@ mod tests {
   does not match  route   failed condition          filter
   aa              direct  n > 9                     n > 9 AND x = 1
   cc              none    no matching subscription  -";
-        assert_eq!(render(&trace, &NodeStatus::default()), expected);
+        assert_eq!(render(&trace, &NodeStatus::default().into()), expected);
     }
 
     #[test]

@@ -91,7 +91,7 @@ pub(crate) fn no_status(error: ClientError) -> Failure {
 
 /// Returns the sections, separated by empty lines. Tables without rows are omitted.
 fn render(report: &StatusReport, details: bool) -> String {
-    let names = Names::of(&report.status);
+    let names = Names::of(report);
     let mut sections = vec![health(&report.health, &names), summary::summary(report, &names, details)];
     sections.extend(report.replicas.as_ref().map(|set| format!("replicas\n{}", replicas_table(set))));
     let mut devices = devices::devices_table(report.mqtt.as_ref(), &names);
