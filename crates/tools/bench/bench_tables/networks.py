@@ -85,6 +85,12 @@ def regions(run: Runner) -> list[str]:
     return table_in(run.output("python3 crates/tools/bench/regions", f"--enroute={run.programs / 'enroute'}", *sizes))
 
 
+@table()
+def region_recovery(run: Runner) -> list[str]:
+    command = "python3 crates/tools/bench/regions --recovery"
+    return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}"))
+
+
 @table("nats-server", "mosquitto", "mosquitto_sub", "device/enroute")
 def device(run: Runner) -> list[str]:
     sizes = ["--readings=1000", "--idle-seconds=1"] if run.is_quick else []

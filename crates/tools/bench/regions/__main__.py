@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+import recovery
 from systems import Enroute, Event, Nats, Network, Subscriber, wait_for
 from wan import Wan
 
@@ -120,8 +121,7 @@ def rolling_restart(network: Enroute, publish: Publish) -> list[str]:
 def failover(network: Enroute, publish: Publish, fault: signal.Signals) -> str:
     """Signals the far end of an active link, and returns the longest time without a delivery."""
     network.settle()
-    places = {network.status(place)["broker"]["id"]: place for place in network.places}
-    victim = places[network.status(network.source)["extension"]["regions"][1]["active_link"][1]]
+    victim = network.place_of(network.status(network.source)["extension"]["regions"][1]["active_link"][1])
     subscriber, _ = network.subscribe(next(place for place in network.remote if place != victim), "part = 0")
     with flow(publish, subscriber) as sent:
         network.brokers[victim].send_signal(fault)
@@ -138,8 +138,14 @@ def main() -> None:
     parser.add_argument("--enroute", default="target/release/enroute", help="the program")
     parser.add_argument("--brokers", type=int, default=8, choices=range(4, 51), metavar="4..50", help="in each region")
     parser.add_argument("--events", type=int, default=300, help="for each figure of copies")
+    parser.add_argument("--recovery", action="store_true", help="instead, measure the recovery behind a narrow link")
     options = parser.parse_args()
     Enroute.program = str(Path(options.enroute).resolve(strict=True))
+    if options.recovery:
+        if any(getattr(options, name) != parser.get_default(name) for name in ("brokers", "events")):
+            parser.error("--recovery takes neither --brokers nor --events")
+        recovery.print_table(ROUND_TRIP)
+        return
     wan = Wan(REGIONS, ROUND_TRIP)
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         nats = Nats(wan, options.brokers, Path(directory), stack)

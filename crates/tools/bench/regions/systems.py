@@ -98,6 +98,9 @@ class Enroute(Network):
             status: Event = json.loads(subprocess.run(command, capture_output=True, check=False).stdout or "{}")
         return status
 
+    def place_of(self, broker: str) -> Place:
+        return next(place for place in self.places if self.status(place)["broker"]["id"] == broker)
+
     def has_standbys(self, place: Place) -> bool:
         regions = self.status(place).get("extension", {}).get("regions", [])
         is_whole = sum(len(region["brokers"]) for region in regions) == len(self.places)
