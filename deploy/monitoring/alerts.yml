@@ -30,6 +30,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach another broker: {{ $labels.kind }}."
 
+      - alert: EnrouteRegionUnreachable
+        expr: enroute_problem{kind="region_unreachable"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from a region; enroute status names it."
+
+      # The broker reports this problem only after two minutes of growth.
+      - alert: EnrouteLagGrowing
+        expr: enroute_problem{kind="lag_growing"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Events reach {{ $labels.instance }} later and later; enroute status names their source."
+
       # A loss remains a problem for an hour. Unlike increase() of a counter, that includes one before the first scrape.
       # The problem `gap` is only a delay if all gaps of this run, or of the last hour, are outages of sources.
       - alert: EnrouteEventsLost
@@ -119,7 +134,7 @@ groups:
       - alert: EnrouteDegraded
         expr: >-
           enroute_problem{
-            kind!~"broker_unreachable|peer_unreachable|no_uplink",
+            kind!~"broker_unreachable|peer_unreachable|no_uplink|region_unreachable|lag_growing",
             kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
             kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
             kind!~"memory_full|memory_low|site_invitation_expiring"

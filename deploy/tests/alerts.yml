@@ -54,6 +54,32 @@ tests:
           - exp_labels: {severity: warning, instance: a, kind: peer_unreachable}
             exp_annotations: {summary: "a cannot reach another broker: peer_unreachable."}
 
+  - name: EnrouteRegionUnreachable
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="region_unreachable"}', values: 0 1x7}
+    alert_rule_test:
+      - {alertname: EnrouteRegionUnreachable, eval_time: 2m}
+      - {alertname: EnrouteDegraded, eval_time: 7m}
+      - alertname: EnrouteRegionUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: region_unreachable}
+            exp_annotations: {summary: "a is cut off from a region; enroute status names it."}
+
+  - name: EnrouteLagGrowing
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="lag_growing"}', values: 0 1x7}
+    alert_rule_test:
+      - {alertname: EnrouteLagGrowing, eval_time: 2m}
+      - {alertname: EnrouteDegraded, eval_time: 7m}
+      - alertname: EnrouteLagGrowing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: lag_growing}
+            exp_annotations: {summary: "Events reach a later and later; enroute status names their source."}
+
   - name: EnrouteEventsLost
     interval: 1m
     input_series:

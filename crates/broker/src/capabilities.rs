@@ -58,6 +58,8 @@ pub(crate) enum Capability {
     Clearances = 22,
     /// Events of a catch-up that several readers get in one frame.
     SharedCatchUp = 23,
+    /// A source's reports to a reader whose events keep waiting.
+    LagReports = 27,
 }
 
 /// A set of capabilities.

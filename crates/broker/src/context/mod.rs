@@ -133,6 +133,7 @@ impl Context {
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
                 .with(Capability::Profiles)
+                .with(Capability::LagReports)
                 .with(Capability::PrunedFeeds)
                 .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)

@@ -51,7 +51,7 @@ pub(crate) use retained::{
 };
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
-pub(crate) use signal::{Inquiry, Missed, Recheck, Reported, Request, Signal};
+pub(crate) use signal::{Inquiry, LagReport, Missed, Recheck, Reported, Request, Signal};
 pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, SharedResponse, Stream,

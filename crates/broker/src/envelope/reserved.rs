@@ -112,6 +112,7 @@ pub(super) mod signal_kind {
     pub(crate) const INQUIRY: u64 = 40;
     pub(crate) const OUTCOME: u64 = 41;
     pub(crate) const PARTITION: u64 = 42;
+    pub(crate) const LAG: u64 = 43;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
     pub(crate) const NO_PROBE: u64 = 0;
     /// The number of an announcement of standby that answers no question.

@@ -14,6 +14,7 @@
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
 //! | partition | its age in microseconds; no number once the partition has ended |
+//! | lag | head; the microseconds for which the next event has waited, if it is live |
 //! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
@@ -168,6 +169,15 @@ impl Inquiry {
     }
 }
 
+/// A source's report to a reader whose events keep waiting for the send window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LagReport {
+    /// The last position of the stream.
+    pub(crate) head: Position,
+    /// The time for which the next event has waited, if it is live. The events of a response have their own ages.
+    pub(crate) live_wait: Option<Duration>,
+}
+
 /// See the [module documentation](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
@@ -201,6 +211,7 @@ pub(crate) enum Signal {
     },
     /// The core broker has been cut off from the proxies of some sources for this long, or no longer is.
     Partition(Option<Duration>),
+    Lag(LagReport),
     /// The leaf has the event that a report names as its first. The audit continues after it, under a new id.
     ContinueAudit {
         id: Position,
@@ -270,6 +281,9 @@ impl Signal {
                 (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
             }
             Signal::Partition(age) => (PARTITION, age.map(micros).into_iter().collect()),
+            Signal::Lag(LagReport { head, live_wait }) => {
+                (LAG, [head.incarnation, head.number].into_iter().chain(live_wait.map(micros)).collect())
+            }
             Signal::Missed(missed, _) => (MISSED, missed.numbers().collect()),
             Signal::NarrowMissed(missed) => (NARROW_MISSED, missed.numbers().collect()),
             Signal::Cleared(source) => (CLEARED, smallvec![source.0]),
@@ -315,6 +329,7 @@ impl Signal {
                 is_lost: numbers.number()? != 0,
             },
             PARTITION => Signal::Partition(numbers.duration()),
+            LAG => Signal::Lag(LagReport { head: numbers.position()?, live_wait: numbers.duration() }),
             CONTINUE_AUDIT => Signal::ContinueAudit {
                 id: numbers.position()?,
                 source: BrokerId(numbers.number()?),

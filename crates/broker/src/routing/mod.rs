@@ -1,6 +1,7 @@
 //! The routing subsystem: links to core brokers, link states, shortest paths, event forwarding and reliable control
 //! channels.
 
+mod absent_regions;
 mod batch;
 mod channel;
 mod cost;
@@ -25,6 +26,7 @@ pub use links::LONG_WAY;
 pub use preload::Members;
 pub use surcharges::MAX_FIXED_COST;
 
+pub(crate) use absent_regions::AbsentBroker;
 pub(crate) use channel::{CHANNEL_WINDOW, ChannelEvent};
 pub(crate) use departure::{LEAVING, is_leaving};
 pub(crate) use failover::FAILOVER_TIMEOUT;

@@ -77,6 +77,7 @@ impl Router {
 
     /// Removes a broker whose grace period has expired.
     pub(crate) fn purge(&mut self, broker: BrokerId, cx: &mut Context) {
+        self.remember_region(broker, cx);
         self.topology.purge(broker);
         self.surcharges.forget(broker);
         cx.timers.set(Timer::Unreachable(broker), None);

@@ -12,8 +12,8 @@
 //!
 //! All of them are far below [`LONG_WAY`], so they never draw traffic through a restricted broker.
 
-use super::Router;
 use super::links::{LONG_WAY, Link};
+use super::{AbsentBroker, Router};
 use crate::context::Context;
 use crate::{BrokerId, LinkId, Placement, RegionStatus};
 use enroute_tables::Order;
@@ -54,6 +54,8 @@ fn rank(cost: u64, a: BrokerId, b: BrokerId) -> Rank {
 pub(super) struct Surcharges {
     /// The placements of other brokers, unless they are the default.
     placements: BTreeMap<BrokerId, Placement>,
+    /// The brokers with a region whose link states have expired. They affect no cost.
+    pub(super) purged: BTreeMap<BrokerId, AbsentBroker>,
     /// The other brokers of this broker's region.
     own_region: BTreeSet<BrokerId>,
     /// The other regions to which this broker has a link.
@@ -90,6 +92,7 @@ impl Router {
 
     /// Records the placement that has come with another broker's new link state.
     pub(crate) fn place(&mut self, broker: BrokerId, placement: Placement, cx: &Context) {
+        self.forget_region(broker);
         let (own, known) = (&cx.config_ext.placement.region, &mut self.surcharges);
         let was_near = known.own_region.contains(&broker);
         known.forget(broker);
@@ -133,7 +136,7 @@ impl Router {
         crossings
     }
 
-    /// The status of all regions, without the bytes, which only the driver knows.
+    /// The status of the reachable regions, without the bytes, which only the driver knows.
     pub(crate) fn regions(&self, cx: &Context) -> Vec<RegionStatus> {
         let (me, crossings) = (cx.identity.id, self.crossings(cx));
         let reachable = self.surcharges.placements.keys().filter(|broker| self.topology.route(**broker).is_some());

@@ -37,19 +37,14 @@ impl EventLoop {
         }
     }
 
-    /// Completes the core's status. A region that has become unreachable keeps its entry, and so its counters.
-    pub(super) fn add_region_bytes(&self, regions: &mut Vec<RegionStatus>) {
+    /// Completes the core's status.
+    pub(super) fn add_region_bytes(&self, regions: &mut [RegionStatus]) {
         let mut all = self.region_bytes.clone();
         for link in self.links.values().chain(self.closing.values()) {
             self.region_beyond(link).into_iter().for_each(|region| all.add(region, link));
         }
-        for (name, bytes) in all.0 {
-            let place = regions.partition_point(|region| *region.name < *name);
-            if regions.get(place).is_none_or(|region| *region.name != *name) {
-                regions.insert(place, RegionStatus::default());
-            }
-            let region = &mut regions[place];
-            (region.name, [region.sent_bytes, region.received_bytes]) = (name.to_string(), bytes);
+        for region in regions {
+            [region.sent_bytes, region.received_bytes] = all.0.get(&*region.name).copied().unwrap_or_default();
         }
     }
 }

@@ -66,6 +66,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Cancel(Request::Replay(a)),
         Signal::Credit(Request::Replay(a), 7),
         Signal::Hold(true),
+        Signal::Lag(crate::envelope::LagReport { head: a, live_wait: None }),
         Signal::Recheck(Box::new(Recheck { received: vec![c, a], ..Recheck::after(a, BrokerId(1), b) })),
         Signal::Recheck(Box::new(Recheck {
             narrow: Some(Reported { until: c, age: span }),

@@ -40,6 +40,8 @@ impl Streams {
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
         status.problems.extend(self.listing(net).expiry_problem());
+        status.problems.extend(self.readers.lags.problem(net.cx.now));
+        self.listing(net).add_absent_regions(status);
     }
 
     pub(crate) fn on_membership(&mut self, change: Membership, net: &mut Network) {
@@ -114,6 +116,7 @@ impl Streams {
         for broker in departed {
             self.readers.forget_broker(broker);
             self.journal.forget_broker(broker);
+            net.router.forget_region(broker);
         }
         self.journal.forget_unlisted_profiles(net);
     }

@@ -292,6 +292,7 @@ impl Streams {
         match signal {
             Signal::Probe(number) => self.pacer.on_probe((from, stream), number, net),
             Signal::Echo(number) => {
+                self.pacer.report_lag((from, stream), |origin| self.sources.head(origin), net);
                 if self.pacer.on_echo((from, stream), number, net) {
                     self.sources.release((from, stream), outlets!(self), net);
                 }
@@ -391,10 +392,14 @@ impl Streams {
                 send_verdict(verdict.reader, theirs, verdict, &mut self.pacer, net)
             }
             Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),
+            Signal::Lag(report) if from == self.readers.proxy_or_source(theirs) => {
+                self.readers.on_lag_report(theirs, report, net.cx.now)
+            }
             Signal::AskStored(question) => self.on_ask_stored(from, theirs, question, net),
             Signal::Stored(answer) => self.on_stored_answer(from, requested, *answer, net),
             Signal::Archive(_)
             | Signal::Hold(_)
+            | Signal::Lag(_)
             | Signal::Standby(_)
             | Signal::Audit(_)
             | Signal::Recheck(_)

@@ -412,6 +412,9 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        if let Some(age) = age {
+            self.readers.lags.note((id.origin, stream), age.running, net.cx.now);
+        }
         let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
         let (origin, at) = ((id.origin, stream), Position::from(id));
         let waited = || self.readers.leaf_delay(origin, at).unwrap_or_else(|| self.sources.delay_of(origin, at));

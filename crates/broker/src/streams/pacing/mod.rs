@@ -10,6 +10,7 @@
 
 mod convoy;
 mod invariants;
+mod lag_reports;
 mod membership;
 mod multicast;
 #[cfg(test)]
@@ -79,6 +80,8 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     window: SendWindow,
+    /// See [`lag_reports`].
+    lag_checked_at: Option<Time>,
     /// No queue is empty.
     queues: BTreeMap<Flow, VecDeque<Waiting>>,
     last_served: Option<Flow>,

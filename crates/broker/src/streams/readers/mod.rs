@@ -10,6 +10,7 @@ mod draining;
 mod interruptions;
 mod invariants;
 mod known;
+mod lag;
 mod shared;
 mod stored;
 #[cfg(test)]
@@ -60,6 +61,7 @@ pub(crate) struct Readers {
     pub(super) uncommitted_answers: BTreeSet<BrokerId>,
     /// Set at a core broker that has had leaves.
     hub: Option<stored::Hub>,
+    pub(super) lags: lag::Lags,
 }
 
 #[derive(Clone, Copy, Debug)]

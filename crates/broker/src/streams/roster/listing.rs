@@ -35,7 +35,11 @@ impl Listing<'_> {
         let stored = ledger.roster.keys().chain(ledger.sources.keys()).chain(ledger.homes.keys());
         let stored = stored.chain(ledger.remote_homes.keys()).copied().chain(self.journal.directory().homes());
         let refused = ledger.notes.profiles.iter().filter(|(_, it)| it.refusal.is_some()).map(|(id, _)| *id);
-        Ok(stored.chain(refused).chain(self.net.router.topology().brokers()).chain([self.net.cx.identity.id]).collect())
+        // A broker without a name has no entry, but the operator must be able to retire it.
+        let absent = self.net.router.absent_regions(&self.net.cx).into_values().flatten();
+        let cut_off = absent.filter(|it| !self.has_stopped(it)).map(|it| it.id);
+        let known = stored.chain(refused).chain(cut_off);
+        Ok(known.chain(self.net.router.topology().brokers()).chain([self.net.cx.identity.id]).collect())
     }
 
     /// The name of a broker, or an empty string.

@@ -17,6 +17,7 @@ mod exchange;
 mod invariants;
 mod listing;
 mod profiles;
+mod regions;
 mod standing;
 
 pub(crate) use bounds::{concerns, gap_filter_on, state_bound};

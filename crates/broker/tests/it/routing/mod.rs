@@ -5,3 +5,4 @@ mod costs;
 mod flooding;
 mod incarnations;
 mod leaving;
+mod regions;

@@ -15,6 +15,7 @@ mod gaps;
 mod handover;
 mod hub_restarts;
 mod keys;
+mod lag;
 mod leaf_outages;
 mod leaves;
 mod multicast;

@@ -98,6 +98,8 @@ pub(crate) struct World {
     pub(crate) release: Release,
     /// The release that each broker presents to its peers.
     releases: BTreeMap<BrokerId, Release>,
+    /// The placements of the brokers that have a region. A real driver sends them with the link states.
+    placements: BTreeMap<BrokerId, Placement>,
     /// The number of starts so far, which identifies a run.
     starts: u64,
     slow_links: BTreeMap<[BrokerId; 2], SlowLink>,
@@ -208,6 +210,9 @@ impl World {
         self.starts += 1;
         if self.release == Release::Current {
             config_ext.run.get_or_insert_default().random = self.starts;
+        }
+        if config_ext.placement.region.is_some() {
+            self.placements.insert(id, config_ext.placement.clone());
         }
         broker.configure(config_ext);
         self.brokers.insert(id, broker);
@@ -431,7 +436,15 @@ impl World {
     pub(crate) fn input(&mut self, id: BrokerId, input: Input) {
         let (now, mut out) = (self.time_at(id), Vec::new());
         let Some(broker) = self.brokers.get_mut(&id) else { return };
-        broker.process(input, now, &mut out);
+        match input {
+            Input::Message { link, message: Message::LinkState(record) }
+                if self.placements.contains_key(&record.origin) =>
+            {
+                let placement = self.placements[&record.origin].clone();
+                broker.process_ext(InputExt::PlacedLinkState { link, record, placement }, now, &mut out);
+            }
+            input => broker.process(input, now, &mut out),
+        }
         self.dispatch(id, out);
     }
 

@@ -60,6 +60,7 @@ impl Durables {
         }
         match item {
             FeedItem::Event { id, age, event } if has_moved => {
+                lower.readers.lags.note((id.origin, Stream::Durable), age, cx.now);
                 self.store_feed_event(id, age, event, lower, cx);
                 self.store_first_position(id, lower.journal, cx);
             }

@@ -1,0 +1,118 @@
+//! The problem of a broker whose events arrive later and later.
+
+use crate::support::{SECOND, SETTLE_TIME, World};
+use enroute_broker::*;
+use enroute_filter::Event;
+
+/// The way in which the events reach the reader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Path {
+    Live(Mode),
+    Response(Mode),
+    Feed,
+}
+
+const PATHS: [Path; 5] = [
+    Path::Live(Mode::Reliable),
+    Path::Live(Mode::Durable),
+    Path::Response(Mode::Reliable),
+    Path::Response(Mode::Durable),
+    Path::Feed,
+];
+
+/// A source and a reader at the ends of a link that carries about seven events a second.
+struct Pair {
+    world: World,
+    source: BrokerId,
+    reader: BrokerId,
+    path: Path,
+}
+
+impl Pair {
+    fn new(path: Path) -> Pair {
+        let mut world = World::new();
+        world.config_ext.name = "mill".into();
+        let source = world.start_with_log("source");
+        world.config_ext.name = "shop".into();
+        let reader =
+            if path == Path::Feed { world.start_leaf_with_log("reader") } else { world.start_with_log("reader") };
+        world.slow_down(source, reader, 64, SECOND / 10);
+        let mut pair = Pair { world, source, reader, path };
+        pair.connect();
+        pair.world.advance(3 * SETTLE_TIME);
+        pair.world.subscribe_durably(reader, 2);
+        pair.publish(1, 10);
+        pair
+    }
+
+    fn connect(&mut self) {
+        match self.path {
+            Path::Feed => self.world.attach(self.reader, self.source),
+            Path::Live(_) | Path::Response(_) => self.world.link(self.reader, self.source),
+        }
+    }
+
+    /// Publishes during a cut, unless the reader has to stay live.
+    fn build_backlog(&mut self, per_second: u32, seconds: u32) {
+        let is_cut = !matches!(self.path, Path::Live(_));
+        if is_cut {
+            self.world.cut(self.source, self.reader);
+        }
+        self.publish(per_second, seconds);
+        if is_cut {
+            self.connect();
+        }
+    }
+
+    /// Returns the number of seconds in which the reader has had the problem.
+    fn publish(&mut self, per_second: u32, seconds: u32) -> u32 {
+        let mode = match self.path {
+            Path::Live(mode) | Path::Response(mode) => mode,
+            Path::Feed => Mode::Durable,
+        };
+        let event = Event::builder().attribute("x", 1).attribute("text", "t".repeat(1_000)).build().expect("an event");
+        let mut degraded = 0;
+        for _ in 0..seconds {
+            for _ in 0..per_second {
+                self.world.publish_as(self.source, 9, Purpose::Event(mode), event.clone());
+            }
+            self.world.advance(SECOND);
+            degraded += u32::from(self.problem().is_some());
+        }
+        degraded
+    }
+
+    fn problem(&mut self) -> Option<Problem> {
+        self.world.input(self.reader, Input::Timer);
+        self.world.broker(self.reader).status_ext().problems.into_iter().find(|it| it.kind == "lag_growing")
+    }
+}
+
+#[test]
+fn a_lag_is_a_problem_while_it_has_grown_for_minutes() {
+    for path in PATHS {
+        let mut pair = Pair::new(path);
+        pair.build_backlog(10, 3);
+        assert_eq!(pair.publish(10, 110), 0, "{path:?}");
+        pair.publish(10, 40);
+        assert_eq!(pair.publish(10, 330), 330, "{path:?}");
+        let cause = pair.problem().expect("a problem").cause;
+        assert!(cause.contains(&pair.source.to_string()) && (path == Path::Feed || cause.contains("mill")), "{cause}");
+        // A feed shows its headway only when the events of the overload have arrived.
+        pair.publish(2, if path == Path::Feed { 330 } else { 70 });
+        assert_eq!(pair.publish(2, 60), 0, "{path:?}");
+    }
+}
+
+#[test]
+fn a_catch_up_that_makes_headway_is_no_problem() {
+    for path in PATHS {
+        // A long outage, and a burst whose events arrive later and later.
+        for (per_second, seconds) in [(4, 300), (500, 3)] {
+            let mut pair = Pair::new(path);
+            pair.build_backlog(per_second, seconds);
+            assert_eq!(pair.publish(4, 300), 0, "{path:?} after {seconds} s");
+            assert!(pair.world.consumed(pair.reader, 2).len() > 1_500, "{path:?} after {seconds} s");
+        }
+    }
+}
