@@ -5,7 +5,7 @@ use crate::config::User;
 use crate::jwt::{EXPIRED, Grant, Issuers, Rejection};
 use crate::problem::Problem;
 use crate::tls::ClientCertificate;
-use crate::token::{self, TokenHash};
+use crate::token::{self, TokenHash, TokenId};
 use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -17,7 +17,8 @@ use enroute_protocol::{
     page_filter,
 };
 use enroute_session::{Client, ClientError, Notice};
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -61,6 +62,8 @@ pub(crate) struct Access {
     pub(crate) issuers: Issuers,
     /// Set if requests without a token are served.
     anonymous: Option<Caller>,
+    /// The revoked tokens, including those that no user has any more. Stored wills outlast their users' entries.
+    revoked_tokens: Arc<Mutex<HashSet<TokenId>>>,
 }
 
 /// The authenticated sender of a request, with its permissions.
@@ -113,7 +116,7 @@ impl Access {
         };
         let users = users.iter().map(|user| (user.token, caller(user))).collect();
         let anonymous = is_open.then(|| Caller { topics: topic_rights(acl, None), ..Caller::default() });
-        Access { users, issuers, anonymous }
+        Access { users, issuers, anonymous, revoked_tokens: Arc::default() }
     }
 
     /// Takes over the callers of the previous configuration whose entries are unchanged, and revokes all others.
@@ -122,6 +125,7 @@ impl Access {
             old.carry_over(self.users.get_mut(token));
         }
         self.issuers.carry_over(&previous.issuers);
+        self.revoked_tokens = Arc::clone(&previous.revoked_tokens);
         if let Some(old) = &previous.anonymous {
             old.carry_over(self.anonymous.as_mut());
         }
@@ -129,12 +133,17 @@ impl Access {
 
     /// Refuses these tokens, and ends their streams and MQTT connections.
     pub(crate) fn revoke_tokens(&self, tokens: &[TokenHash]) {
+        self.revoked_tokens.lock().extend(tokens.iter().map(TokenHash::id));
         for caller in tokens.iter().filter_map(|token| self.users.get(token)) {
             if let Some(token_revoked) = &caller.token_revoked {
                 token_revoked.cancel();
             }
             caller.revoked.cancel();
         }
+    }
+
+    pub(crate) fn is_revoked(&self, token: TokenId) -> bool {
+        self.revoked_tokens.lock().contains(&token)
     }
 
     pub(crate) fn has_users(&self) -> bool {
@@ -280,6 +289,11 @@ impl Caller {
             None if self.is_token_revoked() => TOKEN_REVOKED,
             None => REVOKED,
         }
+    }
+
+    /// Identifies the configured token with which this caller was admitted.
+    pub(crate) fn token_id(&self) -> Option<TokenId> {
+        self.user.as_ref().filter(|_| self.grant.is_none()).map(|user| user.token.id())
     }
 
     fn is_token_revoked(&self) -> bool {

@@ -15,10 +15,18 @@ const PREFIX: &str = "sha256:";
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TokenHash([u8; 32]);
 
+/// Identifies a token in stored state: the start of the SHA-256 of its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct TokenId(pub(crate) [u8; 8]);
+
 impl TokenHash {
     /// Hashes a token.
     pub fn of(token: &str) -> TokenHash {
         TokenHash(Sha256::digest(token.as_bytes()).into())
+    }
+
+    pub(crate) fn id(&self) -> TokenId {
+        TokenId(Sha256::digest(self.0).first_chunk().copied().unwrap_or_default())
     }
 }
 

@@ -97,9 +97,11 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     change.alarm = Some(Some(expiry));
     match will {
         Some(will) if idle >= will.due_after(client.expiry) => {
-            publish_will(service, &session, &client, &Will { silence: service.sessions.will_age(idle), ..will })
-                .await?;
-            change.remove.push(stored::WILL.into());
+            if let Some(mut will) = will.unless_revoked(&policy.access, &client.id) {
+                will.silence = service.sessions.will_age(idle);
+                publish_will(service, &session, &client, &will).await?;
+            }
+            stored::remove_will(&mut change);
         }
         Some(will) => change.alarm = Some(Some(will.due_after(client.expiry))),
         None => {}

@@ -128,6 +128,7 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
     let caller = device.caller();
     // A will that is forbidden now is not worth storing. The rights are checked again when it is due.
     let will = will.filter(|will| will.authorized_event(caller).is_some());
+    let will = will.map(|will| Will { token: caller.token_id(), ..will });
     let owner = ClientEntry {
         user: caller.name().map(str::to_owned),
         stated_user: device.stated_user().map(str::to_owned),
@@ -210,8 +211,8 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     (change.is_persistent, change.alarm) = (Some(owner.expiry > 0), Some(alarm));
     change.put.extend(alarm.map(|_| owner.entry()));
     match will {
-        Some(will) => change.put.push(stored::will_entry(will)),
-        None => change.remove.push(stored::WILL.into()),
+        Some(will) => stored::put_will(will, change),
+        None => stored::remove_will(change),
     }
     change.max_queued = limits.max_queued_messages.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
 
@@ -251,6 +252,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
     let mut entries = Entries::read(&state.entries);
     // The previous connection has ended without its will, as in a crash. It must precede what this one publishes.
     if let Some(will) = entries.will.take().filter(|will| !state.is_present || state.idle >= seconds(will.delay))
+        && let Some(will) = will.unless_revoked(&service.policy.get().access, &owner.id)
         && let Some(event) = will.authorized_event(&caller)
     {
         let _ = timeout(CLOSE_TIMEOUT, service.publish_will(&publisher, &session, &will, event)).await;

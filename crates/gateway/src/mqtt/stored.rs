@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `client` | the user, the client id, the session expiry, the listener's port and a JWT's claims, as JSON |
 //! | `will` | the will delay, then the will as an MQTT 5 PUBLISH |
+//! | `will-token` | the identifier of the token that has registered the will, then a digest of `will`; eight bytes each |
 //! | `sub/FILTER` | the options of a subscription, as JSON |
 //! | `share/FILTER` | the name of the queue behind a shared subscription |
 //! | `retained/FILTER` | the time of a subscription that has not received all its retained messages |
@@ -19,9 +20,10 @@ use super::packet::{self, Publish, QoS};
 use super::will::Will;
 use crate::auth::FormerClient;
 use crate::jwt::StoredClaims;
+use crate::token::TokenId;
 use bytes::Bytes;
 use enroute_filter::Filter;
-use enroute_session::{SessionEntry, SessionInfo};
+use enroute_session::{SessionChange, SessionEntry, SessionInfo};
 use enroute_wire::session_name::SessionName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -33,6 +35,7 @@ use std::time::Duration;
 
 const CLIENT: &str = "client";
 const LOST: &str = "lost";
+const WILL_TOKEN: &str = "will-token";
 pub(super) const INCOMPLETE: &str = "incomplete";
 pub(super) const WILL: &str = "will";
 pub(super) const SUBSCRIPTION: &str = "sub";
@@ -136,7 +139,7 @@ impl Entries {
             let (kind, name) = key.split_once('/').unwrap_or((key, ""));
             match kind {
                 CLIENT => all.client = Some(serde_json::from_slice(value).unwrap_or_default()),
-                WILL => all.will = read_will(value),
+                WILL => all.will = read_will(value, entries),
                 SUBSCRIPTION => {
                     all.subscriptions.push((name.to_owned(), serde_json::from_slice(value).unwrap_or_default()));
                 }
@@ -166,10 +169,22 @@ pub(super) fn client(entries: &[(Arc<str>, Bytes)]) -> Option<ClientEntry> {
     serde_json::from_slice(&entries.iter().find(|(key, _)| **key == *CLIENT)?.1).ok()
 }
 
-fn read_will(value: &[u8]) -> Option<Will> {
+fn read_will(value: &[u8], entries: &[(Arc<str>, Bytes)]) -> Option<Will> {
     let (delay, publish) = value.split_first_chunk()?;
-    let (delay, publish) = (u32::from_be_bytes(*delay), packet::decode_publish(publish)?);
-    Some(Will { delay, publish, sender: None, silence: Duration::ZERO })
+    Some(Will {
+        delay: u32::from_be_bytes(*delay),
+        publish: packet::decode_publish(publish)?,
+        sender: None,
+        silence: Duration::ZERO,
+        token: read_will_token(value, entries),
+    })
+}
+
+fn read_will_token(will: &[u8], entries: &[(Arc<str>, Bytes)]) -> Option<TokenId> {
+    let (_, value) = entries.iter().find(|(key, _)| **key == *WILL_TOKEN)?;
+    let (token, will_digest) = value.split_first_chunk()?;
+    // A gateway of an earlier release replaces a will, and leaves the token of the previous one.
+    (*will_digest == digest(will).to_be_bytes()).then_some(TokenId(*token))
 }
 
 fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {
@@ -229,9 +244,20 @@ impl SubscriptionEntry {
     }
 }
 
-pub(super) fn will_entry(will: &Will) -> Put {
+pub(super) fn put_will(will: &Will, change: &mut SessionChange) {
     let value = [&will.delay.to_be_bytes()[..], &packet::encode_publish(&will.publish)].concat();
-    (WILL.into(), SessionEntry::value(value))
+    match will.token {
+        Some(TokenId(token)) => {
+            let entry = SessionEntry::value([token, digest(&value).to_be_bytes()].concat());
+            change.put.push((WILL_TOKEN.into(), entry));
+        }
+        None => change.remove.push(WILL_TOKEN.into()),
+    }
+    change.put.push((WILL.into(), SessionEntry::value(value)));
+}
+
+pub(super) fn remove_will(change: &mut SessionChange) {
+    change.remove.extend([WILL.into(), WILL_TOKEN.into()]);
 }
 
 pub(super) fn outbound_entry(id: NonZeroU16, order: u64, publish: Option<&Publish>) -> Put {
@@ -256,9 +282,9 @@ pub(super) fn key(kind: &str, name: impl Display) -> Arc<str> {
     format!("{kind}/{name}").into()
 }
 
-/// Returns a 64-bit digest of a text.
-pub(super) fn digest(text: &str) -> u64 {
-    Sha256::digest(text.as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
+/// Returns a 64-bit digest.
+pub(super) fn digest(content: &(impl AsRef<[u8]> + ?Sized)) -> u64 {
+    Sha256::digest(content).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 pub(super) fn seconds(seconds: u32) -> Duration {
@@ -267,4 +293,18 @@ pub(super) fn seconds(seconds: u32) -> Duration {
 
 fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_applies_only_to_the_will_with_which_it_was_stored() {
+        let value = [[7; 8], digest("first").to_be_bytes()].concat();
+        let entries = [(WILL_TOKEN.into(), value.into())];
+        assert_eq!(read_will_token(b"first", &entries), Some(TokenId([7; 8])));
+        assert_eq!(read_will_token(b"second", &entries), None);
+        assert_eq!(read_will_token(b"first", &[]), None);
+    }
 }

@@ -143,8 +143,8 @@ impl Departure {
             return self.session.release(change).await;
         }
         let mut removal = SessionChange::default();
-        removal.remove.push(stored::WILL.into());
-        change.remove.push(stored::WILL.into());
+        stored::remove_will(&mut removal);
+        stored::remove_will(&mut change);
         change.alarm = Some(Some(seconds(self.owner.expiry)));
         let Some((event, will)) = will else { return self.finish(change).await };
         // An atomic change publishes durably, which a plain QoS 0 message must not be.

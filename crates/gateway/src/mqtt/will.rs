@@ -5,7 +5,8 @@ use super::incoming::check;
 use super::message::MessageConverter;
 use super::packet::{ConnectAckReason, LastWill, Malformed, Publish, QoS, Reason, will_to_publish};
 use super::stored::seconds;
-use crate::access::Caller;
+use crate::access::{Access, Caller};
+use crate::token::TokenId;
 use enroute_filter::Event;
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -23,6 +24,8 @@ pub(super) struct Will {
     pub(super) sender: Option<i64>,
     /// The time since its client was last heard.
     pub(super) silence: Duration,
+    /// The configured token with which it was registered. Releases before 0.1.6 have stored none.
+    pub(super) token: Option<TokenId>,
 }
 
 impl Will {
@@ -37,7 +40,7 @@ impl Will {
             Err(problem) => Err(Malformed::new(Reason::TopicNameInvalid, problem.detail())),
         };
         match check(&publish).and_then(converts) {
-            Ok(()) => Ok(Will { publish, delay, sender: None, silence: Duration::ZERO }),
+            Ok(()) => Ok(Will { publish, delay, sender: None, silence: Duration::ZERO, token: None }),
             Err(Malformed { reason, detail, .. }) => {
                 let is_topic = reason == Reason::TopicNameInvalid;
                 let refusal =
@@ -67,6 +70,15 @@ impl Will {
             tracing::warn!(%caller, reason = problem.detail(), "cannot publish an MQTT will");
         }
         denied.is_none().then_some(event)
+    }
+
+    /// Drops a stored will whose token has been revoked. Its user's name may belong to a replacement by now.
+    pub(super) fn unless_revoked(self, access: &Access, client: &str) -> Option<Will> {
+        if self.token.is_some_and(|token| access.is_revoked(token)) {
+            tracing::warn!(client, reason = "the holder of its token is revoked", "cannot publish an MQTT will");
+            return None;
+        }
+        Some(self)
     }
 
     /// Returns the time after a disconnect at which the will is due. The end of the session makes it due earlier.
