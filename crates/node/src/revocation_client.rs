@@ -1,13 +1,15 @@
 //! Distribution of revocations in a closed network.
 //!
 //! A revocation is an event, which each broker receives through an internal client. A broker can miss that event, so
-//! two mechanisms repair its list:
+//! three mechanisms repair its list:
 //!
 //! 1. On every new link, each side compares digests with its neighbour, and sends its list if they differ.
 //! 2. After joining, and then hourly, a broker asks one member of a group for its list. Brokers without the first
 //!    mechanism take part in this one.
+//! 3. A revoked broker gets no link, so the refusal of its handshake contains its own revocation.
 //!
-//! A broker that learns of a revocation in either way publishes it, for the brokers that were cut off with it.
+//! A broker that learns of a revocation in these ways publishes it, for the brokers that were cut off with it. The
+//! leaves of a revoked hub then move to another one.
 
 use crate::channels::event_loop::ControlInput;
 use crate::clients::{self, ClientContext};
@@ -64,7 +66,13 @@ impl RevocationClient<'_> {
         let options = Options { software: "follows revocations".into(), ..Options::default() };
         let client = clients::connect(context.clone(), Principal::Own, PIPE_BYTES, options).await?;
         let follower = RevocationClient { context, file_writer, client, advertised: OnceCell::new() };
-        tokio::try_join!(follower.subscribe(), follower.receive(), follower.poll_hourly(), follower.serve_links())?;
+        tokio::try_join!(
+            follower.subscribe(),
+            follower.receive(),
+            follower.poll_hourly(),
+            follower.serve_links(),
+            follower.follow_refusals()
+        )?;
         Ok(())
     }
 
@@ -128,6 +136,21 @@ impl RevocationClient<'_> {
                 Some(result) = exchanges.next() => result?,
             }
         }
+    }
+
+    async fn follow_refusals(&self) -> Result<(), ClientError> {
+        let mut revocation = self.context.admission.watch_own_revocation();
+        // A refusal may have preceded this client.
+        revocation.mark_changed();
+        while revocation.changed().await.is_ok() {
+            let Some(line) = revocation.borrow_and_update().clone() else { continue };
+            let event = Event::builder().payload(line.into_bytes()).build().map_err(|error| failed(&error))?;
+            self.advertise().await?;
+            self.apply(&event, true).await;
+            // The event misses a neighbour whose subscription is still on its way, as after a restart.
+            self.context.admission.queue_all_revocation_exchanges();
+        }
+        Ok(())
     }
 
     /// Sends the list to a new neighbour, unless that has the same one. The neighbour does the same.

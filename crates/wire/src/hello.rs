@@ -238,7 +238,8 @@ impl RefusalCode {
 }
 
 /// The response that refuses a hello and ends the stream. Layout: the code, one byte; the length of the text, two
-/// bytes; the text. To a leaf broker, a renewal of its invitation may follow, in the layout of a [`Hello`]'s.
+/// bytes; the text. To a leaf broker, a renewal of its invitation may follow, in the layout of a [`Hello`]'s. To a
+/// revoked broker, an empty renewal and then its signed revocation may follow, in the same layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloRefused {
     /// The reason, for programs.
@@ -270,6 +271,25 @@ impl HelloRefused {
     pub fn renewal_in(frame: &Frame) -> Option<Bytes> {
         let mut reader = Reader::new(frame.kind, frame.content.clone());
         HelloRefused::read(&mut reader).and_then(|_| read_invitation(&mut reader)).ok()?
+    }
+
+    /// As [`HelloRefused::encode_with_renewal`], with the revocation of the refused broker.
+    #[doc(hidden)]
+    pub fn encode_with_revocation(&self, revocation: &Bytes, out: &mut BytesMut) -> Result<(), WireError> {
+        put_fields(out, Kind::HelloRefused, |out| {
+            self.put(out);
+            put_invitation(out, Some(&Bytes::new()));
+            put_invitation(out, Some(revocation));
+        })
+    }
+
+    /// The revocation in the frame of a refusal. Only this project's node uses it, and it may change.
+    #[doc(hidden)]
+    pub fn revocation_in(frame: &Frame) -> Option<Bytes> {
+        let mut reader = Reader::new(frame.kind, frame.content.clone());
+        HelloRefused::read(&mut reader).ok()?;
+        let _renewal = read_invitation(&mut reader).ok()?;
+        read_invitation(&mut reader).ok()?
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {

@@ -122,6 +122,17 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         self.next_within(usize::MAX).await
     }
 
+    /// Waits for the kind of the next frame, and leaves that frame unread. Returns `None` if the stream ends or fails
+    /// first. This method is cancel safe.
+    pub(crate) async fn peek_kind(&mut self) -> Option<Kind> {
+        while self.frames.announced().is_none() && self.frames.pending() < MAX_HELLO_BYTES {
+            let (count, size) =
+                poll_fn(|context| self.poll_read(context)).await.ok().filter(|(count, _)| *count > 0)?;
+            self.record_read(count, size);
+        }
+        self.frames.announced().map(|(kind, _)| kind)
+    }
+
     /// As [`FramedReader::next`], but fails if more than `limit` bytes are buffered without forming a frame.
     async fn next_within(&mut self, limit: usize) -> Result<Option<Frame>, ReadError> {
         loop {

@@ -6,6 +6,7 @@
 //! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
 //!
 //! Both streams use the connection that was dialled for the link. A dialler before release 0.1.6 may use two connections.
+//! A broker that is refused because it is revoked gets its revocation with the refusal, whichever side has dialled.
 
 use crate::channels::swarm::DialFailure;
 use crate::config::links::Signatures;
@@ -18,8 +19,8 @@ use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
-    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
-    HelloRefused, LinkFeatures, RefusalCode, Traffic, WireError,
+    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, Hello, HelloAck,
+    HelloRefused, Kind, LinkFeatures, RefusalCode, Traffic, WireError,
 };
 use libp2p::{PeerId, Stream, StreamProtocol};
 use parking_lot::Mutex;
@@ -179,13 +180,14 @@ pub(crate) async fn dial(
     let hello = context.local.hello(context.local.broker, context.local.next_dial(), role, spare);
     let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
     let first = encode(&ControlFrame::Hello(hello))?;
-    let (control, frame, round_trip) = open(&connection, BROKER_PROTOCOL, Traffic::Control, &first).await?;
+    let (mut control, frame, round_trip) = open(&connection, BROKER_PROTOCOL, Traffic::Control, &first).await?;
     let (version, answer) = match or_protocol_error(ControlFrame::decode(&frame))? {
         ControlFrame::HelloAck(HelloAck { version, hello }) => (version, hello),
         ControlFrame::HelloRefused(HelloRefused { code: RefusalCode::Busy, text }) => {
             return Err(HandshakeError::Full(text.to_string()));
         }
         ControlFrame::HelloRefused(refused) => {
+            take_revocation(context, &frame);
             return Err(match HelloRefused::renewal_in(&frame) {
                 Some(renewal) if renewal::take_from_refusal(context, &renewal).await => HandshakeError::Renewed,
                 Some(_) | None => HandshakeError::RefusedByPeer(refused),
@@ -203,10 +205,12 @@ pub(crate) async fn dial(
         return Err(HandshakeError::Protocol("its reply belongs to another handshake".into()));
     }
     check_id(peer, &answer)?;
-    context
-        .admission
-        .admit_now(&peer, answer.invitation.as_ref(), answer.role)
-        .map_err(HandshakeError::RefusedLocally)?;
+    if let Err(refusal) = context.admission.admit_now(&peer, answer.invitation.as_ref(), answer.role) {
+        if let Some(revocation) = context.admission.revocation_of(&peer, answer.invitation.as_ref()) {
+            send_revocation(&mut control, &refusal, &revocation).await;
+        }
+        return Err(HandshakeError::RefusedLocally(refusal));
+    }
     check_signature_support(context, &answer)?;
     if answer.role != expected {
         return Err(HandshakeError::Protocol(format!(
@@ -244,7 +248,7 @@ async fn open(
     protocol: &'static str,
     traffic: Traffic,
     first: &[u8],
-) -> Result<(FramedStream, enroute_wire::Frame, Duration), HandshakeError> {
+) -> Result<(FramedStream, Frame, Duration), HandshakeError> {
     let mut last = HandshakeError::Timeout;
     for attempt in 0..MAX_ATTEMPTS {
         if attempt > 0 {
@@ -288,6 +292,10 @@ pub(crate) async fn accept(
     if let Err(error) = check_hello(context, peer, &hello) {
         if let HandshakeError::RefusedLocally(refusal) = &error {
             roster::refused(&context.core, &context.admission, peer, &hello, refusal).await;
+            if let Some(revocation) = context.admission.revocation_of(&peer, hello.invitation.as_ref()) {
+                send_revocation(&mut control, refusal, &revocation).await;
+                return Err(error);
+            }
         }
         let renewal = renewal::for_refused(context, peer, &hello).await;
         return Err(send_refusal(&mut control, error, renewal).await);
@@ -301,7 +309,10 @@ pub(crate) async fn accept(
     let data = awaited.expect(peer, &hello, context.local.settings.compression().features());
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
-    let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
+    let data = tokio::select! {
+        data = tokio::time::timeout(STEP_TIMEOUT * 2, data) => data.map_err(|_| HandshakeError::Timeout)?,
+        Some(refusal) = refusal_by_dialler(context, &mut control) => return Err(HandshakeError::RefusedByPeer(refusal)),
+    };
     let DataStream { frames: data, features, connection } = data.map_err(|_| HandshakeError::Ended)?;
     let is_split = connection.id != control_connection.id;
     // Negotiating the data stream's protocol has taken a second round trip.
@@ -340,6 +351,28 @@ async fn send_refusal(control: &mut FramedStream, error: HandshakeError, renewal
         send_and_close(control.get_mut(), &bytes).await;
     }
     error
+}
+
+async fn send_revocation(control: &mut FramedStream, refusal: &HelloRefused, revocation: &Bytes) {
+    let mut bytes = BytesMut::new();
+    if refusal.encode_with_revocation(revocation, &mut bytes).is_ok() {
+        send_and_close(control.get_mut(), &bytes).await;
+    }
+}
+
+fn take_revocation(context: &LinkContext, refusal: &Frame) {
+    if let Some(revocation) = HelloRefused::revocation_in(refusal) {
+        context.admission.note_own_revocation(context.local.peer, &revocation);
+    }
+}
+
+/// Reads the dialler's next frame if it is a refusal. Any other frame belongs to the link, and stays unread.
+async fn refusal_by_dialler(context: &LinkContext, control: &mut FramedStream) -> Option<HelloRefused> {
+    control.peek_kind().await.filter(|kind| *kind == Kind::HelloRefused)?;
+    let frame = control.hello().await.ok()??;
+    let ControlFrame::HelloRefused(refusal) = ControlFrame::decode(&frame).ok()? else { return None };
+    take_revocation(context, &frame);
+    Some(refusal)
 }
 
 fn refuse<T>(code: RefusalCode, text: String) -> Result<T, HandshakeError> {

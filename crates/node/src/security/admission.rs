@@ -39,6 +39,8 @@ pub(crate) struct Admission {
     /// Neighbours with which revocations are still to be exchanged.
     neighbours: Mutex<BTreeSet<PeerId>>,
     has_neighbours: Notify,
+    /// The revocation of this broker that the latest refusal has brought.
+    own_revocation: watch::Sender<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -287,6 +289,36 @@ impl Admission {
         }
     }
 
+    /// Schedules an exchange with each broker that has been admitted by its invitation.
+    pub(crate) fn queue_all_revocation_exchanges(&self) {
+        for (peer, _) in self.admitted.lock().iter().filter(|(_, admitted)| admitted.newest.is_some()) {
+            self.queue_revocation_exchange(*peer);
+        }
+    }
+
+    /// The signed revocation for which a peer is refused, unless it presents a later invitation.
+    pub(crate) fn revocation_of(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Bytes> {
+        if self.verified(peer, presented).is_some_and(|invitation| !self.is_revoked(&invitation)) {
+            return None;
+        }
+        let all = self.revoked.lock();
+        let latest = all.get(peer)?.values().max_by_key(|revoked| revoked.at)?;
+        Some(latest.line.clone().into())
+    }
+
+    /// Takes the revocation in a refusal of this broker. It relies only on the network's signature.
+    pub(crate) fn note_own_revocation(&self, own: PeerId, line: &[u8]) {
+        let line = String::from_utf8_lossy(line);
+        let revocation = Revocation::verify(&line).filter(|it| it.peer == own && self.trusts(it.network));
+        if revocation.map(|it| it.at) > self.revoked_at(&own) {
+            self.own_revocation.send_replace(Some(line.into_owned()));
+        }
+    }
+
+    pub(crate) fn watch_own_revocation(&self) -> watch::Receiver<Option<String>> {
+        self.own_revocation.subscribe()
+    }
+
     /// Waits for new neighbours. Cancelling the wait loses none.
     pub(crate) async fn new_neighbours(&self) -> BTreeSet<PeerId> {
         self.has_neighbours.notified().await;
@@ -359,6 +391,19 @@ mod tests {
         // A signed invitation cannot pass for a revocation.
         let line = Invitation::new(&key, peer, Invited::Core, NOW, 1).sign(&key).unwrap();
         assert_eq!(admission.revoke(&line), None);
+    }
+
+    #[test]
+    fn a_refusal_counts_only_with_this_networks_revocation_of_this_broker() {
+        let (key, own, admission) = closed_network();
+        let noted = admission.watch_own_revocation();
+        let of_other_network = revoke(&Keypair::generate_ed25519(), own, NOW).unwrap();
+        for line in [of_other_network, revoke(&key, PeerId::random(), NOW).unwrap(), "revoked".to_owned()] {
+            admission.note_own_revocation(own, line.as_bytes());
+            assert_eq!(*noted.borrow(), None);
+        }
+        admission.note_own_revocation(own, revoke(&key, own, NOW).unwrap().as_bytes());
+        assert!(noted.borrow().is_some());
     }
 
     #[test]
