@@ -153,6 +153,8 @@ impl Broker {
         let first = out.len();
         self.net.cx.now = self.net.cx.now.max(now);
         std::mem::swap(&mut self.net.cx.out, out);
+        // The wall clock may have been set since the last input.
+        self.streams.journal.review_downtime(&mut self.net.cx);
         let result = run(self);
         std::mem::swap(&mut self.net.cx.out, out);
         // A read gets its filter last, because its subscription may have changed since the read was requested.
@@ -203,6 +205,14 @@ impl Broker {
     #[doc(hidden)]
     pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {
         self.streams.has_replay(&(Namespace::of_client(client), name.clone()))
+    }
+
+    /// Whether the age in a delivery of the last input is complete, so that the client may be given it. Only this
+    /// project's drivers use it, and it may change.
+    #[doc(hidden)]
+    #[inline]
+    pub fn knows_age(&self, id: crate::EventId) -> bool {
+        !self.net.cx.unknown_ages.contains(id)
     }
 
     /// Estimates the memory of the stored state, in constant time. Only this project's driver uses it, and it may change.

@@ -58,6 +58,8 @@ pub(crate) enum Capability {
     Clearances = 22,
     /// Events of a catch-up that several readers get in one frame.
     SharedCatchUp = 23,
+    /// The marks of events whose ages are unknown, and a core broker's time in its answer to a leaf's statement.
+    UnknownAges = 25,
     /// A source's reports to a reader whose events keep waiting.
     LagReports = 27,
 }

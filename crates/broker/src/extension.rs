@@ -127,6 +127,10 @@ pub struct RunConfig {
     pub is_clock_behind: bool,
     /// Whether the end of the log is known to be lost, as after a restore.
     pub is_restored: bool,
+    /// Whether the wall clock was not set at the last stop or at this start, or has gone back in between. Only this
+    /// project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub is_downtime_unknown: bool,
 }
 
 /// The treatment of unacknowledged events when the log reaches a retention limit.
@@ -242,6 +246,10 @@ pub enum InputExt {
     /// project's drivers send it, and it may change.
     #[doc(hidden)]
     OlderReplica(bool),
+    /// Whether all replicas of the log can read the marks of unknown ages. A replicated broker stores none until then.
+    /// Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    ReplicasReadUnknownAges(bool),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
     Stopping,

@@ -295,6 +295,7 @@ impl NodeBuilder {
         let mut run = RunConfig::default();
         run.random = rand::random();
         run.is_clock_behind = is_clock_behind(incarnation);
+        run.is_downtime_unknown = storage.as_ref().is_some_and(storage::Storage::is_downtime_unknown);
         run.is_restored = storage.as_ref().is_some_and(storage::Storage::has_lost_tail)
             || (FULL_FEATURED && replicated.as_deref().is_some_and(ReplicatedStorage::has_lost_tail));
         let (admission, invitation) = admission_of(&config, &settings, own)?;

@@ -38,6 +38,11 @@ pub(crate) fn downtime_since(stopped: u64, earlier: Duration) -> Duration {
     downtime_between(stopped, unix_milliseconds(), earlier)
 }
 
+/// Whether the clock cannot have measured the time since the moment `stopped`, in milliseconds since 1970.
+pub(crate) fn is_downtime_unknown(stopped: u64) -> bool {
+    stopped > unix_milliseconds() || !is_clock_set(UNIX_EPOCH + Duration::from_millis(stopped))
+}
+
 /// As the downtime of a broker that starts now, for one that starts at another moment.
 pub fn downtime_between(stopped: u64, started: u64, earlier: Duration) -> Duration {
     let time = |milliseconds| UNIX_EPOCH.checked_add(Duration::from_millis(milliseconds)).unwrap_or(UNIX_EPOCH);

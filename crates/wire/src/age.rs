@@ -8,6 +8,9 @@
 //! | 24 | event id |
 //! | 2 | `0x81 0x00`, which is not a valid number of names |
 //! | 8 | age in microseconds |
+//!
+//! A durable delivery always has an age. From version 7 on, its highest bit says that the rest is only the measured
+//! part of an unknown age.
 
 use crate::event::{EVENT_ID_SIZE, put_event_id, read_event_id};
 use crate::frame::frame_length;
@@ -19,6 +22,7 @@ use std::time::Duration;
 
 const KIND: Kind = Kind::Delivery;
 const MARKER: [u8; 2] = [0x81, 0x00];
+const UNKNOWN: Duration = Duration::from_micros(1 << 63);
 
 /// Appends the age of the delivery that follows. The client must [support it](crate::supports_ages).
 pub fn encode_age(id: EventId, age: Duration, out: &mut BytesMut) {
@@ -43,6 +47,16 @@ pub fn decode_age(frame: &Frame) -> Result<Option<(EventId, Duration)>, WireErro
     reader.skip(MARKER.len(), "marker")?;
     let age = Duration::from_micros(reader.u64("age")?);
     reader.finish().map(|()| Some((id, age)))
+}
+
+/// The age field of a durable delivery whose age is unknown. The client must [support it](crate::supports_unknown_ages).
+pub fn mark_unknown_age(measured: Duration) -> Duration {
+    measured.saturating_add(UNKNOWN)
+}
+
+/// The inverse of [`mark_unknown_age`]. Returns `None` for a field without the mark.
+pub fn read_unknown_age(field: Duration) -> Option<Duration> {
+    field.checked_sub(UNKNOWN)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@
 //! | gap | the id of the event before the gap and of its last event, 24 bytes each |
 //! | keep-alive | empty |
 //! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event. From version 4 on, it may [list handles](crate::HandleDelivery) instead |
-//! | durable delivery | position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; age in microseconds, eight bytes; number of earlier deliveries, one byte; then as a delivery |
+//! | durable delivery | position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; age in microseconds, eight bytes, which may be [marked](crate::mark_unknown_age); number of earlier deliveries, one byte; then as a delivery |
 //! | answer | id of the request, 24 bytes; the event, or nothing if no more replies will follow |
 //! | taken-over subscription, caught-up subscription | the subscription's name |
 

@@ -59,7 +59,7 @@ mod signed;
 mod text;
 mod versions;
 
-pub use age::{decode_age, encode_age};
+pub use age::{decode_age, encode_age, mark_unknown_age, read_unknown_age};
 pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,
@@ -88,6 +88,7 @@ pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
     BROKER_VERSIONS, CLIENT_VERSIONS, supports_ages, supports_extensions, supports_handles, supports_keepalive,
     supports_loss_reports, supports_narrowing, supports_reliable, supports_signatures, supports_traces,
+    supports_unknown_ages,
 };
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate

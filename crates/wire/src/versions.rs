@@ -9,6 +9,7 @@
 //! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //! | 5 | not used | [filters in encoding 4](crate::check_command), with words or large regular expressions |
 //! | 6 | not used | [ages of plain deliveries](supports_ages); [filters in encoding 5](crate::check_command), with `CAST` or with ORs that are not multiplied out |
+//! | 7 | not used | [unknown ages](supports_unknown_ages) of durable deliveries |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
@@ -17,7 +18,7 @@ use crate::VersionRange;
 /// The versions of the protocol between brokers that this crate speaks.
 pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The versions of the client protocol that this crate speaks.
-pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 6 };
+pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 7 };
 
 /// Whether this version of the broker protocol carries the [signatures of records](crate::Claim).
 pub const fn supports_signatures(version: u16) -> bool {
@@ -50,6 +51,12 @@ pub const fn supports_handles(version: u16) -> bool {
 /// Whether a plain delivery may follow its [age](crate::encode_age) in this version of the client protocol.
 pub const fn supports_ages(version: u16) -> bool {
     version >= 6
+}
+
+/// Whether the age of a durable delivery may be [marked as unknown](crate::mark_unknown_age) in this version of the
+/// client protocol.
+pub const fn supports_unknown_ages(version: u16) -> bool {
+    version >= 7
 }
 
 /// Whether this version of the client protocol has [traces](crate::ClientFrame::Trace).

@@ -545,6 +545,7 @@ impl World {
             handle(core, self.now, &mut outputs);
         }
         self.check_invariants(host);
+        self.note_ages(host, &outputs);
         self.resolve_handles(&mut outputs);
         if outputs.iter().any(|output| matches!(output, Output::Release { .. })) {
             self.oracle.durable.release_keys(host);

@@ -8,7 +8,7 @@ mod timers;
 mod wall_clock;
 
 use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
-use crate::envelope::{Origin, Stream, random_base};
+use crate::envelope::{Origin, Stream, UnknownAges, random_base};
 use crate::output::{Output, put};
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
@@ -43,6 +43,8 @@ pub(crate) struct Context {
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
     pub(crate) wall_clock: WallClock,
+    /// The journal adds to these, and stores them if it can.
+    pub(crate) unknown_ages: UnknownAges,
     /// The last period in which the broker could not run, apart from moments too short to notice a dead link.
     pub(crate) last_suspend: Option<Range<Time>>,
     /// The total length of this run's suspends.
@@ -90,6 +92,7 @@ impl Context {
             started_at: now,
             earlier_uptime: Duration::ZERO,
             wall_clock: WallClock::default(),
+            unknown_ages: UnknownAges::default(),
             last_suspend: None,
             suspended: Duration::ZERO,
             reached_memory_limit: None,
@@ -129,6 +132,7 @@ impl Context {
         if self.config_ext.run.is_some() {
             own.with(Capability::Lineage)
                 .with(Capability::IndexedTests)
+                .with(Capability::UnknownAges)
                 .with(Capability::Inquiries)
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)

@@ -5,6 +5,8 @@
 //! 2. A forward step may mean that the machine was paused, and that all its other clocks have missed that time. An event
 //!    then seems to be older than subscriptions that it follows. The step therefore counts in favour of delivery.
 //!    It does not widen an audit or a retrieval, where a mere correction would cause false gaps and repeats.
+//! 3. The time at the start has measured the downtime before this run. It is refuted if the clock is set later, or if a
+//!    leaf's core broker states a later time.
 
 use crate::Time;
 use crate::envelope::reserved::attribute::MQTT_AT;
@@ -34,6 +36,9 @@ pub(crate) struct WallClock {
     pauses: Vec<Pause>,
     /// The lags that the map of retained messages has yet to correct.
     lags: Vec<Lag>,
+    /// The first value of `own_offset`.
+    start_offset: Option<i64>,
+    is_start_refuted: bool,
 }
 
 /// A step that may be a pause.
@@ -53,6 +58,7 @@ pub(crate) struct Lag {
 impl WallClock {
     pub(crate) fn set(&mut self, unix_time: Duration, now: Time) {
         let (offset, until) = ((unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0), self.uncorrected(now));
+        self.is_start_refuted |= self.start_offset.get_or_insert(offset).abs_diff(offset) > MAX_CLOCK_SKEW;
         let step = self.own_offset.replace(offset).and_then(|old| u64::try_from(offset.saturating_sub(old)).ok());
         let Some(micros) = step else { return };
         let length = Duration::from_micros(micros);
@@ -65,6 +71,23 @@ impl WallClock {
                 self.pauses[0].length += oldest.length;
             }
         }
+    }
+
+    /// Applies rule 3 to the time of the core broker. An earlier one proves nothing, because it may have been delayed.
+    pub(crate) fn compare_with_core(&mut self, seconds: u64, now: Time) {
+        let lag = seconds.saturating_mul(1_000_000).saturating_sub(self.uncorrected(now));
+        self.is_start_refuted |= self.own_offset.is_some() && lag > MAX_CLOCK_SKEW;
+    }
+
+    #[inline]
+    pub(crate) fn is_start_refuted(&self) -> bool {
+        self.is_start_refuted
+    }
+
+    /// The seconds since 1970, unless the clock is not set.
+    pub(crate) fn seconds(&self, now: Time) -> Option<u64> {
+        let time = self.read(now);
+        (time >= EARLIEST_TIME).then_some(time / 1_000_000)
     }
 
     pub(crate) fn note_link(&mut self) {

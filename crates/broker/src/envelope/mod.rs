@@ -25,6 +25,7 @@ mod stored;
 mod stream;
 mod test_marks;
 mod trail;
+mod unknown_ages;
 
 pub(crate) use archive::{
     ArchiveEntry, ArchiveMessage, EntryKind, Page, bookmark_source, from_bookmark, is_bookmark, to_bookmark,
@@ -65,6 +66,7 @@ pub(crate) use test_marks::{
     widen, with_marks, without_implied, without_tests,
 };
 pub(crate) use trail::{BASE_SHIFT, LostRange, Trail, Verdict, Witness, is_same_run, random_base};
+pub(crate) use unknown_ages::{EventRange, UnknownAges};
 
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;

@@ -109,6 +109,7 @@ pub(super) mod signal_kind {
     pub(crate) const ASK_STORED: u64 = 19;
     pub(crate) const STORED: u64 = 20;
     pub(crate) const CLEARED: u64 = 21;
+    pub(crate) const UNKNOWN_AGES: u64 = 25;
     pub(crate) const INQUIRY: u64 = 40;
     pub(crate) const OUTCOME: u64 = 41;
     pub(crate) const PARTITION: u64 = 42;

@@ -19,7 +19,8 @@
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | cleared | source |
-//! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
+//! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities; to a leaf, the core broker's time may follow |
+//! | unknown ages | source, first, last |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
 //! | ask stored | offer, target, 1 if the leaf refuses |
@@ -31,7 +32,7 @@ use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, AskStored, Stored, content};
-use super::{RosterMessage, RunScope, Verdict, Witness};
+use super::{EventRange, RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventId, Gap, Position};
 use smallvec::{SmallVec, smallvec};
@@ -227,7 +228,11 @@ pub(crate) enum Signal {
     Capabilities {
         hop: BrokerId,
         capabilities: Capabilities,
+        /// In a core broker's answer, its wall clock in seconds since 1970.
+        time: Option<u64>,
     },
+    /// The ages of these events, which follow, lack a downtime.
+    UnknownAges(EventRange),
     Witness(Witness),
     Verdict(Verdict),
     AskStored(AskStored),
@@ -261,7 +266,10 @@ impl Signal {
         match self {
             Signal::Probe(number) => (PROBE, smallvec![*number]),
             Signal::Echo(number) => (ECHO, smallvec![*number]),
-            Signal::Capabilities { hop, capabilities } => (ECHO, smallvec![NO_PROBE, hop.0, capabilities.bits()]),
+            Signal::Capabilities { hop, capabilities, time } => {
+                (ECHO, [NO_PROBE, hop.0, capabilities.bits()].into_iter().chain(*time).collect())
+            }
+            Signal::UnknownAges(range) => (UNKNOWN_AGES, range.numbers().into_iter().collect()),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
             Signal::AskStored(question) => (ASK_STORED, question.numbers().collect()),
@@ -300,11 +308,14 @@ impl Signal {
         Some(match kind {
             PROBE => Signal::Probe(numbers.number()?),
             ECHO => match numbers.number()? {
-                NO_PROBE => {
-                    Signal::Capabilities { hop: BrokerId(numbers.number()?), capabilities: numbers.capabilities() }
-                }
+                NO_PROBE => Signal::Capabilities {
+                    hop: BrokerId(numbers.number()?),
+                    capabilities: numbers.capabilities(),
+                    time: numbers.number(),
+                },
                 number => Signal::Echo(number),
             },
+            UNKNOWN_AGES => Signal::UnknownAges(EventRange::read(&mut numbers)?),
             WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
             ASK_STORED => Signal::AskStored(AskStored::read(&mut numbers)?),

@@ -1,8 +1,9 @@
 //! The helpers for positions, gaps and times that several owners use.
 
+use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
-use crate::envelope::{FeedRequest, LostRange, PositionKind};
+use crate::envelope::{EventRange, FeedRequest, LostRange, PositionKind, Signal, StreamMessage};
 use crate::envelope::{from_bookmark, is_bookmark};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -50,4 +51,18 @@ pub(super) fn core_of(net: &Network) -> BrokerId {
 
 pub(super) fn before(time: Time, span: Duration) -> Time {
     Time(time.0.saturating_sub(span.min(FOREVER).as_micros() as u64))
+}
+
+/// The message that must precede an event of unknown age, unless the receiver has it or cannot read it.
+pub(crate) fn unknown_age_mark(
+    to: BrokerId,
+    event: EventId,
+    announced: &mut Option<EventRange>,
+    net: &Network,
+) -> Option<StreamMessage> {
+    if net.cx.unknown_ages.is_empty() || to == net.cx.identity.id || !net.supports(to, Capability::UnknownAges) {
+        return None;
+    }
+    let range = net.cx.unknown_ages.announce(event, announced)?;
+    Some(StreamMessage::Signal(Signal::UnknownAges(range)))
 }

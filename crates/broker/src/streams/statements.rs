@@ -14,8 +14,12 @@ use smallvec::SmallVec;
 
 /// The statement that a broker passes on for a path.
 fn statement(path: Capabilities, net: &Network) -> StreamMessage {
+    statement_with_time(path, None, net)
+}
+
+fn statement_with_time(path: Capabilities, time: Option<u64>, net: &Network) -> StreamMessage {
     let capabilities = path.intersection(net.cx.stated_capabilities());
-    StreamMessage::Signal(Signal::Capabilities { hop: net.cx.identity.id, capabilities })
+    StreamMessage::Signal(Signal::Capabilities { hop: net.cx.identity.id, capabilities, time })
 }
 
 fn if_from(neighbour: Option<BrokerId>, hop: BrokerId, capabilities: Capabilities) -> Capabilities {
@@ -70,7 +74,10 @@ pub(super) fn on_statement_from_leaf(
     if net.interest.uplink.is_none() {
         net.cx.statements.set(leaf, path);
         if path != Capabilities::NONE {
-            let (id, body) = (net.cx.next_control_id(), statement(path, net).to_bytes(Stream::Durable, Some(leaf)));
+            // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
+            let time = net.cx.wall_clock.seconds(net.cx.now).filter(|_| path.supports(Capability::UnknownAges));
+            let body = statement_with_time(path, time, net).to_bytes(Stream::Durable, Some(leaf));
+            let id = net.cx.next_control_id();
             net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
         }
     } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {

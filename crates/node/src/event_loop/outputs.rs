@@ -38,9 +38,10 @@ impl EventLoop {
                 Output::FanOutWithAge { id, event, recipients, age } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
                     let published = now.get_or_insert_with(PublishTime::now).earlier_by(*age);
+                    let published = self.broker.knows_age(*id).then_some(published);
                     // The core has already copied a local durable event out of its read buffer.
                     let event = if id.origin == self.context.local.broker { event.clone() } else { event.unshared() };
-                    self.deliver_to_all(Arc::new((*id, event, Some(published))), std::mem::take(recipients));
+                    self.deliver_to_all(Arc::new((*id, event, published)), std::mem::take(recipients));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -130,7 +131,14 @@ impl EventLoop {
                     self.overflowed.push(link.id);
                 }
             }
-            Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
+            Output::DeliverDurably { client, at, delivery, durable, mut age, tries } => {
+                // A stored session names no subscription, and needs the age only for the expiry.
+                if !self.broker.knows_age(delivery.id)
+                    && !delivery.subscriptions.is_empty()
+                    && self.outbox(client).is_some_and(Outbox::supports_unknown_ages)
+                {
+                    age = enroute_wire::mark_unknown_age(age);
+                }
                 let is_replay = |name| self.broker.has_replay(client, name);
                 let is_droppable = !durable && delivery.subscriptions.first().is_some_and(is_replay);
                 let frame = ServerFrame::DurableDelivery { at, delivery, durable, age, tries };

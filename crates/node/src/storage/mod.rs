@@ -170,6 +170,10 @@ impl Storage {
         self.incarnation
     }
 
+    pub(crate) fn is_downtime_unknown(&self) -> bool {
+        self.recovered.is_downtime_unknown
+    }
+
     /// Whether a restore or a repair has taken the end of the log.
     pub(crate) fn has_lost_tail(&self) -> bool {
         self.gaps.iter().any(|gap| gap.until.is_none())

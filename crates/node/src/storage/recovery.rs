@@ -4,6 +4,7 @@
 //! others from a second pass.
 
 use super::{entry_of, from_log, to_log};
+use crate::clock::is_downtime_unknown;
 use enroute_broker::output::Output;
 use enroute_broker::{Broker, LogEntry, Position, Recovered, Time};
 use enroute_log::{After, Entries, Error, Log};
@@ -16,6 +17,7 @@ const BATCH_BYTES: usize = 2 << 20;
 pub(crate) struct Recovery {
     /// The checkpoint and the first entries after it.
     pub(super) first: Recovered,
+    pub(super) is_downtime_unknown: bool,
     rest: Option<Entries>,
     /// Whether the rest has data of clients, and its first entry that this release does not know.
     rest_has_data: bool,
@@ -34,7 +36,7 @@ impl Recovery {
         let last = entries.last().filter(|last| last.at < stored);
         let rest = last.map(|last| log.reader().entries(After::Position(to_log(last.at))));
         let first = Recovered { checkpoint: found.checkpoint.into(), entries, stored, ran: found.running, away };
-        let mut recovery = Recovery { rest, ..first.into() };
+        let mut recovery = Recovery { rest, is_downtime_unknown: is_downtime_unknown(found.clock), ..first.into() };
         loop {
             let batch = Recovered { entries: next_batch(&mut found.after_checkpoint)?, ..Recovered::default() };
             if batch.entries.is_empty() {

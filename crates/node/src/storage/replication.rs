@@ -79,6 +79,12 @@ impl NodePort {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::OlderReplica(exists))).await;
     }
 
+    /// Reports whether all replicas can read the marks of unknown ages.
+    #[doc(hidden)]
+    pub async fn send_unknown_ages_readable(&self, can: bool) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::ReplicasReadUnknownAges(can))).await;
+    }
+
     /// Tells the core how many bytes of events it may accept.
     pub async fn send_disk_room(&self, bytes: u64) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;

@@ -69,6 +69,9 @@ pub(super) struct Report {
     pub(super) entry_format: Option<u32>,
     /// The newest encoding of filters that it reads. Releases before 0.1.5 state none.
     pub(super) filter_encoding: Option<u8>,
+    /// Whether it reads the marks of unknown ages in the log. Releases before 0.1.6 do not.
+    #[serde(default)]
+    pub(super) reads_unknown_ages: bool,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
     /// When the report arrived here.

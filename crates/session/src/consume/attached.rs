@@ -82,6 +82,7 @@ impl Received {
         age: Duration,
         tries: u8,
     ) -> Self {
+        let measured_part = enroute_wire::read_unknown_age(age);
         Received {
             broker,
             at,
@@ -90,8 +91,8 @@ impl Received {
             is_durable,
             is_past: false,
             bookmark: None,
-            published: PublishTime::ago(age),
-            has_age: is_durable || !age.is_zero(),
+            published: PublishTime::ago(measured_part.unwrap_or(age)),
+            has_age: measured_part.is_none() && (is_durable || !age.is_zero()),
         }
     }
 }

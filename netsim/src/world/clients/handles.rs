@@ -20,7 +20,6 @@ impl World {
 
     /// Gives each recipient a delivery with names, so that the oracle checks shared events and handles like all others.
     pub(crate) fn resolve_handles(&mut self, outputs: &mut Vec<Output>) {
-        self.note_ages(outputs);
         if outputs.iter().any(|output| matches!(output, Output::FanOut { .. } | Output::FanOutWithAge { .. })) {
             *outputs = outputs.drain(..).flat_map(split_fan_out).collect();
         }

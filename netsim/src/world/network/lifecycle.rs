@@ -88,6 +88,7 @@ impl World {
         broker.incarnation = if milliseconds > known { milliseconds } else { known + step };
         broker.run.random = broker.disk.draw_run();
         broker.run.is_clock_behind = milliseconds < broker.incarnation || !has_set_clock;
+        broker.run.is_downtime_unknown = !broker.is_replicated && broker.disk.is_downtime_unknown(self.now);
         broker.run.is_restored = broker.disk.log.has_unreported_tail();
         broker.superseded.extend(broker.regressed.take());
         if broker.used_incarnations.last() >= Some(&broker.incarnation) {

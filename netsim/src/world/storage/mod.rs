@@ -146,6 +146,12 @@ impl Disk {
         Recovered { checkpoint, entries, stored, ran, away: Duration::from_micros(away_us.max(0) as u64) }
     }
 
+    /// Whether the wall clock cannot have measured the time since the last write.
+    pub(crate) fn is_downtime_unknown(&self, now: Time) -> bool {
+        let last = self.written.get(&self.log.stored());
+        last.is_some_and(|written| !is_clock_set(written.wall_us) || written.wall_us > self.wall_us(now))
+    }
+
     /// Stores all requests, as a node does before it stops cleanly, unless the disk hangs.
     pub(crate) fn flush(&mut self, now: Time) {
         if self.full_until <= now {

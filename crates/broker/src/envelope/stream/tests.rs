@@ -92,7 +92,9 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             position: None,
             awaited: Some(crate::envelope::Awaited { broker: BrokerId(1), name: "köln".into(), is_absent: true }),
         })),
-        Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
+        Signal::Capabilities { hop: BrokerId(1), capabilities: stated, time: None },
+        Signal::Capabilities { hop: BrokerId(1), capabilities: stated, time: Some(1_800_000_000) },
+        Signal::UnknownAges(crate::envelope::EventRange::up_to(BrokerId(1), c)),
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
         Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),
     ];

@@ -39,8 +39,13 @@ pub(super) struct Following {
 
 /// Sends a message of the serving side after the earlier ones.
 pub(super) fn send_in_order(to: BrokerId, message: ArchiveMessage, pacer: &mut Pacer, net: &mut Network) {
-    let (origin, id) = (net.cx.own_stream(Stream::Durable), net.cx.next_control_id());
-    pacer.send_in_order(Outgoing { to, origin, flow: Flow::Archive, id, message: signal(message) }, net);
+    send_to_follower(to, signal(message), pacer, net);
+}
+
+pub(super) fn send_to_follower(to: BrokerId, message: StreamMessage, pacer: &mut Pacer, net: &mut Network) {
+    let origin = net.cx.own_stream(Stream::Durable);
+    let id = net.cx.next_control_id();
+    pacer.send_in_order(Outgoing { to, origin, flow: Flow::Archive, id, message }, net);
 }
 
 fn signal(message: ArchiveMessage) -> StreamMessage {

@@ -3,7 +3,7 @@
 //! A follower answers each page, and each prompt, with its position. Only the first answer to a round counts, and a
 //! prompt stays behind the page, so a slow path carries no page twice. A follower that has everything gets no prompts.
 
-use super::follow::send_in_order;
+use super::follow::{send_in_order, send_to_follower};
 use super::{Archive, Item};
 use crate::common::Backoff;
 use crate::context::Timer;
@@ -11,6 +11,7 @@ use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, Stream
 use crate::interest::Network;
 use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::pacing::{Flow, Pacer};
+use crate::streams::shared::{event_id, unknown_age_mark};
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
 
@@ -175,7 +176,14 @@ impl Archive {
         page.run = follower.run;
         let is_its_own =
             |item: &Item| item.entry.via.is_some_and(|(hub, _)| hub == id) && follower.copies_after < item.at;
+        let mut announced = None;
         for item in items.into_iter().filter(|item| !is_its_own(item)) {
+            if item.event.is_some()
+                && let Some(mark) =
+                    unknown_age_mark(id, event_id(item.entry.source, item.entry.at), &mut announced, net)
+            {
+                send_to_follower(id, mark, pacer, net);
+            }
             let (age, via) = (item.age(journal, &net.cx), Some((net.cx.identity.id, item.at)));
             let kind = if item.entry.kind == EntryKind::Unreachable { EntryKind::Step } else { item.entry.kind };
             let event = item.event.map_or_else(Bytes::new, |event| event.as_bytes().clone());

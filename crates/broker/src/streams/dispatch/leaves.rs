@@ -276,7 +276,7 @@ impl Streams {
                 }
             }
         }
-        if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities }) = message {
+        if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities, .. }) = message {
             on_statement_from_leaf(link, &frame, hop, capabilities, net);
             return self.auditor.repeat_partition(leaf, &mut self.pacer, net);
         }

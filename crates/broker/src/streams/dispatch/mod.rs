@@ -363,7 +363,14 @@ impl Streams {
             }
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
-            Signal::Capabilities { capabilities, .. } if is_leaf => {
+            Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
+                self.journal.mark_unknown_ages(range, &mut net.cx)
+            }
+            Signal::Capabilities { capabilities, time, .. } if is_leaf => {
+                if let Some(time) = time {
+                    net.cx.wall_clock.compare_with_core(time, net.cx.now);
+                    self.journal.review_downtime(&mut net.cx);
+                }
                 on_statement_from_core(from, capabilities, net);
                 self.leaf_streams.on_path_statement(net);
                 say_hello(&mut self.pacer, &self.journal, net);
@@ -401,6 +408,7 @@ impl Streams {
             | Signal::Hold(_)
             | Signal::Lag(_)
             | Signal::Standby(_)
+            | Signal::UnknownAges(_)
             | Signal::Audit(_)
             | Signal::Recheck(_)
             | Signal::ContinueAudit { .. }

@@ -152,6 +152,7 @@ impl Redeliver {
         let record = LogRecord::redelivered(name.clone(), id, age, entry.record.matched(), entry.at);
         if is_wanted {
             self.events += 1;
+            journal.carry_unknown_age(id, entry.at, cx);
             stores.append_for(vec![name.clone()], &record, Incoming { id, age, event }, journal, cx);
         } else {
             cx.counters_ext.discarded += 1;

@@ -24,6 +24,7 @@ impl LogEntry {
                 | LogRecord::ReliableEvents { .. }
                 | LogRecord::Cursors(_)
                 | LogRecord::Trail { .. }
+                | LogRecord::UnknownAges(_)
                 | LogRecord::SourceSeen { .. }
                 | LogRecord::HomeSeen { .. }
                 | LogRecord::RemoteHome(_)
@@ -43,7 +44,7 @@ impl Recovered {
 }
 
 impl Ledger {
-    fn is_bookkeeping(&self) -> bool {
+    pub(super) fn is_bookkeeping(&self) -> bool {
         !self.publishes
             && self.subscriptions.is_empty()
             && self.sessions.is_empty()

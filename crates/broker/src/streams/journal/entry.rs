@@ -1,12 +1,14 @@
 //! The entries of the log.
 //!
 //! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
-//! ones are added at the end. A release that adds a common one raises [`LOG_FORMAT`], and writes it only to a log of that format.
+//! ones are added at the end. A release that adds one raises [`LOG_FORMAT`], and writes it only to a log of that format.
+//! The **rare kinds** [`LogRecord::HistorySkipped`] and [`LogRecord::UnknownAges`] are exceptions, because most logs never
+//! need them. Earlier releases refuse only the logs that have them.
 
 use super::lineage::{Branch, Run};
 use super::retained::RetainedRecord;
 use crate::envelope::ArchiveEntry;
-use crate::envelope::{Origin, Stream, Trail};
+use crate::envelope::{EventRange, Origin, Stream, Trail};
 use crate::streams::shared::FOREVER;
 use crate::{BrokerId, EventId, Gap, Position, Recovered, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -124,9 +126,10 @@ pub(crate) enum LogRecord {
     State(super::states::StateRecord),
     /// The event of the next entry skips the filters of sets that are newer than this time of a clock.
     SetCutoff { clock: u64, latest: Time },
-    /// A backfill has ended without the history of a retired source, or that loss has been reported. This rare kind
-    /// raises no format, so earlier releases refuse only the logs that have it.
+    /// A backfill has ended without the history of a retired source, or that loss has been reported.
     HistorySkipped { name: Arc<str>, source: BrokerId, is_reported: bool },
+    /// The ages of these events are [unknown](super::unknown_ages).
+    UnknownAges(EventRange),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -22,7 +22,7 @@ use super::span::Span;
 use super::states::States;
 use super::subscription::{Details, MAX_PENDING_GAPS, Subscription};
 use crate::common::Checkpoint;
-use crate::envelope::{Origin, PositionKind, is_same_run};
+use crate::envelope::{Origin, PositionKind, UnknownAges, is_same_run};
 use crate::{BrokerId, Position, Time, chain_digest};
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,7 @@ const SPANS_SECTION: u8 = 11;
 const SET_SECTION: u8 = 12;
 const SKIPPED_HISTORY_SECTION: u8 = 13;
 const STATES_SECTION: u8 = 20;
+const UNKNOWN_AGES_SECTION: u8 = 25;
 
 /// The durable subscriptions, producers and stream positions that the log records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +93,8 @@ pub(crate) struct Ledger {
     pub(crate) uploaded: Position,
     #[serde(skip)]
     pub(super) archive: ArchiveIndex,
+    #[serde(skip)]
+    pub(crate) unknown_ages: UnknownAges,
     /// See [`LogRecord::Dispensable`].
     #[serde(skip)]
     pub(crate) dispensable: BTreeSet<BrokerId>,
@@ -162,6 +165,7 @@ impl Ledger {
                 }
                 ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
+                UNKNOWN_AGES_SECTION => (ledger.unknown_ages, rest) = decode(section)?,
                 SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
                 SET_SECTION => {
                     let (name, pages);
@@ -231,6 +235,9 @@ impl Ledger {
         }
         if !self.roster.is_empty() {
             pieces.encode(&(ROSTER_SECTION, &self.roster));
+        }
+        if !self.unknown_ages.is_empty() {
+            pieces.encode(&(UNKNOWN_AGES_SECTION, &self.unknown_ages));
         }
         if !self.spans.is_empty() {
             pieces.encode(&(SPANS_SECTION, &self.spans));
@@ -404,6 +411,7 @@ impl Ledger {
             LogRecord::Session(_) => self.publishes |= event.is_some(),
             LogRecord::Dispensable(sources) => self.dispensable = sources.clone(),
             LogRecord::Advertised(_) | LogRecord::Archived { .. } | LogRecord::Followed { .. } => {}
+            LogRecord::UnknownAges(range) => self.unknown_ages.insert(*range),
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

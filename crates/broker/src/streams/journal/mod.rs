@@ -48,6 +48,7 @@ mod subscription;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod unknown_ages;
 mod unlogged;
 
 pub(crate) use acked::before;
@@ -110,6 +111,10 @@ pub(crate) struct Journal {
     log_format: u32,
     /// Whether a replica cannot read filters in encoding 5.
     has_older_replica: bool,
+    /// Whether all replicas of a replicated log can read [`LogRecord::UnknownAges`].
+    replicas_read_unknown_ages: bool,
+    /// Whether this run has found that the downtime before it is unknown.
+    has_marked_earlier_runs: bool,
     /// The reason why the log accepts no more entries.
     failed: Option<Arc<str>>,
     ledger: Ledger,

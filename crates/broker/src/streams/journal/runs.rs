@@ -35,6 +35,7 @@ impl Journal {
     pub(crate) fn on_log_format(&mut self, format: u32, cx: &mut Context) {
         self.log_format = self.log_format.max(format);
         self.begin_run(cx);
+        self.review_downtime(cx);
     }
 
     /// Records the current incarnation. An empty log waits for its first entry, so that it takes no space.

@@ -130,6 +130,7 @@ impl Replays {
             delivered: 0,
             is_caught_up: matches!(target, Target::Archive | Target::Audit(_)),
             downtime: Duration::ZERO,
+            unknown_ages: None,
             dropped: 0,
         };
         self.behind.extend((!replay.is_caught_up).then(|| key.clone()));

@@ -44,13 +44,13 @@ use super::gaps::{Audience, Cause, report};
 use super::journal::Journal;
 use super::pacing::{Flow, Outgoing};
 use super::roster::{concerns, state_bound};
-use super::shared::{event_id, gap_of};
+use super::shared::{event_id, gap_of, unknown_age_mark};
 use super::signals::Margin;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
-    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
+    Age, ArchiveEntry, EntryKind, EventRange, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -188,6 +188,8 @@ pub(super) struct Replay {
     is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
     downtime: Duration,
+    /// The last range of unknown ages that was announced to it.
+    unknown_ages: Option<EventRange>,
     /// Events that were dropped while a relay held them back, and have not been reported yet.
     dropped: u64,
 }
@@ -371,6 +373,18 @@ impl Replays {
         }
         let event = event.as_bytes().clone();
         let Some(receiver) = replay.target.receiver() else {
+            if let Some((leaf, feed)) = replay.target.leaf()
+                && let Some(message) = unknown_age_mark(leaf, id, &mut replay.unknown_ages, net)
+            {
+                let id = net.cx.next_control_id();
+                self.unsent.push(Outgoing {
+                    to: leaf,
+                    origin: (leaf, Stream::Durable),
+                    flow: Flow::Feed(feed),
+                    id,
+                    message,
+                });
+            }
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
                 self.send_item(key, FeedItem::Downtime { source: id.origin, downtime: age.downtime });
             }

@@ -13,14 +13,14 @@ use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::envelope::{
-    Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream, StreamMessage,
-    is_barrier,
+    Age, EventRange, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream,
+    StreamMessage, is_barrier,
 };
 use crate::interest::Network;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing, resume_soon};
-use crate::streams::shared::FOREVER;
+use crate::streams::shared::{FOREVER, event_id, unknown_age_mark};
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{After, BrokerId, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -47,6 +47,8 @@ pub(crate) struct Response {
     pub(super) allowance: Allowance,
     /// The downtime that was last announced to the reader.
     downtime: Duration,
+    /// The last range of unknown ages that was announced to it.
+    unknown_ages: Option<EventRange>,
     pub(super) probe: Option<Probe>,
     /// At a leaf broker: the position at which the response ends.
     pub(super) limit: Option<Position>,
@@ -94,11 +96,23 @@ impl Response {
             at,
             allowance: Allowance::default(),
             downtime: Duration::ZERO,
+            unknown_ages: None,
             probe: None,
             limit: None,
             skips_unwanted: false,
             has_leaf_head: false,
             is_past_fence: false,
+        }
+    }
+
+    /// Sends the mark of the event at a position, if its age is unknown.
+    fn announce_unknown_age(&mut self, at: Position, outlets: &mut Outlets, net: &mut Network) {
+        let event = event_id(self.origin.0, at);
+        if let Some(message) = unknown_age_mark(self.to, event, &mut self.unknown_ages, net) {
+            let id = net.cx.next_control_id();
+            outlets
+                .pacer
+                .send_in_order(Outgoing { to: self.to, origin: self.origin, flow: self.flow(), id, message }, net);
         }
     }
 
@@ -373,6 +387,7 @@ impl Sources {
                 self.note_fetched(response.origin, at, net);
             }
             self.announce_downtime(response, age.downtime, outlets, net);
+            response.announce_unknown_age(at, outlets, net);
             let event = event.as_bytes().clone();
             response.allowance.used += size_of_event(event.len());
             response.previous = at;

@@ -109,6 +109,7 @@ impl Consumers {
             if let Some(consumer) = self.by_name.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
             }
+            journal.inherit_unknown_age(id, at, &mut net.cx);
             net.cx.counters.delivered += 1;
             let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
             net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });

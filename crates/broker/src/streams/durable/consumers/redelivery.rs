@@ -93,6 +93,7 @@ impl Consumers {
             let record = LogRecord::Published { publisher: None };
             stores.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);
         }
+        journal.carry_unknown_age(id, at, &mut net.cx);
         let record = LogRecord::dead_lettered(name.clone(), id, age, matched);
         journal.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
         self.end_event(name, at, journal, &mut net.cx);

@@ -36,6 +36,7 @@ impl Durables {
             }
         }
         journal.add_downtime(downtime);
+        net.cx.unknown_ages = journal.ledger().unknown_ages.clone();
         self.recover_sets(last_event, journal, net);
         self.backfills.recover(journal);
         self.sessions.orphan_sessions(downtime, journal, net);
