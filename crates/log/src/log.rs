@@ -74,6 +74,8 @@ pub struct Log {
     pub(crate) unsummarised: Option<(u64, Bytes)>,
     /// The error after which the log rejects writes.
     pub(crate) failed: Option<String>,
+    /// The end of the previous run, if the disk has been too full to write it again.
+    pub(crate) unconfirmed_tail: Option<recovery::Tail>,
     pub(crate) reader: Reader,
     pub(crate) _lock: FileLock,
 }
@@ -122,6 +124,7 @@ impl Log {
     pub fn commit(&mut self, clock: u64, running: Duration) -> Result<Position, Error> {
         self.check(&[])?;
         let Some(last) = self.buffer.last() else { return Ok(self.stamp.stored) };
+        self.confirm_tail()?;
         let running = running.as_millis() as u64;
         self.summarise();
         if running.abs_diff(self.stamp.running) >= VERIFY_AFTER_PAUSE_MS {
@@ -156,6 +159,18 @@ impl Log {
         add_to_index(&mut segment.index, index_entry);
         segment.bytes = segment.bytes.max(self.end);
         Ok(last)
+    }
+
+    /// Repeats the rewrite that a full disk has refused when the log was opened.
+    fn confirm_tail(&mut self) -> Result<(), Error> {
+        let Some(tail) = self.unconfirmed_tail else { return Ok(()) };
+        self.remove_spare();
+        self.with_summaries(Summaries::begin_write);
+        let rewritten = tail.rewrite_and_sync(&mut *self.disk, &self.file);
+        self.with_summaries(Summaries::note_write);
+        rewritten.map_err(|e| self.on_write_error(e))?;
+        self.unconfirmed_tail = None;
+        Ok(())
     }
 
     /// Whether the last segment is full. Commits still succeed, and extend it.
@@ -249,6 +264,7 @@ impl Log {
         if self.buffer.last().is_some() {
             return Err(Error::NotCommitted);
         }
+        self.confirm_tail()?;
         self.verify_summaries();
         let number = self.reader.table().last().number + 1;
         let directory = Directory::open(&self.dir).map_err(|error| self.draft_error(error))?;

@@ -80,7 +80,11 @@ pub(crate) fn open_verified(
         }
         return Err(Error::Damaged { file: path, offset: tail.end, cure });
     }
-    tail.rewrite_and_sync(&mut *disk, &file).map_err(|e| not_written(dir, e))?;
+    // Some file systems need free space even to overwrite. The log then opens, and stores nothing before the rewrite.
+    let is_rewritten = unless_full(tail.rewrite_and_sync(&mut *disk, &file), dir)?;
+    if !is_rewritten {
+        unless_full(disk.sync(&file), dir)?;
+    }
     // The previous run may have ended between renaming a segment and syncing the directory.
     sync_directory(dir).map_err(Error::io("sync", dir))?;
 
@@ -110,12 +114,21 @@ pub(crate) fn open_verified(
         summaries: None,
         unsummarised: None,
         failed: None,
+        unconfirmed_tail: (!is_rewritten).then_some(tail),
         reader,
         _lock: lock,
     };
     log.update_state();
     let was_torn = tail.torn_end > tail.end;
     Ok((log, recovered, Opening { was_torn, is_state_damaged, downtime: Duration::from_millis(downtime) }))
+}
+
+/// Returns false if the disk was too full for an operation.
+fn unless_full(result: io::Result<()>, dir: &Path) -> Result<bool, Error> {
+    match result.map_err(|error| not_written(dir, error)) {
+        Err(Error::Full { .. }) => Ok(false),
+        result => result.map(|()| true),
+    }
 }
 
 /// See [`LogFiles::inspect`].
@@ -220,8 +233,8 @@ pub(crate) fn copy_checkpoint(path: &Path, file: &File, header: &SegmentHeader, 
 }
 
 /// The end of the last segment.
-#[derive(Default)]
-struct Tail {
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Tail {
     /// The last commit.
     stamp: Stamp,
     /// The offset at which the last commit begins.
@@ -265,7 +278,7 @@ impl Tail {
     ///
     /// After a failed sync, the commit may exist only in the page cache, marked as clean. Writing it again either
     /// stores it or reveals the failure.
-    fn rewrite_and_sync(&self, disk: &mut dyn Disk, mut file: &File) -> io::Result<()> {
+    pub(crate) fn rewrite_and_sync(&self, disk: &mut dyn Disk, mut file: &File) -> io::Result<()> {
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(self.start))?;
         file.take(self.end - self.start).read_to_end(&mut bytes)?;

@@ -21,6 +21,8 @@ struct FaultyDisk {
     dir: PathBuf,
     /// The limit on the total size of all files.
     room: Arc<AtomicU64>,
+    /// Whether even an overwrite finds no room, as on a full UBIFS.
+    refuses_writes: Arc<AtomicBool>,
     /// Whether syncs fail.
     is_failing: Arc<AtomicBool>,
     /// The number of bytes written.
@@ -38,6 +40,9 @@ impl FaultyDisk {
 
 impl Disk for FaultyDisk {
     fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if self.refuses_writes.load(Relaxed) {
+            return Err(ErrorKind::StorageFull.into());
+        }
         let missing = self.missing(file, offset + bytes.len() as u64) as usize;
         self.written.fetch_add(bytes.len() as u64, Relaxed);
         RealDisk.write(file, offset, &bytes[..bytes.len() - missing])?;
@@ -63,7 +68,15 @@ impl Fixture {
     fn new(name: &str) -> Fixture {
         let dir = TempDir::for_test(name).join("log");
         let room = Arc::new(u64::MAX.into());
-        Fixture { faults: FaultyDisk { dir, room, is_failing: Arc::default(), written: Arc::default() } }
+        Fixture {
+            faults: FaultyDisk {
+                dir,
+                room,
+                refuses_writes: Arc::default(),
+                is_failing: Arc::default(),
+                written: Arc::default(),
+            },
+        }
     }
 
     fn open(&self) -> Result<(Log, Recovered), Error> {
@@ -104,6 +117,29 @@ fn a_full_disk_is_reported_and_a_retry_succeeds() {
     assert_eq!(commit(&mut log).unwrap(), full + 1);
     drop(log);
     assert_eq!(numbers(&fixture.open().unwrap().0), (1..=full + 1).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_log_opens_without_room_to_overwrite_and_erases_a_torn_write_later() {
+    let fixture = Fixture::new("flash");
+    let (mut log, _) = fixture.open().unwrap();
+    append(&mut log, 1).unwrap();
+    commit(&mut log).unwrap();
+    RealDisk.write(&log.file, log.end, &[0xee; 1_000]).unwrap();
+    drop(log);
+
+    fixture.faults.refuses_writes.store(true, Relaxed);
+    let (mut log, _) = fixture.open().unwrap();
+    assert_eq!(numbers(&log), [1]);
+    append(&mut log, 2).unwrap();
+    assert!(matches!(commit(&mut log), Err(Error::Full { .. })));
+
+    fixture.faults.refuses_writes.store(false, Relaxed);
+    assert_eq!(commit(&mut log).unwrap(), 2);
+    let segment = fs::read(crate::segment::path(&log.dir, 1)).unwrap();
+    assert!(!segment[log.end as usize..].contains(&0xee));
+    drop(log);
+    assert_eq!(numbers(&fixture.open().unwrap().0), [1, 2]);
 }
 
 /// Segments grow to about 11 KB here, beyond their reservation. Depending on the space, either a commit fails or the

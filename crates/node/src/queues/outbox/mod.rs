@@ -345,10 +345,6 @@ impl Outbox {
         self.send(ServerFrameExt::Reply { request, reply: ReplyExt::FilterPage(page) }.into())
     }
 
-    pub(crate) fn supports_unknown_ages(&self) -> bool {
-        enroute_wire::supports_unknown_ages(self.version)
-    }
-
     /// Whether the client understands deliveries with handles.
     pub(crate) fn supports_handles(&self) -> bool {
         supports_handles(self.version)
