@@ -1,13 +1,14 @@
 //! Publishes the messages of another system as durable events.
 
+use crate::batch_limit::BatchLimit;
 use crate::failure::{Failure, Occurrences, log};
 use crate::message::{Addressing, Incoming};
 use crate::route::{MAX_RETRY_DELAY, Route};
-use crate::stall::{self, Slowness};
+use crate::stall::{self, Progress, Slowness};
 use crate::{advertisement, connection};
 use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind, WireError};
-use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
+use futures::{FutureExt, TryFutureExt};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Once;
@@ -22,6 +23,8 @@ pub(crate) trait Source {
     /// Whether other bridges take over when this connection is dropped, and get everything that is unacknowledged.
     const IS_GROUP_MEMBER: bool = false;
 
+    /// Limits the number of messages that a group member receives at a time.
+    fn limit_batch(&mut self, _messages: usize) {}
     /// Waits for the next messages. This method is cancel safe.
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure>;
     /// Acknowledges everything that has been received.
@@ -162,27 +165,32 @@ async fn consume<S: Source>(
     };
     let mut unreachable = pin!(stall::unreachable(route.client));
     let mut held: Vec<Unstored> = Vec::new();
+    let mut limit = BatchLimit::default();
     loop {
+        source.limit_batch(limit.get());
         let received = tokio::select! {
             received = route.unless_stopped(receive(&mut source, !held.is_empty())) => received?,
             reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason, Duration::ZERO)),
         };
+        let received_count = received.as_ref().map_or(0, Vec::len);
         let messages = match received {
             Ok(messages) => std::mem::take(&mut held).into_iter().map(|it| it.message).chain(messages),
             Err(failure) => return Ok(End::Failed(failure)),
         };
         let batch: Vec<_> = messages.filter_map(|it| convert(it, route, unseen)).collect();
         let (count, began) = (batch.len(), Instant::now());
+        let progress = Progress::new(began, batch.iter().map(|it| it.event.as_bytes().len()).max().unwrap_or(0));
         // Leaving gives up the batch, because another member may import newer records before the broker recovers.
         let mut unstored = tokio::select! {
             biased;
-            unstored = store(batch, route) => unstored?,
+            unstored = store(batch, route, &progress) => unstored?,
             reason = &mut unreachable, if S::IS_GROUP_MEMBER => return Ok(leave(source, reason, Duration::ZERO)),
-            reason = slowness.overdue(began), if S::IS_GROUP_MEMBER => {
+            reason = slowness.overdue(&progress), if S::IS_GROUP_MEMBER => {
                 return Ok(leave(source, reason, slowness.left(began, Instant::now())));
             }
         };
-        slowness.stored(began, Instant::now());
+        slowness.stored(&progress);
+        limit.stored(received_count, began.elapsed());
         // Only another message's success tells a forbidden message from a mistake in the bridge's right.
         if count == 0 || unstored.len() < count {
             for it in &unstored {
@@ -238,13 +246,14 @@ fn convert(message: Incoming, route: &Route<'_>, unseen: &mut Unseen) -> Option<
 }
 
 /// Stores each event or its dead letter, and returns the messages for which the broker refuses both.
-async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<Vec<Unstored>, Failure> {
+async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>, progress: &Progress) -> Result<Vec<Unstored>, Failure> {
     let mut unstored = Vec::new();
     while !batch.is_empty() {
         route.unless_stopped(route.client.connected()).await??;
         let mut receipts = Vec::new();
         for pending in &batch {
-            receipts.push(publish(route.client, pending).await);
+            let receipt = publish(route.client, pending).await;
+            receipts.push(receipt.inspect_ok(|()| progress.note_receipt(Instant::now())));
         }
         let mut retry = None;
         for (mut pending, result) in std::mem::take(&mut batch).into_iter().zip(join_all(receipts).await) {

@@ -7,6 +7,7 @@
 #![cfg_attr(not(feature = "kafka"), forbid(unsafe_code))]
 
 mod advertisement;
+mod batch_limit;
 mod config;
 mod connection;
 mod export;

@@ -2,16 +2,20 @@
 //! rebalances of all others.
 
 use crate::failure::Failure;
+use crate::silence::upload_time;
 use enroute_client::Client;
+use std::cell::Cell;
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 const MAX_UNREACHABLE: Duration = Duration::from_secs(5);
-/// The time that a connected broker gets to store one batch.
+/// The time that a connected broker gets for its next receipt.
 const MAX_STORING: Duration = Duration::from_secs(10);
 /// The same after a recent stall. A broker that is always slow would otherwise cause two rebalances for each batch.
 const MAX_STORING_AGAIN: Duration = Duration::from_secs(40);
+/// A large event then gets the time that it needs on a slow line, up to this. Kafka allows five minutes between polls.
+const MAX_UPLOAD: Duration = Duration::from_secs(240);
 /// The time outside the group doubles with each departure, because only a batch can show that the broker has recovered.
 const MIN_ABSENCE: Duration = Duration::from_secs(10);
 const MAX_ABSENCE: Duration = Duration::from_secs(160);
@@ -29,7 +33,27 @@ pub(crate) async fn unreachable(client: &Client) -> Failure {
     pending().await
 }
 
-/// Watches the time that the broker takes for each batch.
+/// The receipts of one batch.
+pub(crate) struct Progress {
+    /// The time of the last receipt, or else of the batch's start.
+    last: Cell<Instant>,
+    longest_wait: Cell<Duration>,
+    /// The size of the largest event.
+    max_bytes: usize,
+}
+
+impl Progress {
+    pub(crate) fn new(began: Instant, max_bytes: usize) -> Progress {
+        Progress { last: began.into(), longest_wait: Cell::default(), max_bytes }
+    }
+
+    pub(crate) fn note_receipt(&self, now: Instant) {
+        let waited = now - self.last.replace(now);
+        self.longest_wait.set(self.longest_wait.get().max(waited));
+    }
+}
+
+/// Watches the time that the broker takes for each receipt.
 #[derive(Default)]
 pub(crate) struct Slowness {
     tolerated_until: Option<Instant>,
@@ -37,11 +61,13 @@ pub(crate) struct Slowness {
 }
 
 impl Slowness {
-    /// Returns when the batch that began at this time has taken too long.
-    pub(crate) async fn overdue(&self, began: Instant) -> Failure {
-        let limit = self.limit(began);
-        sleep_until(began + limit).await;
-        leaving("has not stored a batch", limit)
+    /// Returns when the next receipt of a batch has taken too long.
+    pub(crate) async fn overdue(&self, progress: &Progress) -> Failure {
+        let limit = self.limit(progress);
+        while progress.last.get().elapsed() < limit {
+            sleep_until(progress.last.get() + limit).await;
+        }
+        leaving("has stored no record", limit)
     }
 
     /// Records that a batch was given up, and returns how long to stay out of the group.
@@ -52,14 +78,17 @@ impl Slowness {
         self.last_absence
     }
 
-    pub(crate) fn stored(&mut self, began: Instant, now: Instant) {
-        if now - began >= MAX_STORING {
-            self.tolerated_until = Some(now + TOLERANCE);
+    pub(crate) fn stored(&mut self, progress: &Progress) {
+        if progress.longest_wait.get() >= MAX_STORING {
+            self.tolerated_until = Some(progress.last.get() + TOLERANCE);
         }
     }
 
-    fn limit(&self, began: Instant) -> Duration {
-        if self.has_recent_stall(began) { MAX_STORING_AGAIN } else { MAX_STORING }
+    fn limit(&self, progress: &Progress) -> Duration {
+        match self.has_recent_stall(progress.last.get()) {
+            true => upload_time(progress.max_bytes).clamp(MAX_STORING_AGAIN, MAX_UPLOAD),
+            false => MAX_STORING,
+        }
     }
 
     fn has_recent_stall(&self, now: Instant) -> bool {
@@ -79,7 +108,7 @@ mod tests {
     fn a_broker_that_stays_full_causes_growing_absences() {
         let (mut slowness, mut now) = (Slowness::default(), Instant::now());
         for expected in [(10, 10), (40, 20), (40, 40), (40, 80), (40, 160), (40, 160)] {
-            let limit = slowness.limit(now);
+            let limit = slowness.limit(&Progress::new(now, 0));
             let absence = slowness.left(now, now + limit);
             assert_eq!((limit.as_secs(), absence.as_secs()), expected);
             now += limit + absence;
@@ -88,17 +117,39 @@ mod tests {
         assert_eq!(slowness.left(now, now + MAX_STORING), MIN_ABSENCE);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_counts_from_the_last_receipt() {
+        let mut slowness = Slowness::default();
+        let began = Instant::now();
+        let progress = Progress::new(began, 1 << 20);
+        let receipts = async {
+            let mut ticks = tokio::time::interval(MAX_STORING / 2);
+            for _ in 0..=20 {
+                progress.note_receipt(ticks.tick().await);
+            }
+        };
+        let overdue = async {
+            slowness.overdue(&progress).await;
+            assert_eq!(began.elapsed(), 11 * MAX_STORING);
+        };
+        tokio::join!(receipts, overdue);
+        slowness.left(began, Instant::now());
+        assert_eq!(slowness.limit(&progress), MAX_UPLOAD);
+    }
+
     #[test]
     fn a_broker_that_stays_slow_causes_one_departure() {
         let (mut slowness, mut now) = (Slowness::default(), Instant::now());
-        assert_eq!(slowness.limit(now), MAX_STORING);
+        assert_eq!(slowness.limit(&Progress::new(now, 0)), MAX_STORING);
         for _ in 0..100 {
-            slowness.stored(now, now + MAX_STORING);
+            let progress = Progress::new(now, 0);
+            progress.note_receipt(now + MAX_STORING);
+            slowness.stored(&progress);
             now += MAX_STORING;
-            assert_eq!(slowness.limit(now), MAX_STORING_AGAIN);
+            assert_eq!(slowness.limit(&Progress::new(now, 0)), MAX_STORING_AGAIN);
         }
         now += TOLERANCE;
-        slowness.stored(now, now);
-        assert_eq!(slowness.limit(now), MAX_STORING);
+        slowness.stored(&Progress::new(now, 0));
+        assert_eq!(slowness.limit(&Progress::new(now, 0)), MAX_STORING);
     }
 }

@@ -77,6 +77,10 @@ pub(crate) enum Outcome {
     Throttled(Failure, Duration),
     /// The destination accepts nothing now.
     Unavailable(Failure),
+    /// The destination works, but has refused the content of the event's batch. It is retried in order and without a
+    /// pause, in a smaller window.
+    #[cfg_attr(not(feature = "kafka"), allow(dead_code))]
+    BatchRefused(Failure),
 }
 
 impl Outcome {
@@ -218,6 +222,7 @@ impl<D: Destination> Forwarder<'_, D> {
         if let Outcome::Forbidden(failure)
         | Outcome::Failed(failure)
         | Outcome::Throttled(failure, _)
+        | Outcome::BatchRefused(failure)
         | Outcome::Unavailable(failure) = &outcome
         {
             self.warn(failure);

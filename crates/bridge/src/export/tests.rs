@@ -186,3 +186,17 @@ fn a_lost_connection_resends_the_oldest_event_alone() {
     assert_eq!(window.start(now), Some((3, &0)));
     assert_eq!(window.start(now), None);
 }
+
+#[test]
+fn refused_content_does_not_slow_down_other_events() {
+    let mut attempts = [0; 5_000];
+    let report = export(256, attempts.len(), 5, |event, _| {
+        attempts[event] += 1;
+        match (event % 100, attempts[event]) {
+            (0, 5) => (Outcome::Rejected(String::new()), FAST),
+            (0, _) => (Outcome::BatchRefused(Failure::temporary("too large")), FAST),
+            _ => (Outcome::Delivered, FAST),
+        }
+    });
+    assert_eq!((report.delivered.len(), report.rejected.len()), (4_950, 50));
+}

@@ -171,8 +171,13 @@ impl<T> Window<T> {
                 self.failed.entries.push(attempt.entry);
             }
             Outcome::Throttled(_, retry_after) => self.throttled(attempt, retry_after, now),
+            Outcome::BatchRefused(_) => {
+                self.shrink(now);
+                self.ready.insert(attempt.entry.sequence, attempt.entry);
+            }
             Outcome::Unavailable(_) => {
-                self.shrink(attempt.sent, now);
+                self.shrink(now);
+                self.pacer.refused(attempt.sent, now);
                 self.ready.insert(attempt.entry.sequence, attempt.entry);
             }
         }
@@ -259,7 +264,8 @@ impl<T> Window<T> {
         if attempt.follows_success_since(attempt.entry.deferred_since) {
             self.pacer.refund(attempt.sent, now);
         } else {
-            self.shrink(attempt.sent, now);
+            self.shrink(now);
+            self.pacer.refused(attempt.sent, now);
         }
         self.pacer.pause_until(now + retry_after);
         let mut entry = attempt.entry;
@@ -274,9 +280,8 @@ impl<T> Window<T> {
     }
 
     /// Shrinks the window to the attempts that the destination is still working on.
-    fn shrink(&mut self, sent: Instant, now: Instant) {
+    fn shrink(&mut self, now: Instant) {
         let overdue = self.in_flight.values().take_while(|attempt| self.overdue_at(attempt) <= now).count();
         self.credit = (self.in_flight.len() - overdue).clamp(1, self.size()) * DELIVERIES_PER_SLOT;
-        self.pacer.refused(sent, now);
     }
 }

@@ -115,7 +115,7 @@ pub(crate) struct Exporter<'a> {
     reports: UnboundedReceiver<Report>,
     round: Round,
     /// The failures in this round, by the hash of the key.
-    failures: HashMap<u64, Failure>,
+    failures: HashMap<u64, KafkaError>,
     flushing: Option<JoinHandle<()>>,
     held: Option<Held>,
     refusals: Refusals,
@@ -203,7 +203,7 @@ impl Exporter<'_> {
 
     /// Returns the outcome of a record that must follow a failed one of its key.
     fn after_failure(&self, keyed: Option<Keyed>) -> Option<Outcome> {
-        self.failures.get(&keyed?.key).cloned().map(Outcome::Unavailable)
+        self.failures.get(&keyed?.key).map(retry)
     }
 
     fn stored(&mut self, keyed: Option<Keyed>) -> Outcome {
@@ -215,15 +215,15 @@ impl Exporter<'_> {
     }
 
     fn failed(&mut self, keyed: Option<Keyed>, error: &KafkaError) -> Outcome {
-        let failure = Failure::temporary("Kafka did not store the record").because(error);
-        // Kafka refuses a whole batch for one record. `Unavailable` shrinks the window until that record is alone.
+        let failure = not_stored(error);
+        // Kafka refuses a whole batch for one record. `BatchRefused` shrinks the window until that record is alone.
         let is_at_fault = concerns_content(error) && self.round.is_single();
         if is_at_fault && !keyed.is_some_and(|it| self.refusals.refused(it, failure.to_string())) {
             return Outcome::Rejected(failure.to_string());
         }
         self.round.close();
-        self.failures.extend(keyed.map(|it| (it.key, failure.clone())));
-        Outcome::Unavailable(failure)
+        self.failures.extend(keyed.map(|it| (it.key, error.clone())));
+        retry(error)
     }
 
     fn start_round(&mut self) {
@@ -270,6 +270,15 @@ impl Destination for Exporter<'_> {
         }
         Ok((ticket, outcome))
     }
+}
+
+fn not_stored(error: &KafkaError) -> Failure {
+    Failure::temporary("Kafka did not store the record").because(error)
+}
+
+fn retry(error: &KafkaError) -> Outcome {
+    let failure = not_stored(error);
+    if concerns_content(error) { Outcome::BatchRefused(failure) } else { Outcome::Unavailable(failure) }
 }
 
 fn concerns_content(error: &KafkaError) -> bool {

@@ -31,6 +31,7 @@ impl Kafka {
             bridge: &self.name,
             skips_schema_prefix: import.skips_schema_prefix,
             consumer,
+            max_records: MAX_BATCH.into(),
             polling: None,
             received: Offsets::new(),
             failure: None,
@@ -42,6 +43,7 @@ pub(crate) struct Importer<'a> {
     bridge: &'a str,
     skips_schema_prefix: bool,
     consumer: Blocking<BaseConsumer<Member>>,
+    max_records: usize,
     /// A poll outlives a cancelled `receive`.
     polling: Option<JoinHandle<KafkaResult<Batch>>>,
     /// The offsets after the messages that `receive` has returned.
@@ -60,14 +62,21 @@ struct Batch {
 impl Source for Importer<'_> {
     const IS_GROUP_MEMBER: bool = true;
 
+    fn limit_batch(&mut self, messages: usize) {
+        self.max_records = messages;
+    }
+
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure> {
         loop {
             if let Some(failure) = self.failure.take() {
                 return Err(failure);
             }
             let (bridge, skips) = (self.bridge.to_owned(), self.skips_schema_prefix);
-            let polled =
-                self.polling.get_or_insert_with(|| self.consumer.run(move |it| poll(it, &bridge, skips))).await;
+            let max_records = self.max_records;
+            let polled = self
+                .polling
+                .get_or_insert_with(|| self.consumer.run(move |it| poll(it, &bridge, skips, max_records)))
+                .await;
             self.polling = None;
             let batch = polled.context(CRASHED)?.context(CRASHED)?;
             self.failure = batch.error.map(|error| Failure::temporary("cannot continue to consume").because(&error));
@@ -101,9 +110,14 @@ fn subscribe(consumer: &BaseConsumer<Member>, topics: &[String]) -> Result<(), F
     consumer.subscribe(&Vec::from_iter(topics.iter().map(String::as_str))).context("cannot subscribe")
 }
 
-fn poll(consumer: &BaseConsumer<Member>, bridge: &str, skips_schema_prefix: bool) -> KafkaResult<Batch> {
+fn poll(
+    consumer: &BaseConsumer<Member>,
+    bridge: &str,
+    skips_schema_prefix: bool,
+    max_records: usize,
+) -> KafkaResult<Batch> {
     let (mut records, mut error) = (Vec::new(), None);
-    while records.len() < MAX_BATCH.into() {
+    while records.len() < max_records {
         match consumer.poll(if records.is_empty() { POLL_TIMEOUT } else { Duration::ZERO }) {
             Some(Ok(message)) => records.push(record::incoming(&message, bridge, skips_schema_prefix)),
             Some(Err(reported)) => {
