@@ -104,8 +104,8 @@ pub unsafe extern "C" fn enroute_durable(
         // SAFETY: as the caller promises.
         let (client, name, filter) = unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?) };
         required(consumer)?;
-        let builder = runtime.block_on(client.durable_handle(name))?.consumer(filter);
-        let attached = runtime.block_on(enroute_consumer::start(builder, 0, None))?;
+        let builder = runtime.block_on_connect(client.durable_handle(name))?.consumer(filter);
+        let attached = runtime.block_on_connect(enroute_consumer::start(builder, 0, None))?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(consumer, attached) }
     })
@@ -133,11 +133,11 @@ pub unsafe extern "C" fn enroute_durable_shared(
         let (client, name, filter, key) =
             unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?, optional_text(key)?) };
         required(consumer)?;
-        let mut builder = runtime.block_on(client.durable_handle(name))?.consumer(filter).shared();
+        let mut builder = runtime.block_on_connect(client.durable_handle(name))?.consumer(filter).shared();
         if ack_wait_ms > 0 {
             builder = builder.ack_wait(Duration::from_millis(ack_wait_ms.into()));
         }
-        let attached = runtime.block_on(enroute_consumer::start(builder, max_in_flight, key))?;
+        let attached = runtime.block_on_connect(enroute_consumer::start(builder, max_in_flight, key))?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(consumer, attached) }
     })
@@ -153,7 +153,7 @@ pub unsafe extern "C" fn enroute_durable_delete(client: *const enroute_client, n
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, name) = unsafe { (&handle(client)?.client, text(name)?) };
-        Ok(runtime.block_on(client.delete_durable(name))?)
+        Ok(runtime.block_on_connect(client.delete_durable(name))?)
     })
 }
 

@@ -38,10 +38,6 @@ impl Failure {
         Failure { hint, ..self }
     }
 
-    pub(crate) fn in_file(self, file: &std::path::Path) -> Failure {
-        Failure { text: format!("in {}: {}", file.display(), self.text), ..self }
-    }
-
     pub(crate) fn invalid(text: impl Display) -> Failure {
         Failure::new(enroute_code::ENROUTE_INVALID, text)
     }

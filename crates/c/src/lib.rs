@@ -9,6 +9,7 @@ mod failure;
 mod identity;
 mod log;
 mod node;
+mod platform;
 mod pointers;
 mod poll;
 mod publish;
@@ -154,7 +155,7 @@ pub unsafe extern "C" fn enroute_connect_as(
         }
         let connecting =
             builder.reconnect(true).offline(offline).waiting_publications(MAX_OFFLINE_PUBLICATIONS).connect();
-        let connected = runtime.block_on(connecting)?;
+        let connected = runtime.block_on_connect(connecting)?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(client, enroute_client::new(connected)) }
     })

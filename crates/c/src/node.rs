@@ -4,9 +4,8 @@ use crate::failure::{Failure, c_text, ffi_call};
 use crate::pointers::{handle, into_handle, required, take_handle, text, write};
 use crate::runtime::Runtime;
 use crate::{enroute_client, enroute_code};
-use ::enroute_node::{Node, NodeConfig, Settings};
+use ::enroute_node::{Node, NodeBuilder, NodeError, Settings};
 use std::ffi::{CString, c_char};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A broker embedded in the program.
@@ -17,37 +16,15 @@ pub struct enroute_node {
 }
 
 /// Parsing and starting need more stack than the caller's thread may have.
-fn start(runtime: &Runtime, text: String, file: Option<PathBuf>) -> Result<enroute_node, Failure> {
+fn start(
+    runtime: &Runtime,
+    configure: impl FnOnce() -> Result<NodeBuilder, NodeError> + Send + 'static,
+) -> Result<enroute_node, Failure> {
     runtime.run(async move {
-        let (config, settings) = match file {
-            Some(file) => read_file(&text, file.parent().unwrap_or(Path::new(""))).map_err(|it| it.in_file(&file))?,
-            None => Settings::from_toml(&text).map_err(Failure::invalid)?,
-        };
-        let node = Node::builder().config(config).settings(settings).start().await.map_err(Failure::failed)?;
+        let node = configure().map_err(Failure::invalid)?.start().await.map_err(Failure::failed)?;
         let address = node.addresses().first().map(ToString::to_string).unwrap_or_default();
         Ok(enroute_node { node: Arc::new(node), address: c_text(&address) })
     })
-}
-
-/// Parses a configuration file of the program that is in this directory.
-fn read_file(text: &str, directory: &Path) -> Result<(NodeConfig, Settings), Failure> {
-    let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().map_err(Failure::invalid)?;
-    if table.remove("gateway").is_some() {
-        tracing::warn!(
-            "the library has no gateway, so it ignores the table `[gateway]` and serves neither MQTT nor HTTP"
-        );
-    }
-    let is_beside_file = match table.remove("data_dir_relative_to").as_ref().map(toml::Value::as_str) {
-        None | Some(Some("working_directory")) => false,
-        Some(Some("file")) => true,
-        Some(_) => return Err(Failure::invalid(r#"data_dir_relative_to must be "working_directory" or "file""#)),
-    };
-    let (mut config, mut settings) = Settings::from_toml(&table.to_string()).map_err(Failure::invalid)?;
-    settings.ca_file = settings.ca_file.map(|file| directory.join(file));
-    if let Some(data_dir) = config.data_dir.as_mut().filter(|_| is_beside_file) {
-        *data_dir = std::path::absolute(directory.join(&*data_dir)).map_err(Failure::invalid)?;
-    }
-    Ok((config, settings))
 }
 
 /// Starts a node. `settings` is TOML with the broker's settings, such as "listen = ['0.0.0.0:7440']", or
@@ -60,8 +37,11 @@ fn read_file(text: &str, directory: &Path) -> Result<(NodeConfig, Settings), Fai
 pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut *mut enroute_node) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let settings = unsafe { text(settings) }?;
-        let started = start(runtime, settings.to_owned(), None)?;
+        let settings = unsafe { text(settings) }?.to_owned();
+        let started = start(runtime, move || {
+            let (config, settings) = Settings::from_toml(&settings)?;
+            Ok(Node::builder().config(config).settings(settings))
+        })?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(node, started) }
     })
@@ -77,10 +57,8 @@ pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut 
 pub unsafe extern "C" fn enroute_node_start_file(path: *const c_char, node: *mut *mut enroute_node) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let path = unsafe { text(path) }?;
-        let settings = std::fs::read_to_string(path)
-            .map_err(|error| Failure::invalid(format_args!("cannot read {path}: {error}")))?;
-        let started = start(runtime, settings, Some(path.into()))?;
+        let path = unsafe { text(path) }?.to_owned();
+        let started = start(runtime, move || Node::builder().config_file(path))?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(node, started) }
     })

@@ -1,14 +1,24 @@
 //! The library's threads, and waiting for them from any thread of the program.
 
 use crate::failure::Failure;
+use crate::platform::BlockedSignals;
+use std::future::poll_fn;
 use std::panic::resume_unwind;
+use std::pin::pin;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-    let threads = Builder::new_multi_thread().worker_threads(2).thread_name("enroute").enable_all().build()?;
+    let _inherited = BlockedSignals::new();
+    let threads = Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("enroute")
+        // A blocking thread can also be started from a thread of the program.
+        .on_thread_start(|| std::mem::forget(BlockedSignals::new()))
+        .enable_all()
+        .build()?;
     Ok(Runtime { threads, process: std::process::id() })
 });
 
@@ -33,10 +43,25 @@ impl Runtime {
     pub(crate) fn block_on<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         // tokio needs thread-local state, which `exit` destroys before it calls the `atexit` handlers.
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
-            let joined = std::thread::scope(|scope| scope.spawn(|| self.threads.block_on(future)).join());
+            let joined = std::thread::scope(|scope| {
+                let inherited = BlockedSignals::new();
+                let thread = scope.spawn(|| self.threads.block_on(future));
+                drop(inherited);
+                thread.join()
+            });
             return joined.unwrap_or_else(|panic| resume_unwind(panic));
         }
         self.threads.block_on(future)
+    }
+
+    /// As [`Runtime::block_on`], for a future that may open a session, and so start a thread for it. The caller still
+    /// gets its signals while it waits.
+    pub(crate) fn block_on_connect<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        self.block_on(poll_fn(|context| {
+            let _inherited = BlockedSignals::new();
+            future.as_mut().poll(context)
+        }))
     }
 
     pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(&self, future: F) -> JoinHandle<F::Output> {

@@ -35,7 +35,7 @@ use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -70,6 +70,18 @@ impl NodeBuilder {
     pub fn settings(mut self, settings: Settings) -> NodeBuilder {
         self.settings = settings;
         self
+    }
+
+    /// Replaces the [`NodeConfig`] and the [`Settings`] with those in a configuration file, such as the `enroute.toml`
+    /// that `enroute fleet add` writes for a site. Relative paths follow the rules of `enroute run`.
+    ///
+    /// A node has no gateway, so this logs a warning for a table `[gateway]`, and ignores it.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] if the file is unreadable or invalid, or has another setting that only the program has.
+    pub fn config_file(self, path: impl AsRef<Path>) -> Result<NodeBuilder, NodeError> {
+        let (config, settings) = crate::config::file::read(path.as_ref())?;
+        Ok(self.config(config).settings(settings))
     }
 
     /// Sets the broker's display name, of at most 64 characters. The default is the host name.
@@ -335,9 +347,14 @@ impl NodeBuilder {
         let clock = replicated.as_ref().map_or_else(RunClock::start, |storage| RunClock::of_leader(storage.started));
         let mac_secret = rand::random();
         let broker = Broker::new(identity_of(local, incarnation, &mac_secret), core, Time(0));
+        let mut log_thread = None;
         let (mut log, mut file_writer) = (None, None);
         if FULL_FEATURED && let Some(data_dir) = data_dir {
-            log = storage.map(|storage| storage.start(&handles.for_storage(), clock));
+            if let Some(storage) = storage {
+                let (requests, recovered, thread) = storage.start(&handles.for_storage(), clock)?;
+                log = Some((requests, recovered));
+                log_thread = Some(thread);
+            }
             file_writer = Some(FileWriter::start(tasks, data_dir, stored_incarnation(incarnation)));
         } else if FULL_FEATURED && let Some(replicated) = replicated {
             let (requests, recovered, files) = replicated.start(&handles.for_storage(), &local.settings);
@@ -348,7 +365,9 @@ impl NodeBuilder {
         }
         let keys = (Signer::new(keypair, local.placement.clone()), MacKeys::new(local.clone(), mac_secret));
         let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, clock, run, file_writer.clone(), log)?;
-        tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
+        // `map` drops the event loop first, also if the task is cancelled.
+        let core_task = event_loop.run(control_inputs, traffic_items).map(move |()| drop(log_thread));
+        tasks.spawn_critical("the core's task", core_task.boxed());
         tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
         tasks.spawn_until_stopped(handles.status.clone().sample_periodically());
         if shares.is_some() {

@@ -56,11 +56,15 @@ impl Memory {
         }
     }
 
+    /// The resident memory. A small limit leaves out the code, which the kernel can drop.
+    fn measure(&self) -> Option<u64> {
+        if self.shares.is_none_or(|it| it.counts_code()) { resident_memory() } else { process_memory(OWN_MEMORY) }
+    }
+
     /// Measures the process until the node stops. Only a node with a limit needs that.
     pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
         let (mut next_sweep, mut steady_samples) = (Instant::now(), 0);
-        let fields: &[_] = if self.shares.is_none_or(|it| it.counts_code()) { &["VmRSS:"] } else { OWN_MEMORY };
-        while let Some(resident) = process_memory(fields) {
+        while let Some(resident) = self.measure() {
             let was_short = self.account.is_short();
             let is_steady = resident <= self.account.resident() && !was_short;
             steady_samples = if is_steady { STEADY_SAMPLES.min(steady_samples + 1) } else { 0 };
@@ -106,7 +110,7 @@ impl Memory {
     pub(crate) async fn problems(&self, core: &CoreHandle) -> Vec<Problem> {
         let mut problems = Vec::from_iter(match self.account.limit().filter(|_| self.account.is_short()) {
             Some(limit) => Some(shortage(self.account.resident(), limit)),
-            None => cgroup::limit().and_then(|limit| container_problem(resident_memory()?, limit)),
+            None => cgroup::limit().and_then(|limit| container_problem(self.measure()?, limit)),
         });
         if let Some(shares) = self.shares
             && let Some(CoreMemory { stored, .. }) = core.query(ControlInput::Memory).await

@@ -87,6 +87,13 @@ fn an_identity_a_fork_and_an_exit_handler() {
     assert_eq!(run(program.arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn the_threads_of_the_library_take_no_signal() {
+    let directory = TempDir::new("signals");
+    run(&mut compile(&here("tests/it/signals.c"), &directory));
+}
+
 #[test]
 fn an_event_outside_the_invitation_draws_a_warning() {
     let (scratch, network) = (TempDir::new("confined"), Keypair::generate_ed25519());

@@ -222,7 +222,7 @@ impl Settings {
         Err(NodeError::Config(format!("{setting} applies only to a leaf broker: set `leaf`, or remove it")))
     }
 
-    /// Parses a whole configuration file.
+    /// Parses a node's settings. [`NodeBuilder::config_file`](crate::NodeBuilder::config_file) reads a file of the program.
     ///
     /// # Errors
     /// As [`NodeConfig::from_toml`].

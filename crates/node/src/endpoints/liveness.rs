@@ -5,6 +5,8 @@
 use crate::endpoints::activity::Activity;
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
+use crate::run_clock::RunClock;
+use enroute_broker::Role;
 use enroute_link::keep_alive::{CHECK_INTERVAL, KeepAlive, PING_AFTER_BYTES, PING_PAUSE};
 use enroute_session::LinkTraffic;
 use parking_lot::Mutex;
@@ -166,16 +168,23 @@ impl Link {
 
     /// Returns when the link has carried nothing for too long. It counts checks instead of elapsed time, so that a pause
     /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
+    ///
+    /// On an uplink, a suspend of the machine counts too. The parent has counted that time, and its goodbye never
+    /// arrives if the leaf wakes with another address.
     pub(crate) async fn silence(&self) {
         let Liveness { keep_alive, activity, state, .. } = &self.liveness;
         let period = keep_alive.check_period();
         let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.tick().await;
+        let clock = RunClock::start();
+        let mut suspended_before = Duration::ZERO;
         loop {
-            state.lock().record_check(activity.progress(), period);
+            let total = if self.neighbour.role == Role::Parent { clock.suspended() } else { Duration::ZERO };
+            let suspended = total - std::mem::replace(&mut suspended_before, total);
+            state.lock().record_check(activity.progress(), period + suspended);
             let silence = state.lock().silence();
-            if silence >= keep_alive.timeout(self.liveness.round_trip()) {
+            if silence.max(suspended) >= keep_alive.timeout(self.liveness.round_trip()) {
                 return;
             }
             self.sample_traffic();

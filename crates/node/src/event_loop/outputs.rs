@@ -135,7 +135,7 @@ impl EventLoop {
                 // A stored session names no subscription, and needs the age only for the expiry.
                 if !self.broker.knows_age(delivery.id)
                     && !delivery.subscriptions.is_empty()
-                    && self.outbox(client).is_some_and(Outbox::supports_unknown_ages)
+                    && self.outbox(client).is_some_and(|outbox| enroute_wire::supports_unknown_ages(outbox.version))
                 {
                     age = enroute_wire::mark_unknown_age(age);
                 }

@@ -40,10 +40,10 @@ pub(crate) fn boot_clock(_: Duration) -> Option<(u64, Duration)> {
     None
 }
 
-/// The CPU time of this process.
+/// The CPU time of this process. It asks the C library too, because rustix reads a vDSO that valgrind has unmapped.
 pub(crate) fn cpu_time() -> Option<Duration> {
     #[cfg(any(target_os = "linux", target_os = "macos"))]
-    return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
+    return nix::time::ClockId::CLOCK_PROCESS_CPUTIME_ID.now().ok().map(Duration::from);
     #[cfg(not(any(target_os = "linux", target_os = "macos")))]
     None
 }

@@ -21,6 +21,7 @@ pub mod replication;
 mod retention;
 pub(crate) mod space;
 mod summaries;
+mod thread;
 mod time_records;
 mod usage;
 mod writer;
@@ -46,6 +47,7 @@ use retention::Limits;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use thread::LogThread;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
@@ -182,26 +184,33 @@ impl Storage {
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
-    pub(crate) fn start(self, context: &StorageContext, clock: RunClock) -> (UnboundedSender<LogRequest>, Recovery) {
+    pub(crate) fn start(
+        self,
+        context: &StorageContext,
+        clock: RunClock,
+    ) -> Result<(UnboundedSender<LogRequest>, Recovery, Arc<LogThread>), NodeError> {
         let format = InputExt::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
         // The channel is still empty.
         let _ = context.core.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, usage, limits, recovered, .. } = self;
-        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.first.ran, clock);
+        let writer = Writer::new(context.clone(), data_dir.clone(), log, usage, limits, recovered.first.ran, clock);
         let (sender, work) = unbounded_channel();
         let ticks = send_ticks(sender.downgrade(), gaps_handled);
+        let (thread, mut end) = LogThread::spawn(move || writer.run(work))
+            .map_err(|error| data_dir::failed("start a thread for", &data_dir, error))?;
+        let awaited = Arc::clone(&thread);
         context.tasks.spawn(async move {
-            let mut thread = tokio::task::spawn_blocking(move || writer.run(work));
             let ended = tokio::select! {
-                ended = &mut thread => ended,
-                () = ticks => thread.await,
+                ended = &mut end => ended,
+                () = ticks => end.await,
             };
-            if let Err(error) = ended {
-                tracing::error!(%error, "the log's thread has failed");
+            if ended.is_err() {
+                tracing::error!("the log's thread has failed");
             }
+            drop(awaited);
         });
-        (sender, recovered)
+        Ok((sender, recovered, thread))
     }
 }
 

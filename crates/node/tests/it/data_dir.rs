@@ -109,3 +109,22 @@ async fn an_address_in_use_is_reported() {
     assert!(matches!(&error, NodeError::Listen { address, .. } if *address == bare), "{error}");
     assert!(error.to_string().contains(&bare.to_string()), "{error}");
 }
+
+#[test]
+fn a_node_from_a_file_takes_no_blocking_thread_and_frees_its_log_with_its_runtime() {
+    let site = enroute_testkit::TempDir::new("site");
+    let file = site.write("enroute.toml", "data_dir = 'data'\ndata_dir_relative_to = 'file'\n[gateway]");
+    for _ in 0..3 {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+        let node = runtime.block_on(start(enroute_node::Node::builder().config_file(&file).unwrap()));
+        runtime.block_on(async {
+            let event = enroute_node::Event::builder().build().unwrap();
+            let client = node.client().await.unwrap();
+            within("stored", client.publish_as(enroute_client::Mode::Durable, event)).await.unwrap();
+            within("a blocking thread", tokio::task::spawn_blocking(|| ())).await.unwrap();
+        });
+        drop(runtime);
+    }
+    assert!(site.join("data/log").exists());
+}

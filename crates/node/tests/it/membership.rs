@@ -96,6 +96,23 @@ async fn a_revocation_cuts_off_a_configured_peer() {
 }
 
 #[tokio::test]
+async fn a_hub_that_has_missed_its_revocation_gets_it_with_a_refusal_and_loses_its_leaf() {
+    for has_dialled in [true, false] {
+        let [network, revoked, other, leaf] = keys();
+        let revoked = start(member(&network, &revoked)).await;
+        let other = start(member(&network, &other)).await;
+        let _leaf = start(member(&network, &leaf).leaf([address(&revoked), address(&other)])).await;
+        until(&revoked, "its leaf", |status| !status.broker.leaves.is_empty()).await;
+        publish_revocation(&other, &network, revoked.peer_id()).await.unwrap();
+        has_revocations(&other, 1).await;
+        let [from, to] = if has_dialled { [&revoked, &other] } else { [&other, &revoked] };
+        from.connect(address(to)).await.unwrap();
+        has_revocations(&revoked, 1).await;
+        until(&other, "the leaf", |status| !status.broker.leaves.is_empty()).await;
+    }
+}
+
+#[tokio::test]
 async fn a_new_link_spreads_revocations_through_both_sides() {
     let [network, a, b, c, d] = keys();
     let (a, c) = (start(member(&network, &a)).await, start(member(&network, &c)).await);

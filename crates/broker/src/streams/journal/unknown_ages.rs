@@ -9,7 +9,7 @@ use super::Journal;
 use super::commit::OnCommit;
 use super::entry::LogRecord;
 use crate::context::Context;
-use crate::envelope::EventRange;
+use crate::envelope::{EventRange, PositionKind};
 use crate::{EventId, Position, is_replicated};
 
 impl Journal {

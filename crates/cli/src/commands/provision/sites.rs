@@ -50,7 +50,7 @@ pub(crate) struct Options {
     /// The memory that the broker may use on a device, from 32MiB [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| mebibytes(text, MIN_MEMORY_MIB))]
     memory: Option<u64>,
-    /// The disk space that it may use, from 8MiB. Its log gets five eighths of that [default: a log of 1 GiB]
+    /// The free disk space that it may use, as `df` shows it, from 8MiB. Its log gets five eighths of that [default: a log of 1 GiB]
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| mebibytes(text, MIN_DISK_MIB))]
     disk: Option<u64>,
     /// Days until the invitations expire

@@ -174,6 +174,7 @@ impl Broker {
         let Broker { node, tables, gateway } = self;
         drop(tables);
         if let Stop::NodeStopped(reason) = stop {
+            let reason = node.failure().map_or_else(|| reason.to_string(), str::to_owned);
             return Err(Failure::new(format!("the broker stopped: {reason}")));
         }
         tell(SHUTTING_DOWN);

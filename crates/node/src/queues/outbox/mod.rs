@@ -52,7 +52,7 @@ const MAX_BLOCK_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct Outbox {
     state: Mutex<State>,
     /// The client's protocol version.
-    version: u16,
+    pub(crate) version: u16,
     /// The size limit of this queue while the total is below its limit.
     max_bytes: usize,
     budget: Arc<Budget>,
