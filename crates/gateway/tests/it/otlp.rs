@@ -165,3 +165,17 @@ async fn statuses_and_errors_follow_the_specification() {
     let answer = site.call(LOGS, JSON, records(1)).await;
     assert!(answer.status == 503 && answer.headers.contains_key("retry-after"), "{answer:?}");
 }
+
+#[tokio::test]
+async fn json_may_have_invalid_text_and_draws_a_warning_without_records() {
+    let site = Site::start().await;
+    let client = everything(&site).await;
+    let body = request(json!([{"body": {"stringValue": "caf?"}}]));
+    let body = Vec::from_iter(body.bytes().map(|byte| if byte == b'?' { 0xe9 } else { byte }));
+    assert_eq!(site.call(LOGS, JSON, body).await.body, "{}");
+    assert!(soon(client.next()).await.unwrap().event.to_json().contains("caf\u{fffd}"));
+
+    let misspelt = request(json!([{}])).replace("scopeLogs", "scope_logs");
+    assert!(site.call(LOGS, JSON, misspelt).await.body.contains("nothing was published"));
+    assert_eq!(site.call(LOGS, JSON, "{}").await.body, "{}");
+}

@@ -104,6 +104,35 @@ async fn a_delayed_will_needs_the_right_when_it_is_due() {
 }
 
 #[tokio::test]
+async fn a_stored_will_ends_with_the_revocation_of_its_token_but_not_with_a_rotation() {
+    let backend = |token| crate::site::user("backend", token);
+    let site = Site::mqtt(&["revoked", "rotated", "new"].map(backend).concat()).await;
+    let address = site.gateway.mqtt_address().unwrap();
+    let mut watcher = Device::at(address, login("watcher", Some("backend"), Some("new"))).await.unwrap();
+    watcher.subscribe(&["will/#"], QoS::AtMostOnce).await;
+    let sessions = [("a", "revoked"), ("b", "rotated")];
+    for (id, token) in sessions {
+        let last_will = Some(will(&format!("will/{token}"), 3_600));
+        let login = login(id, Some("backend"), Some(token));
+        drop(Device::at(address, Connect { last_will, session_expiry_interval_secs: 3_600, ..login }).await.unwrap());
+    }
+    let admin = site.node.client().await.unwrap();
+    crate::site::soon(async {
+        let released =
+            |page: enroute_session::SessionPage| page.sessions.iter().filter(|it| it.holder.is_none()).count();
+        while released(admin.list_sessions(None).await.unwrap()) < sessions.len() {}
+    })
+    .await;
+    site.gateway.revoke_tokens(&[enroute_gateway::TokenHash::of("revoked")]);
+    reload(&site, &backend("new"));
+    // A clean start makes the will of the previous session due.
+    for (id, _) in sessions {
+        Device::at(address, Connect { clean_start: true, ..login(id, Some("backend"), Some("new")) }).await.unwrap();
+    }
+    assert_eq!(watcher.client.message().await.topic, "will/rotated");
+}
+
+#[tokio::test]
 async fn stated_user_names_have_their_own_client_ids() {
     let passwords = Files::new("stated").setting("password_file", PASSWORDS);
     let listener = "[[listeners]]\naddress = '127.0.0.1:0'\n";

@@ -104,11 +104,23 @@ pub(super) fn split(encoding: Encoding, body: &Bytes, reservation: &mut Reservat
     Ok(groups)
 }
 
-/// Whether a body is a JSON object that has members, but not the one of a request.
-pub(super) fn is_other_json(encoding: Encoding, body: &[u8]) -> bool {
-    matches!(encoding, Encoding::Json)
-        && body.contains(&b':')
-        && json::<JsonRequest<IgnoredAny>>(body).is_ok_and(|request| request.resource_logs.is_none())
+/// Whether a valid body is a JSON object that has members.
+pub(super) fn has_json_members(encoding: Encoding, body: &[u8]) -> bool {
+    matches!(encoding, Encoding::Json) && body.contains(&b':')
+}
+
+/// Replaces invalid UTF-8 in JSON by U+FFFD, so that one value does not fail a whole request.
+pub(super) fn with_valid_text(
+    encoding: Encoding,
+    body: Bytes,
+    reservation: &mut Reservation,
+) -> Result<Bytes, Problem> {
+    if matches!(encoding, Encoding::Protobuf) || str::from_utf8(&body).is_ok() {
+        return Ok(body);
+    }
+    let replacements = body.utf8_chunks().count();
+    reservation.grow(body.len().saturating_add(replacements.saturating_mul(char::REPLACEMENT_CHARACTER.len_utf8())))?;
+    Ok(String::from_utf8_lossy(&body).into_owned().into())
 }
 
 impl Level {

@@ -115,14 +115,16 @@ async fn publish(
     };
     let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
     let (body, mut reservation) = buffers.read(body, app).await?;
-    let groups =
-        without_blocking_if(body.len() > LONG_BODY_BYTES, || envelope::split(encoding, &body, &mut reservation))?;
+    let is_long = body.len() > LONG_BODY_BYTES;
+    let body = without_blocking_if(is_long, || envelope::with_valid_text(encoding, body, &mut reservation))?;
+    let groups = without_blocking_if(is_long, || envelope::split(encoding, &body, &mut reservation))?;
     let sessions = app.sessions(caller).await?;
     let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
     let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
-    if groups.is_empty() && envelope::is_other_json(encoding, &body) {
+    if groups.is_empty() && envelope::has_json_members(encoding, &body) {
         // The specification forbids refusing unknown fields, but permits a warning.
-        let warning = "nothing was published, because the body has no `resourceLogs`; send other JSON to /v1/events";
+        let warning = "nothing was published, because the body has no `resourceLogs` with `scopeLogs` and \
+                       `logRecords`; send other JSON to /v1/events";
         return Ok(success(encoding, 0, &[warning.into()]));
     }
     let added = add_all(&mut batch, encoding, groups).await;
