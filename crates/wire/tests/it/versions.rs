@@ -43,8 +43,8 @@ fn events_of_many_attributes_are_carried_from_version_2_on() {
 /// A future hello may contain anything after its range, so only the range may be decoded.
 #[test]
 fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
-    let theirs = VersionRange { min: 7, max: 9 };
-    let content = [7, 0, 9, 0, 0xff, 0xff];
+    let theirs = VersionRange { min: 70, max: 90 };
+    let content = [70, 0, 90, 0, 0xff, 0xff];
     let broker = ControlFrame::decode(&frame(Kind::Hello, &content)).unwrap_err();
     assert_eq!(broker, WireError::NoCommonVersion { ours: BROKER_VERSIONS, theirs });
     let client = ClientFrame::decode(frame(Kind::ClientHello, &content)).unwrap_err();
@@ -52,7 +52,8 @@ fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
 
     let refused = HelloRefused::from(&broker);
     assert_eq!(refused.code, RefusalCode::Version);
-    let reason = "no common protocol version: this side speaks 7 to 9, the other 1 to 2; upgrade the older of the two";
+    let reason =
+        "no common protocol version: this side speaks 70 to 90, the other 1 to 2; upgrade the older of the two";
     assert_eq!(refused.text.as_str(), reason);
     let sample = Sample::Control(ControlFrame::HelloRefused(refused));
     assert_eq!(Sample::from_bytes(Traffic::Control, &sample.to_bytes()), Ok(sample));
