@@ -49,6 +49,13 @@ impl Durables {
                 let granted = self.producers.claim_fenced(client, &name, token, lower.journal, &mut net.cx)?;
                 self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::ProducerClaim(granted)), lower, net);
             }
+            // A starting gateway asks for the empty name to detect the log, and must not wait for a full disk.
+            CommandExt::DescribeProducer { name }
+                if name.is_empty() && producer_info(&name, lower.journal.ledger()).is_none() =>
+            {
+                lower.journal.check_log()?;
+                net.cx.reply_ext(client, request, ReplyExt::Producer(None));
+            }
             CommandExt::DescribeProducer { name } => {
                 lower.journal.check_log()?;
                 let info = producer_info(&name, lower.journal.ledger());

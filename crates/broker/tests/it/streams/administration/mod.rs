@@ -610,6 +610,16 @@ fn a_backlog_is_read_once_however_few_events_a_consumer_takes_at_a_time() {
 }
 
 #[test]
+fn the_probe_of_a_starting_gateway_does_not_wait_for_a_full_disk() {
+    let mut home = Home::new();
+    home.create("n > 0");
+    home.world.disks.get_mut(&home.id).unwrap().is_full = true;
+    home.restart();
+    let answer = home.world.call(home.id, ADMIN, CommandExt::DescribeProducer { name: "".into() });
+    assert_eq!(answer, Ok(ReplyExt::Producer(None)));
+}
+
+#[test]
 fn a_producer_leaves_no_hole_unless_it_asks_to() {
     let mut home = Home::new();
     let describe = |home: &mut Home| {
