@@ -6,7 +6,7 @@ use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent, traced};
-use crate::{ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
+use crate::{ClientId, Command, Nack, Refusal, Reply, RequestId, Retry, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
 
@@ -39,7 +39,8 @@ impl Broker {
                 streams.on_replay(ReplayRequest { receiver, name, selection, options }, request, net);
             }
             Command::Refuse { name, at, reason } => {
-                streams.durables.on_nack((client, request), &name, at, &reason, &mut streams.journal, net)
+                let nack = Nack::new(at, &reason, Retry::Backoff);
+                streams.durables.on_nack((client, request), &name, &nack, &mut streams.journal, net)
             }
             // The driver owns the access rules. If it has any, it handles this command itself.
             Command::ReloadAccess => net.cx.reply(client, request, Reply::Reloaded { rules: 0 }),

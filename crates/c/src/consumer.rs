@@ -4,7 +4,7 @@ use crate::failure::{Failure, ffi_call};
 use crate::pointers::{handle, into_handle, optional_text, required, take_handle, text, write};
 use crate::poll::Prefetcher;
 use crate::{enroute_client, enroute_code, enroute_event};
-use ::enroute_client::consumer::{Consumer, ConsumerBuilder};
+use ::enroute_client::consumer::{Consumer, ConsumerBuilder, Retry};
 use ::enroute_client::{Answers, ClientError, Filter};
 use futures::StreamExt;
 use std::ffi::{c_char, c_int};
@@ -273,14 +273,55 @@ pub unsafe extern "C" fn enroute_ack(event: *const enroute_event, timeout_ms: i6
 /// `event` is an event that has not been freed. `reason` is a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_nack(event: *const enroute_event, reason: *const c_char) -> enroute_code {
+    // SAFETY: as the caller promises.
+    unsafe { nack(event, reason, Ok(Retry::Backoff)) }
+}
+
+/// Like enroute_nack(), but the broker redelivers the event after `delay_ms` instead of its backoff. The delay is at
+/// most 24 hours, and a restart of the broker ends it early. It uses up an attempt, and later events with the same
+/// ordering key wait too. The call fails at a broker before release 0.1.6. After a failure, the event is unsettled.
+///
+/// # Safety
+/// As for enroute_nack().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_nack_delay(
+    event: *const enroute_event,
+    reason: *const c_char,
+    delay_ms: i64,
+) -> enroute_code {
+    let delay_ms = u64::try_from(delay_ms).map_err(|_| Failure::invalid("the delay of a nack must not be negative"));
+    // SAFETY: as the caller promises.
+    unsafe { nack(event, reason, delay_ms.map(Duration::from_millis).map(Retry::After)) }
+}
+
+/// Like enroute_nack(), but the event becomes a dead letter, as if this were its last attempt. The call fails at a
+/// broker before release 0.1.6, and the event is then unsettled.
+///
+/// # Safety
+/// As for enroute_nack().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_nack_dead_letter(event: *const enroute_event, reason: *const c_char) -> enroute_code {
+    // SAFETY: as the caller promises.
+    unsafe { nack(event, reason, Ok(Retry::Never)) }
+}
+
+/// # Safety
+/// As for [`enroute_nack`].
+unsafe fn nack(event: *const enroute_event, reason: *const c_char, retry: Result<Retry, Failure>) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (event, reason) = unsafe { (handle(event)?, text(reason)?) };
-        let Some(unsettled) = lock(&event.unsettled).take_if(|unsettled| unsettled.can_nack()) else {
+        let retry = retry?;
+        let mut slot = lock(&event.unsettled);
+        let Some(unsettled) = slot.take_if(|unsettled| unsettled.can_nack()) else {
             let failure = Failure::invalid("the event is already settled, or is not from a shared subscription");
             return Err(failure.hint("only events from enroute_durable_shared() can be rejected"));
         };
-        runtime.block_on(async { unsettled.nack(reason) });
+        if let Err(error) = unsettled.check_retry(retry) {
+            *slot = Some(unsettled);
+            return Err(error.into());
+        }
+        runtime.block_on(async { unsettled.nack_with(reason, retry) });
         Ok(())
     })
 }

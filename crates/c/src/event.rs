@@ -3,7 +3,7 @@
 use crate::failure::{self, ffi_call};
 use crate::pointers::{self, handle, take_handle};
 use ::enroute_client::consumer::{AckHandle, Message, PublishTime};
-use ::enroute_client::{Event, EventId, ValueRef};
+use ::enroute_client::{Event, EventId, ValueRef, topic};
 use std::ffi::{CString, c_char};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -21,6 +21,8 @@ pub struct enroute_event {
     json: CString,
     /// Created on first use.
     document: OnceLock<CString>,
+    /// Created on first use.
+    topic: OnceLock<CString>,
     payload: Vec<u8>,
     subscription: CString,
     traceparent: CString,
@@ -37,6 +39,7 @@ impl enroute_event {
             id_text: CString::default(),
             json: failure::c_text(&event.to_json()),
             document: OnceLock::new(),
+            topic: OnceLock::new(),
             payload: event.payload().to_vec(),
             subscription: CString::default(),
             traceparent: failure::c_text(event.get("traceparent").and_then(ValueRef::as_str).unwrap_or_default()),
@@ -74,6 +77,18 @@ pub unsafe extern "C" fn enroute_event_document(event: *const enroute_event) -> 
     // SAFETY: as the caller promises.
     let Ok(event) = (unsafe { handle(event) }) else { return c"".as_ptr() };
     event.document.get_or_init(|| failure::c_text(&event.event.to_document())).as_ptr()
+}
+
+/// Returns the event's MQTT topic if it has one that agrees with its levels, and otherwise an empty string. The string
+/// is valid until the event is freed.
+///
+/// # Safety
+/// `event` is an event that has not been freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_event_topic(event: *const enroute_event) -> *const c_char {
+    // SAFETY: as the caller promises.
+    let Ok(event) = (unsafe { handle(event) }) else { return c"".as_ptr() };
+    event.topic.get_or_init(|| failure::c_text(topic::of(&event.event).unwrap_or_default())).as_ptr()
 }
 
 /// Returns the name of a subscription that the event matches. The string is valid until the event is freed.

@@ -46,6 +46,7 @@ pub use extension::{
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use extension::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
 pub use extension::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use extension::{Nack, Retry};
 pub use extension::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
     SessionState, session_delivery,

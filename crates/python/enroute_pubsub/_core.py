@@ -22,6 +22,7 @@ from ._options import (
     durable_start,
     logger,
     optional_filter,
+    optional_seconds,
     parse_filter,
     position,
     sharing,
@@ -210,15 +211,23 @@ class BaseDelivery(Message):
         """Acknowledges the event without waiting for the broker's confirmation."""
         self._ack()
 
-    def nack(self, reason: str = "") -> None:
+    def nack(self, reason: str = "", *, delay: Duration | None = None, dead_letter: bool = False) -> None:
         """Rejects an event of a shared subscription, which the broker redelivers after a backoff.
 
         After the subscription's maximum number of attempts, the event becomes a dead letter with this reason.
+
+        Args:
+            reason: The text for the dead letter.
+            delay: The time until the next attempt, instead of the backoff. It is at most 24 hours, and a restart of
+                the broker ends it early. Later events with the same ordering key wait too.
+            dead_letter: Whether to give up on the event, as if this were its last attempt.
         """
         if self._subscription._kind != "shared":
             raise error("invalid_argument", "only the events of a shared() subscription can be rejected")
+        if dead_letter and delay is not None:
+            raise error("invalid_argument", "a nack has either delay or dead_letter")
+        self._message.nack(reason.encode(errors="replace").decode(), optional_seconds("delay", delay), dead_letter)
         self._is_settled = True
-        self._message.nack(reason.encode(errors="replace").decode())
 
     def release(self) -> None:
         """Leaves an event of a shared subscription unprocessed, without using up a delivery attempt.

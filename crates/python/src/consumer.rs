@@ -1,17 +1,19 @@
 //! Subscriptions of every kind, and the acknowledgement of their messages.
 
+use crate::client::duration;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::operation::{Operation, spawn};
 use crate::runtime::{ProcessBound, runtime};
 use crate::waker::Waiters;
-use enroute_client::consumer::{self, AckHandle, PublishTime};
+use enroute_client::consumer::{self, AckHandle, PublishTime, Retry};
 use enroute_client::{Client, ClientError, Delivery, Gap, Subscribed};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::future::{poll_fn, ready};
 use std::pin::pin;
 use std::sync::Arc;
@@ -278,10 +280,17 @@ impl Message {
         })
     }
 
-    fn nack(&self, reason: &str) -> Result<(), Failure> {
+    /// The caller gives at most one of `delay` and `dead_letter`. After an error, the message is still unsettled.
+    fn nack(&self, reason: &str, delay: Option<f64>, dead_letter: bool) -> Result<(), Failure> {
+        let retry = match delay {
+            Some(seconds) => Retry::After(duration(seconds)?),
+            None if dead_letter => Retry::Never,
+            None => Retry::Backoff,
+        };
         let ticket = self.ticket.get()?;
-        if let Some(handle) = ticket.consumer.inner.lock().unsettled.remove(&ticket.number) {
-            handle.nack(reason);
+        if let Entry::Occupied(handle) = ticket.consumer.inner.lock().unsettled.entry(ticket.number) {
+            handle.get().check_retry(retry)?;
+            handle.remove().nack_with(reason, retry);
         }
         Ok(())
     }

@@ -215,6 +215,11 @@ impl Client {
         self.shared.status.borrow().has_extensions
     }
 
+    /// Whether the broker lets a rejection name a delay or give up.
+    pub(crate) fn has_retry_choice(&self) -> bool {
+        self.shared.status.borrow().has_retry_choice
+    }
+
     /// The memory account of a broker in this process, which `enroute-node` sets. It may change.
     #[doc(hidden)]
     pub fn memory(&self) -> &OnceLock<Arc<Account>> {

@@ -87,8 +87,8 @@ pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
     BROKER_VERSIONS, CLIENT_VERSIONS, supports_ages, supports_extensions, supports_handles, supports_keepalive,
-    supports_loss_reports, supports_narrowing, supports_reliable, supports_signatures, supports_traces,
-    supports_unknown_ages,
+    supports_loss_reports, supports_narrowing, supports_reliable, supports_retry_choice, supports_signatures,
+    supports_traces, supports_unknown_ages,
 };
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate

@@ -9,7 +9,7 @@
 //! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //! | 5 | not used | [filters in encoding 4](crate::check_command), with words or large regular expressions |
 //! | 6 | not used | [ages of plain deliveries](supports_ages); [filters in encoding 5](crate::check_command), with `CAST` or with ORs that are not multiplied out |
-//! | 7 | not used | [unknown ages](supports_unknown_ages) of durable deliveries |
+//! | 7 | not used | [unknown ages](supports_unknown_ages) of durable deliveries; [rejections that name a delay or give up](supports_retry_choice) |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
@@ -56,6 +56,11 @@ pub const fn supports_ages(version: u16) -> bool {
 /// Whether the age of a durable delivery may be [marked as unknown](crate::mark_unknown_age) in this version of the
 /// client protocol.
 pub const fn supports_unknown_ages(version: u16) -> bool {
+    version >= 7
+}
+
+/// Whether a rejection may [choose its retry](enroute_protocol::Retry) in this version of the client protocol.
+pub const fn supports_retry_choice(version: u16) -> bool {
     version >= 7
 }
 

@@ -20,10 +20,17 @@ export interface Fetched {
   lost: number;
 }
 
+/** The optional fields of a rejection. With `names`, the other names of a set's message are acknowledged. */
+export interface NackFields {
+  names?: string[];
+  delay?: string | undefined;
+  dead_letter?: true;
+}
+
 /** The acknowledgements and rejections of one call. */
 class Settlement {
   readonly ack: number[] = [];
-  readonly nack: { number: number; reason: string | undefined; names: string[] | undefined }[] = [];
+  readonly nack: ({ number: number; reason: string | undefined } & NackFields)[] = [];
   /** Whether it has failed names. Several such lists could exceed the size of a call. */
   hasNames = false;
   resolve: (isConfirmed: boolean) => void = () => undefined;
@@ -40,6 +47,8 @@ export function isExpired(error: unknown): error is NotFoundError {
 }
 
 export class Attachment {
+  /** Whether the gateway lets a nack name a delay or give up. Its refusal would fail a whole settlement. */
+  hasRetryChoice = false;
   readonly #transport: Transport;
   readonly #path: string;
   readonly #scope: Scope;
@@ -89,11 +98,10 @@ export class Attachment {
     return this.#settle((settlement) => settlement.ack.push(number));
   }
 
-  /** With `names`, the other names of a set's message are acknowledged. */
-  nack(number: number, reason: string | undefined, names?: string[]): Promise<boolean> {
+  nack(number: number, reason: string | undefined, fields: NackFields = {}): Promise<boolean> {
     return this.#settle((settlement) => {
-      settlement.nack.push({ number, reason, names });
-      settlement.hasNames ||= names !== undefined;
+      settlement.nack.push({ number, reason, ...fields });
+      settlement.hasNames ||= fields.names !== undefined;
     });
   }
 

@@ -1,7 +1,8 @@
 /** Consumers of durable subscriptions, members of queue groups, and responders. */
 
 import { type Abortable, Condition, Scope, abortable, onAbort } from "./async.js";
-import { Attachment, type Fetched, type NumberedEvent, isExpired } from "./attachment.js";
+import { Attachment, type Fetched, type NackFields, type NumberedEvent, isExpired } from "./attachment.js";
+import { withAttributes } from "./attributes.js";
 import { ConnectionError, InvalidInputError, checkOptions, closedError } from "./errors.js";
 import {
   type Delivery,
@@ -51,12 +52,26 @@ export interface DurableMessage<T = JsonObject> extends Delivery<T> {
   ack(options?: Abortable): Promise<boolean>;
 }
 
+/** The choice of a rejected event's next attempt. It needs a broker of release 0.1.6 or later. */
+export interface NackOptions extends Abortable {
+  /**
+   * The milliseconds until the next attempt, instead of the backoff. The delay is at most 24 hours, and a restart of
+   * the broker ends it early. Later events with the same ordering key wait too.
+   */
+  delay?: number | undefined;
+  /** Makes the event a dead letter, as if this were its last attempt. */
+  deadLetter?: boolean | undefined;
+}
+
 /** An event of a shared durable subscription. Closing the consumer rejects it, unless it has been settled. */
 export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
   /** The number of earlier deliveries. */
   redeliveries: number;
-  /** Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. */
-  nack(reason?: string, options?: Abortable): Promise<boolean>;
+  /**
+   * Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. Invalid or
+   * unsupported options give an `InvalidInputError`, and leave the event unsettled.
+   */
+  nack(reason?: string, options?: NackOptions): Promise<boolean>;
   /**
    * Leaves the event unprocessed without using up a delivery attempt. Call it before you close the consumer or leave
    * its loop. The event stays in flight until then, and goes to another consumer.
@@ -91,6 +106,7 @@ const FETCH_EVENTS = 1_000;
 const CLOSE_TIMEOUT = 10_000;
 /** A nack's reason is cut to this length, because an error's text can be very long. */
 const MAX_REASON_LENGTH = 1_000;
+const MAX_NACK_DELAY = 24 * 3_600_000;
 
 function reasonText(reason: unknown): string | undefined {
   if (reason === undefined) return undefined;
@@ -99,22 +115,37 @@ function reasonText(reason: unknown): string | undefined {
   return String(printable).slice(0, MAX_REASON_LENGTH).replace(/\p{Surrogate}/gu, "\ufffd");
 }
 
+function retryFields({ delay, deadLetter }: NackOptions, attachment: Attachment): NackFields {
+  if (delay === undefined && !deadLetter) return {};
+  if (delay !== undefined && deadLetter) {
+    throw new InvalidInputError("option", "a nack has either `delay` or `deadLetter`", "omit one of them");
+  }
+  if (delay !== undefined && delay > MAX_NACK_DELAY) {
+    throw new InvalidInputError("option", `delay is ${delay}`, `pass at most ${MAX_NACK_DELAY}, which is 24 hours`);
+  }
+  if (!attachment.hasRetryChoice) {
+    const hint = "upgrade the broker to this package's release";
+    throw new InvalidInputError("unsupported", "this broker does not let a nack name a delay or give up", hint);
+  }
+  return deadLetter ? { dead_letter: true } : { delay: durationText("delay", delay) };
+}
+
 function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Target, jobs: Jobs): Message<T> {
   const { number, redeliveries = 0, request: isRequest = false } = event;
   const outcomes = target.shared && event.matched ? new Outcomes(event.matched) : undefined;
   const sendAck = (): Promise<boolean> => {
     const failed = outcomes?.finish() ?? [];
     if (failed[0] === undefined) return attachment.ack(number);
-    return attachment.nack(number, reasonText(outcomes?.failed.get(failed[0])), failed);
+    return attachment.nack(number, reasonText(outcomes?.failed.get(failed[0])), { names: failed });
   };
-  const message: Message<T> = {
-    ...deliveryOf<T>(event),
+  const members: Omit<Message<T>, keyof Delivery<T>> = {
     redeliveries,
     isRequest,
     ack: ({ signal } = {}) => abortable(jobs.settle(message, sendAck), signal),
-    async nack(reason, { signal } = {}) {
+    async nack(reason, options = {}) {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be rejected", "use shared()");
-      return abortable(jobs.settle(message, () => attachment.nack(number, reasonText(reason))), signal);
+      const fields = retryFields(options, attachment);
+      return abortable(jobs.settle(message, () => attachment.nack(number, reasonText(reason), fields)), options.signal);
     },
     release() {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be released", "use shared()");
@@ -127,6 +158,7 @@ function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Targ
       return attachment.reply(number, reply, options);
     },
   };
+  const message: Message<T> = Object.assign(deliveryOf<T>(event), members);
   return outcomes ? Object.defineProperties(message, outcomes.members) : message;
 }
 
@@ -228,26 +260,32 @@ export class Consumer<T> implements Receiver<Message<T>> {
     const { params, maxInFlight, key, force, ackWait = DEFAULT_ACK_WAIT } = this.#options;
     // A returning consumer must neither undo an administrator's changes nor create a deleted subscription again.
     const isReturning = !isFirst && this.#target.durable !== undefined;
-    const body = stringify({
+    const definition = {
       ...this.#target,
       ...(isReturning ? { filter: undefined } : { ...filterFields(this.#target.filter, params), key, force }),
       max_in_flight: maxInFlight,
       ack_wait: durationText("ackWait", ackWait),
       document: true,
-    });
+    };
     type Created = { id: string; missing: string[]; warnings: string[] };
-    const { body: created, headers } = await this.#transport.jsonWithHeaders<Created>({
-      method: "POST",
-      path: "v1/consumers",
-      body,
-      isIdempotent: true,
-      retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
-      isEstablished: !isFirst,
-      signal: this.#scope.signal,
+    let hasAttributes = false;
+    const { body: created, headers } = await withAttributes((asks) => {
+      hasAttributes = asks;
+      return this.#transport.jsonWithHeaders<Created>({
+        method: "POST",
+        path: "v1/consumers",
+        body: stringify(asks ? { ...definition, attributes: true } : definition),
+        isIdempotent: true,
+        retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
+        isEstablished: !isFirst,
+        signal: this.#scope.signal,
+      });
     });
     if (isFirst) [this.warnings, this.unconfirmedBrokers] = [created.warnings, created.missing];
     this.#lost = 0;
     this.#attachment = new Attachment(this.#transport, created.id, ackWait, (error) => this.#onDetached(error));
+    // The two options came in the same release.
+    this.#attachment.hasRetryChoice = hasAttributes;
     this.#transport.keepLease(headers, this.#attachment.signal);
   }
 

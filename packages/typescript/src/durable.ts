@@ -1,6 +1,7 @@
 /** Administration of durable subscriptions. */
 
 import type { Abortable } from "./async.js";
+import { attributesQuery, withAttributes } from "./attributes.js";
 import { InvalidInputError, checkOptions } from "./errors.js";
 import { type Delivery, type WireEvent, deliveryOf } from "./event.js";
 import { type Filter, type Params, filterFields } from "./filter.js";
@@ -124,8 +125,10 @@ export class DurableHandle {
     const query: [string, string][] = [["document", ""]];
     if (options.count !== undefined) query.push(["count", String(options.count)]);
     type Peeked = { events: (WireEvent & { age_ms: number })[] };
-    const { events } = await this.#call<Peeked>("GET", "/events", { query, signal: options.signal });
-    return events.map((event) => ({ ...deliveryOf<T>(event), ageMs: event.age_ms }));
+    const { events } = await withAttributes((asks) =>
+      this.#call<Peeked>("GET", "/events", { query: attributesQuery(query, asks), signal: options.signal }),
+    );
+    return events.map((event) => Object.assign(deliveryOf<T>(event), { ageMs: event.age_ms }));
   }
 
   /** Discards the backlog, and returns its size. */

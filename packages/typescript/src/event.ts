@@ -1,6 +1,7 @@
 /** Received events, and notifications about lost ones. */
 
 import type { Abortable } from "./async.js";
+import { DERIVED_ATTRIBUTES } from "./attributes.js";
 import type { ConnectionError } from "./errors.js";
 import type { Params } from "./filter.js";
 import type { JsonObject } from "./json.js";
@@ -17,6 +18,13 @@ export interface Content<T = JsonObject> extends TraceContext {
   data: T;
   /** The body of an MQTT message or of `publishTopic`. */
   payload?: Uint8Array;
+  /** The MQTT topic, if the event has one that agrees with its levels. A broker before 0.1.6 does not send it. */
+  topic?: string;
+  /**
+   * The values that filters see, under dotted names. They include those that a JSON payload lacks, such as the
+   * `enroute.reason` of a dead letter. A broker before 0.1.6 omits them if the event has a payload.
+   */
+  attributes?: JsonObject;
 }
 
 /** A received event. */
@@ -59,6 +67,8 @@ export interface WireEvent extends TraceContext {
   age_ms?: number;
   matched?: string[];
   document: unknown;
+  topic?: string;
+  attributes?: JsonObject;
   payload?: string;
   payload_base64?: string;
 }
@@ -71,19 +81,27 @@ export interface WireGap {
 }
 
 export function contentOf<T>(wire: Omit<WireEvent, "id">): Content<T> {
-  const content: Content<T> = { data: wire.document as T };
+  return addContent({ data: wire.document as T }, wire);
+}
+
+/** Adds the optional members in place, because a copy would lose derived attributes. */
+function addContent<C extends Content<unknown>>(content: C, wire: Omit<WireEvent, "id">): C {
   if (wire.payload !== undefined) content.payload = new TextEncoder().encode(wire.payload);
   if (wire.payload_base64 !== undefined) {
     content.payload = Uint8Array.from(atob(wire.payload_base64), (character) => character.charCodeAt(0));
   }
   if (wire.traceparent !== undefined) content.traceparent = wire.traceparent;
   if (wire.tracestate !== undefined) content.tracestate = wire.tracestate;
+  if (wire.topic !== undefined) content.topic = wire.topic;
+  if (wire.attributes !== undefined) content.attributes = wire.attributes;
+  else if (!content.payload) Object.defineProperty(content, "attributes", DERIVED_ATTRIBUTES);
   return content;
 }
 
 export function deliveryOf<T>(wire: WireEvent): Delivery<T> {
   const age = wire.age_ms !== undefined && { ageMs: wire.age_ms };
-  return { id: wire.id, ...age, ...contentOf<T>(wire), ...(wire.matched && { matched: wire.matched }) };
+  const delivery = addContent({ id: wire.id, ...age, data: wire.document as T }, wire);
+  return wire.matched ? Object.assign(delivery, { matched: wire.matched }) : delivery;
 }
 
 /** A source of events. Leaving a `for await` loop over it closes it. */

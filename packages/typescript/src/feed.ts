@@ -12,6 +12,7 @@
  */
 
 import { Condition, Scope, sleep } from "./async.js";
+import { attributesQuery, withAttributes } from "./attributes.js";
 import { ConnectionError, InvalidInputError } from "./errors.js";
 import { type FilterRequest, sendFilters } from "./filter.js";
 import { EventStream, type StreamItem } from "./stream.js";
@@ -200,7 +201,11 @@ export class Feed {
       expanded: subscriptions.map(({ expanded }) => ["filter", expanded]),
     };
     const rest = { headers, isIdempotent: true, isEstablished, retryTimeout, signal: this.#scope.signal };
-    return sendFilters(request, (call) => EventStream.open(this.#transport, { ...call, ...rest }));
+    return withAttributes((asks) =>
+      sendFilters({ ...request, query: attributesQuery(query, asks) }, (call) =>
+        EventStream.open(this.#transport, { ...call, ...rest }),
+      ),
+    );
   }
 
   #startReading(stream: EventStream, subscriptions: QueuedSubscription[], held: StreamItem[] | null): Source {

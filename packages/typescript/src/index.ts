@@ -8,6 +8,7 @@ export type {
   DurableOptions,
   GroupMessage,
   GroupOptions,
+  NackOptions,
   RequestMessage,
   SharedMessage,
   SharedOptions,

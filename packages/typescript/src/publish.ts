@@ -1,6 +1,7 @@
 /** Publishing and requests. */
 
 import { type Abortable, Semaphore } from "./async.js";
+import { attributesQuery, withAttributes } from "./attributes.js";
 import { EnrouteError, InvalidInputError, checkOptions } from "./errors.js";
 import { type Content, type TraceContext, type WireEvent, contentOf } from "./event.js";
 import { randomId, stringifyEvent } from "./json.js";
@@ -170,6 +171,8 @@ export class Publisher {
   readonly #publications = new Semaphore(() => MAX_CONCURRENT_PUBLICATIONS);
   /** In a browser, requests leave one connection free, which a responder on the same page needs for its reply. */
   readonly #requests: Semaphore;
+  /** False once an older gateway has refused the option, so that not every request is sent twice. */
+  #asksForAttributes = true;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -231,8 +234,12 @@ export class Publisher {
     if (wantsAll) query.push(["all", ""]);
     const headers = { "content-type": "application/json", traceparent, tracestate };
     const call: Call = { method: "POST", path: "v1/requests", query, headers, body: text, isIdempotent: false };
+    const send = (asks: boolean): Promise<{ replies: WireEvent[]; complete: boolean }> => {
+      this.#asksForAttributes &&= asks;
+      return this.#transport.json({ ...call, query: attributesQuery(query, asks), signal, wait: timeout });
+    };
     const { replies, complete } = await this.#requests.run(signal, () =>
-      this.#transport.json<{ replies: WireEvent[]; complete: boolean }>({ ...call, signal, wait: timeout }),
+      this.#asksForAttributes ? withAttributes(send) : send(false),
     );
     return { replies: replies.map((reply) => contentOf<T>(reply)), complete };
   }

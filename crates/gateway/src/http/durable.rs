@@ -11,7 +11,7 @@ use super::consumers::{Consumers, Prefetched};
 use super::filters::{BoundFilter, Params, PartJson};
 use super::input::{Count, check_name, check_range, count, duration, parse_duration, read_options};
 use super::json;
-use super::output::{Content, encode};
+use super::output::{Content, View, encode};
 use super::parameters::Parameters;
 use crate::access::Caller;
 use crate::app::App;
@@ -329,16 +329,16 @@ pub(crate) async fn seek(target: Target, headers: HeaderMap, body: Body) -> Resu
 
 pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
     let Target { caller, parameters, .. } = &target;
-    parameters.only(&["count", "document"])?;
+    parameters.only(&["count", "document", "attributes"])?;
     let count = check_range("count", parameters.number("count")?.unwrap_or(DEFAULT_PEEK_COUNT), 1..=MAX_PEEK_COUNT)?;
-    let as_documents = parameters.flag("document")?;
+    let view = View::of(&parameters)?;
     let waiting = target.connect(false).await?.peek(count as u32).await?;
     // The names of a set's filters are as private as the filters.
     if waiting.iter().any(|it| !it.matched.is_empty()) {
         authorize_change(caller, &target.name)?;
     }
     let events = waiting.iter().filter(|it| caller.may_read(&it.event)).map(|it| {
-        let content = Content::new(&it.event, as_documents);
+        let content = Content::new(&it.event, view);
         encode(&Peeked { id: it.id.to_string(), age_ms: it.age.as_millis(), matched: &it.matched, content })
     });
     Ok(json(&PeekedEvents { events: events.collect() }))

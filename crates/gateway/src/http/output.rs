@@ -1,31 +1,60 @@
 //! The JSON of events and gaps, which all responses share.
 
+use super::parameters::Parameters;
+use crate::problem::Problem;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_filter::Event;
 use enroute_protocol::Gap;
-use enroute_session::{Subscribed, TraceContext};
+use enroute_session::{Subscribed, TraceContext, topic};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+/// The form in which a client receives events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct View {
+    /// The option `document`, which replaces the flat attributes.
+    has_document: bool,
+    /// The option `attributes`, which adds the topic, and the attributes that a document may lack.
+    has_attributes: bool,
+}
+
+impl View {
+    pub(super) fn new(has_document: bool, has_attributes: bool) -> View {
+        View { has_document, has_attributes }
+    }
+
+    pub(super) fn of(parameters: &Parameters) -> Result<View, Problem> {
+        Ok(View::new(parameters.flag("document")?, parameters.flag("attributes")?))
+    }
+
+    pub(super) fn has_document(self) -> bool {
+        self.has_document
+    }
+
+    /// A number that differs between views.
+    pub(super) fn code(self) -> u64 {
+        u64::from(self.has_attributes) << 1 | u64::from(self.has_document)
+    }
+}
+
 /// The fields that describe an event's content. Responses flatten them into an object with fields of their own.
 pub(super) struct Content<'a> {
     pub(super) event: &'a Event,
-    /// Whether the event is written as a document instead of flat attributes.
-    pub(super) as_document: bool,
+    view: View,
     pub(super) payload: Bytes,
 }
 
 impl Content<'_> {
-    pub(super) fn new(event: &Event, as_document: bool) -> Content<'_> {
-        Content { event, as_document, payload: event.payload() }
+    pub(super) fn new(event: &Event, view: View) -> Content<'_> {
+        Content { event, view, payload: event.payload() }
     }
 
     /// Appends the same fields as serde to an open object that has other fields, and closes it. Streams use this,
     /// because [`Event::write_json`] is much faster.
     pub(super) fn finish_object(&self, out: &mut Vec<u8>) {
-        if self.as_document {
+        if self.view.has_document {
             out.extend_from_slice(br#","document":"#);
             out.extend_from_slice(self.event.to_document().as_bytes());
         } else {
@@ -42,6 +71,15 @@ impl Content<'_> {
     }
 
     fn serialize_other_fields<M: SerializeMap>(&self, mut map: M) -> Result<M::Ok, M::Error> {
+        if self.view.has_attributes {
+            if let Some(topic) = topic::of(self.event) {
+                map.serialize_entry("topic", topic)?;
+            }
+            // Without a payload, the document is made of the attributes, so they would only double its size.
+            if self.view.has_document && !self.payload.is_empty() {
+                map.serialize_entry("attributes", self.event)?;
+            }
+        }
         match std::str::from_utf8(&self.payload) {
             Ok("") => {}
             Ok(text) => map.serialize_entry("payload", text)?,
@@ -70,7 +108,7 @@ impl Serialize for OtherFields<'_> {
 impl Serialize for Content<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        match self.as_document.then(|| RawValue::from_string(self.event.to_document()).ok()).flatten() {
+        match self.view.has_document.then(|| RawValue::from_string(self.event.to_document()).ok()).flatten() {
             Some(document) => map.serialize_entry("document", &document)?,
             None => map.serialize_entry("attributes", self.event)?,
         }
@@ -105,13 +143,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_topic_and_the_attributes_of_a_document_are_sent_on_request() {
+        let content = |event, has_attributes| json!(Content::new(event, View::new(true, has_attributes)));
+        let reading = topic::event("van/fuel", r#"{"n":1}"#, enroute_session::Mode::BestEffort).unwrap();
+        assert_eq!(content(&reading, false), json!({ "document": { "n": 1 }, "payload": r#"{"n":1}"# }));
+        assert_eq!(content(&reading, true)["topic"], "van/fuel");
+        assert_eq!(content(&reading, true)["attributes"]["topic.l1"], "van");
+        let without_levels = Event::from_document(r#"{"topic":"van/fuel"}"#).unwrap();
+        assert_eq!(content(&without_levels, true), json!({ "document": { "topic": "van/fuel" } }));
+    }
+
+    #[test]
     fn streams_and_responses_have_the_same_fields() {
         let document = Event::from_document(r#"{"b":{"c":[1,"\n"],"d":null},"a":0.5}"#).unwrap();
         let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let traced = Event::builder().attribute(TraceContext::TRACEPARENT, parent).payload(&b"\xff"[..]);
         let others = [traced, Event::builder().payload(r#"{ "a": 1 }"#), Event::builder()];
+        let views = [View::default(), View::new(true, false), View::new(false, true), View::new(true, true)];
         for event in others.map(|builder| builder.build().unwrap()).iter().chain([&document]) {
-            for content in [false, true].map(|as_document| Content::new(event, as_document)) {
+            for content in views.map(|view| Content::new(event, view)) {
                 let mut written = Vec::new();
                 content.finish_object(&mut written);
                 let expected = serde_json::to_string(&content).unwrap().replacen('{', ",", 1);

@@ -1,7 +1,7 @@
 //! `POST /v1/requests`: sends a request and returns its replies. [Consumers](super::consumers) serve requests.
 
 use super::input::{TraceHeaders, duration};
-use super::output::{Content, encode};
+use super::output::{Content, View, encode};
 use super::parameters::Parameters;
 use super::{json, publish};
 use crate::access::Caller;
@@ -38,11 +38,11 @@ pub(crate) async fn request(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let known = ["timeout", "all", "document"];
+    let known = ["timeout", "all", "document", "attributes"];
     let (mut event, mut warnings) = publish::read_single(&app, &parameters, &known, &headers, body).await?;
     let timeout = duration("timeout", parameters.all("timeout").last(), Duration::from_millis(1)..=MAX_TIMEOUT)?;
     let (timeout, wants_all) = (timeout.unwrap_or(DEFAULT_TIMEOUT), parameters.flag("all")?);
-    let as_documents = parameters.flag("document")?;
+    let view = View::of(&parameters)?;
     warnings.extend(TraceHeaders::of(&headers).apply(&mut event));
     publish::authorize(&caller, &event)?;
 
@@ -54,7 +54,7 @@ pub(crate) async fn request(
             if bytes >= MAX_REPLY_BYTES {
                 return Ok(false);
             }
-            let reply = encode(&Content::new(&reply, as_documents));
+            let reply = encode(&Content::new(&reply, view));
             bytes += reply.get().len();
             replies.push(reply);
             if !wants_all {

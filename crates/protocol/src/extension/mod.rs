@@ -21,6 +21,7 @@ mod filter_set;
 mod fleet;
 mod keyed;
 mod mqtt;
+mod nack;
 mod producer;
 mod rejection;
 mod retained;
@@ -36,6 +37,7 @@ pub use filter_set::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilt
 pub use fleet::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
+pub use nack::{Nack, Retry};
 pub use producer::{ProducerClaim, ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
@@ -169,6 +171,14 @@ pub enum CommandExt {
     /// client with a plain subscription gets their loss as a gap instead. The reply is `Stored`.
     #[doc(hidden)]
     AwaitSources(Vec<crate::EventId>),
+    /// Like [`Command::Refuse`](crate::Command::Refuse), with a choice of the next attempt. The reply is `Stored`.
+    #[doc(hidden)]
+    Nack {
+        /// The shared subscription or filter set.
+        name: Arc<str>,
+        /// The rejection.
+        nack: Nack,
+    },
 }
 
 impl CommandExt {
@@ -191,6 +201,7 @@ impl CommandExt {
             CommandExt::ListDevices { .. } | CommandExt::Status => "",
             CommandExt::Durable { name, .. }
             | CommandExt::FilterSet { name, .. }
+            | CommandExt::Nack { name, .. }
             | CommandExt::ClaimProducer { name, .. }
             | CommandExt::DescribeProducer { name }
             | CommandExt::DeleteProducer { name } => name,

@@ -146,6 +146,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         wire::supports_extensions(self.hello.version)
     }
 
+    pub(crate) fn has_retry_choice(&self) -> bool {
+        wire::supports_retry_choice(self.hello.version)
+    }
+
     pub(crate) fn limits(&self) -> &Limits {
         &self.hello.limits
     }

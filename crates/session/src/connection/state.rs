@@ -22,6 +22,8 @@ pub struct ConnectionStatus {
     pub(crate) delays: BTreeMap<BrokerId, SourceDelay>,
     /// Whether the broker understands extension commands.
     pub(crate) has_extensions: bool,
+    /// Whether the broker lets a rejection name a delay or give up.
+    pub(crate) has_retry_choice: bool,
     /// The broker's limits on events.
     pub(crate) limits: Limits,
 }
@@ -64,6 +66,7 @@ impl ConnectionStatus {
             bounded_gaps: 0,
             delays: BTreeMap::new(),
             has_extensions: false,
+            has_retry_choice: false,
             limits: Limits::default(),
         }
     }

@@ -58,6 +58,7 @@ impl SessionState {
             status.broker_name = connection.broker_name();
             status.broker = Some(connection.broker());
             status.has_extensions = connection.has_extensions();
+            status.has_retry_choice = connection.has_retry_choice();
             status.limits = connection.limits().clone();
         });
     }

@@ -8,7 +8,7 @@ use crate::filter_set::explain_older_broker;
 use crate::mailbox::Mailbox;
 use crate::{Client, ClientError, Delivery, Response, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, NameHash, Position, SetCommand};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Nack, NameHash, Position, Retry, SetCommand};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -314,6 +314,15 @@ pub(crate) struct Attached {
     is_detached: AtomicBool,
 }
 
+/// Rejects a whole message, and ignores the confirmation. An ordinary rejection uses the command that every broker has.
+pub(crate) fn send_nack(client: &Client, name: Arc<str>, nack: Nack) {
+    if nack.retry == Retry::Backoff {
+        client.command_nowait(Command::Refuse { name, at: nack.at, reason: nack.reason.into() });
+    } else {
+        drop(client.command_ext_pipelined(CommandExt::Nack { name, nack }));
+    }
+}
+
 /// The request that starts the deliveries.
 pub(crate) enum StartRequest {
     Command(Command),
@@ -365,14 +374,16 @@ impl Attached {
     pub(crate) fn fail_names(
         &self,
         broker: BrokerId,
-        at: Position,
+        nack: Nack,
         names: Vec<NameHash>,
-        reason: &str,
     ) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
         let (client, name) = (self.client.clone(), self.name.clone());
-        let reject_all = Command::Refuse { name: name.clone(), at, reason: reason.into() };
-        let command = Box::new(SetCommand::Fail { at, names, reason: reason.into() });
-        let command = CommandExt::FilterSet { name, command };
+        let command = if nack.retry == Retry::Backoff {
+            let command = Box::new(SetCommand::Fail { at: nack.at, names, reason: nack.reason.clone() });
+            CommandExt::FilterSet { name: name.clone(), command }
+        } else {
+            CommandExt::Nack { name: name.clone(), nack: nack.clone().for_names(names) }
+        };
         let mut reply = client.command_ext_pipelined(command.clone());
         async move {
             loop {
@@ -384,7 +395,9 @@ impl Attached {
                     }
                     Err(error @ ClientError::Disconnected { .. }) => return Err(error),
                     Err(error) => {
-                        client.command_nowait(reject_all);
+                        // The names that have succeeded may be repeated, but must not become a dead letter early.
+                        let retry = if nack.retry == Retry::Never { Retry::Backoff } else { nack.retry };
+                        send_nack(&client, name, Nack::new(nack.at, &nack.reason, retry));
                         return Err(explain_older_broker(error));
                     }
                 }

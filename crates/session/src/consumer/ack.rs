@@ -1,8 +1,8 @@
 //! Settling an event at the broker.
 
-use crate::consume::attached::{Attached, Kind};
+use crate::consume::attached::{Attached, Kind, send_nack};
 use crate::{ClientError, Delivery};
-use enroute_protocol::{BrokerId, Command, NameHash, Position};
+use enroute_protocol::{BrokerId, Nack, NameHash, Position, RejectionKind, Retry};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -82,7 +82,26 @@ impl AckHandle {
 
     /// Rejects the event if that is [possible](AckHandle::can_nack), and otherwise only drops the handle.
     pub fn nack(mut self, reason: &str) {
-        self.reject(reason);
+        self.reject(reason, Retry::Backoff);
+    }
+
+    /// Checks that a rejection can ask for this retry.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] if the delay is too long, or if the broker is too old.
+    pub fn check_retry(&self, retry: Retry) -> Result<(), ClientError> {
+        retry.check()?;
+        if retry != Retry::Backoff && !self.attached.client.has_retry_choice() {
+            let message =
+                "this broker does not let a nack name a delay or give up; upgrade it to release 0.1.6 or later";
+            return Err(RejectionKind::Unsupported.refusal(message).into());
+        }
+        Ok(())
+    }
+
+    /// Like [`nack`](AckHandle::nack), with a retry that the caller has [checked](AckHandle::check_retry).
+    pub fn nack_with(mut self, reason: &str, retry: Retry) {
+        self.reject(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)], retry);
     }
 
     /// Checks that names can be [failed](AckHandle::nack_names) in this handle's delivery.
@@ -102,10 +121,21 @@ impl AckHandle {
 
     /// See [`Message::nack_names`](super::Message::nack_names). The caller has [checked](AckHandle::check_names) them.
     pub fn nack_names<N: AsRef<str>>(
+        self,
+        delivery: &Delivery,
+        names: &[N],
+        reason: &str,
+    ) -> BoxFuture<'static, Result<(), ClientError>> {
+        self.nack_names_with(delivery, names, reason, Retry::Backoff)
+    }
+
+    /// Like [`nack_names`](AckHandle::nack_names), with a retry that the caller has [checked](AckHandle::check_retry).
+    pub fn nack_names_with<N: AsRef<str>>(
         mut self,
         delivery: &Delivery,
         names: &[N],
         reason: &str,
+        retry: Retry,
     ) -> BoxFuture<'static, Result<(), ClientError>> {
         let names: BTreeSet<_> = names.iter().map(|name| NameHash::of(name.as_ref())).collect();
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
@@ -113,14 +143,14 @@ impl AckHandle {
             return super::message::acknowledge(Ok(Some(self))).boxed();
         }
         if names.len() + 1 == delivery.subscriptions.len() {
-            self.reject(reason);
+            self.reject(reason, retry);
             return std::future::ready(Ok(())).boxed();
         }
         self.is_settled = true;
         let (attached, broker, at) = (self.attached.clone(), self.broker, self.at);
         // A redelivery of a message that is still held would count as a duplicate.
         drop(self);
-        attached.fail_names(broker, at, names.into_iter().collect(), reason).boxed()
+        attached.fail_names(broker, Nack::new(at, reason, retry), names.into_iter().collect()).boxed()
     }
 
     /// See [`Message::release`](super::Message::release).
@@ -158,12 +188,12 @@ impl AckHandle {
         }
     }
 
-    fn reject(&mut self, reason: &str) {
+    fn reject(&mut self, reason: &str, retry: Retry) {
         if self.can_nack() && !std::mem::replace(&mut self.is_settled, true) {
             // With no backoff, the redelivery can arrive before this handle is dropped.
             self.stop_holding();
             let Attached { client, name, .. } = &*self.attached;
-            client.command_nowait(Command::Refuse { name: name.clone(), at: self.at, reason: reason.into() });
+            send_nack(client, name.clone(), Nack::new(self.at, reason, retry));
         }
     }
 
@@ -175,7 +205,7 @@ impl AckHandle {
 
 impl Drop for AckHandle {
     fn drop(&mut self) {
-        self.reject("the consumer dropped the message");
+        self.reject("the consumer dropped the message", Retry::Backoff);
         if self.stop_holding() && !self.is_settled {
             self.attached.count_abandoned();
         }

@@ -5,7 +5,7 @@ use super::{AckHandle, PublishTime};
 use crate::consume::inbox::Arrival;
 use crate::{ClientError, Delivery};
 use enroute_filter::Event;
-use enroute_protocol::EventId;
+use enroute_protocol::{EventId, Retry};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +39,11 @@ impl Message {
     /// The event.
     pub fn event(&self) -> &Event {
         &self.delivery.event
+    }
+
+    /// The event's MQTT topic, if it has one that [agrees with its levels](crate::topic::of).
+    pub fn topic(&self) -> Option<&str> {
+        crate::topic::of(self.event())
     }
 
     /// The event's id, which is the same in a redelivery.
@@ -117,8 +122,18 @@ impl Message {
     /// # Errors
     /// [`ClientError::Refused`] unless the consumer is [shared](super::ConsumerBuilder::shared).
     pub fn nack(self, reason: &str) -> Result<(), ClientError> {
-        let refusal = || ClientError::invalid("nack() needs a consumer with durable() and shared()");
-        self.handle.filter(AckHandle::can_nack).ok_or_else(refusal)?.nack(reason);
+        self.into_rejectable()?.nack(reason);
+        Ok(())
+    }
+
+    /// Like [`nack`](Message::nack), but [`Retry::After`] replaces the backoff with a delay, and [`Retry::Never`] makes
+    /// the event a dead letter immediately.
+    ///
+    /// # Errors
+    /// As `nack`. Also [`ClientError::Refused`] if the delay exceeds [`Retry::MAX_DELAY`], or if the broker is older
+    /// than release 0.1.6. The event is then rejected with the usual backoff.
+    pub fn nack_with(self, reason: &str, retry: Retry) -> Result<(), ClientError> {
+        check_retry_or_nack(self.into_rejectable()?, reason, retry)?.nack_with(reason, retry);
         Ok(())
     }
 
@@ -134,9 +149,23 @@ impl Message {
         failed: &[N],
         reason: &str,
     ) -> impl Future<Output = Result<(), ClientError>> + Send + use<N> {
+        self.nack_names_with(failed, reason, Retry::Backoff)
+    }
+
+    /// Like [`nack_names`](Message::nack_names), with the choice of [`nack_with`](Message::nack_with) for those names.
+    ///
+    /// # Errors
+    /// As both of them.
+    pub fn nack_names_with<N: AsRef<str>>(
+        self,
+        failed: &[N],
+        reason: &str,
+        retry: Retry,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + use<N> {
         let sent = self.handle.ok_or_else(not_a_worker).and_then(|handle| {
             handle.check_names(&self.delivery, failed)?;
-            Ok(handle.nack_names(&self.delivery, failed, reason))
+            let handle = check_retry_or_nack(handle, reason, retry)?;
+            Ok(handle.nack_names_with(&self.delivery, failed, reason, retry))
         });
         async move { sent?.await }
     }
@@ -161,6 +190,11 @@ impl Message {
         self.published.map_or(Duration::MAX, PublishTime::age)
     }
 
+    fn into_rejectable(self) -> Result<AckHandle, ClientError> {
+        let refusal = || ClientError::invalid("nack() needs a consumer with durable() and shared()");
+        self.handle.filter(AckHandle::can_nack).ok_or_else(refusal)
+    }
+
     /// Returns the handle, if it acknowledges only this event.
     fn into_single(self) -> Result<Option<AckHandle>, ClientError> {
         if self.handle.as_ref().is_some_and(AckHandle::covers_others) {
@@ -170,6 +204,15 @@ impl Message {
         }
         Ok(self.handle)
     }
+}
+
+/// Returns the handle if the retry is possible. Otherwise dropping it would reject the event without the caller's reason.
+fn check_retry_or_nack(handle: AckHandle, reason: &str, retry: Retry) -> Result<AckHandle, ClientError> {
+    if let Err(error) = handle.check_retry(retry) {
+        handle.nack(reason);
+        return Err(error);
+    }
+    Ok(handle)
 }
 
 /// Acknowledges now, and returns a future for the result.

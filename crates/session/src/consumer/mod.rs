@@ -15,7 +15,7 @@ pub use crate::consume::queue::WhenFull;
 pub use crate::consume::resume::{InvalidResumeToken, ResumeToken};
 pub use ack::AckHandle;
 pub use builder::ConsumerBuilder;
-pub use enroute_protocol::Gap;
+pub use enroute_protocol::{Gap, Retry};
 pub use error::ConsumerError;
 pub use history::IncompleteReplay;
 pub use message::Message;

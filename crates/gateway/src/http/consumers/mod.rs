@@ -33,11 +33,12 @@ use axum::http::header::{LOCATION, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::{Event, JsonEvents, JsonReader};
+use enroute_protocol::Retry;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use source::Definition;
-use state::{Consumer, Fetch, Settlement};
+use state::{Consumer, Fetch, Nack, Settlement};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,7 @@ struct Handle {
 #[serde(deny_unknown_fields)]
 struct CallBody {
     ack: Option<Vec<Count>>,
-    nack: Option<Vec<Object<Nack>>>,
+    nack: Option<Vec<Object<NackBody>>>,
     replies: Option<Vec<Object<Reply>>>,
     after: Option<Count>,
     max: Option<Count>,
@@ -85,11 +86,25 @@ struct Reply {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Nack {
+struct NackBody {
     number: Count,
     reason: Option<String>,
-    /// The names that have failed, if the other names of a set's message have succeeded.
     names: Option<Vec<String>>,
+    delay: Option<String>,
+    dead_letter: Option<bool>,
+}
+
+impl NackBody {
+    fn read(self) -> Result<Nack, Problem> {
+        let delay = duration("delay", self.delay.as_deref(), Duration::ZERO..=Retry::MAX_DELAY)?;
+        let retry = match (delay, self.dead_letter == Some(true)) {
+            (None, false) => Retry::Backoff,
+            (Some(delay), false) => Retry::After(delay),
+            (None, true) => Retry::Never,
+            (Some(_), true) => return Err(Problem::bad("options", "a nack has either delay or dead_letter")),
+        };
+        Ok(Nack { number: self.number.0, reason: self.reason, names: self.names, retry })
+    }
 }
 
 impl Handle {
@@ -164,7 +179,7 @@ pub(crate) async fn create(
     let owner = caller.clone();
     consumers.0.lock().insert(
         id.clone(),
-        Handle { owner, durable: definition.durable, as_documents: settings.as_documents, calls: sender },
+        Handle { owner, durable: definition.durable, as_documents: settings.view.has_document(), calls: sender },
     );
     let body = serde_json::json!({ "id": id, "missing": output::missing([subscribed]), "warnings": warnings });
     let location = format!("/v1/consumers/{id}");
@@ -200,7 +215,7 @@ pub(crate) async fn call(
         publish::authorize(&caller, &event).map_err(in_reply)?;
         replies.push((number, event));
     }
-    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| nack).collect();
+    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| nack.read()).collect::<Result<_, _>>()?;
     let acks = body.ack.into_iter().flatten().map(|Count(number)| number).collect();
     let settlement = Settlement { acks, nacks, replies, after };
     // The task must stay free for other calls, so the confirmations are awaited here.

@@ -4,6 +4,7 @@ use crate::access::Caller;
 use crate::http::durable;
 use crate::http::filters::{BoundFilter, Params, PartJson};
 use crate::http::input::{Count, check_name, count, duration};
+use crate::http::output::View;
 use crate::problem::Problem;
 use enroute_filter::Filter;
 use enroute_session::consumer::Consumer;
@@ -34,13 +35,14 @@ pub(super) struct Definition {
     ack_wait: Option<String>,
     force: Option<bool>,
     document: Option<bool>,
+    attributes: Option<bool>,
 }
 
 /// The options that apply to every kind of consumer.
 pub(super) struct Settings {
     pub(super) max_in_flight: u16,
     pub(super) ack_wait: Duration,
-    pub(super) as_documents: bool,
+    pub(super) view: View,
 }
 
 impl Definition {
@@ -77,7 +79,7 @@ impl Definition {
         Ok(Settings {
             max_in_flight: count("max_in_flight", self.max_in_flight, 1..=MAX_IN_FLIGHT)?.unwrap_or(in_flight),
             ack_wait: ack_wait.unwrap_or(DEFAULT_ACK_WAIT),
-            as_documents: self.document == Some(true),
+            view: View::new(self.document == Some(true), self.attributes == Some(true)),
         })
     }
 

@@ -1,13 +1,12 @@
 //! The events that a consumer has numbered, and how they are fetched and settled.
 
-use super::Nack;
 use super::source::Settings;
 use crate::access::Caller;
 use crate::http::output::{self, Content};
 use crate::problem::Problem;
 use axum::http::StatusCode;
 use enroute_filter::Event;
-use enroute_protocol::{EventId, Gap};
+use enroute_protocol::{EventId, Gap, Retry};
 use enroute_session::consumer::{self, AckHandle, Message, PublishTime};
 use enroute_session::{Client, ClientError, Delivery};
 use futures::FutureExt;
@@ -26,7 +25,6 @@ const MAX_FETCH_BYTES: usize = 4 << 20;
 const MAX_OPEN_REQUESTS: usize = 4_096;
 /// The most gaps that wait for the client. Further ones wait in the session.
 const MAX_GAPS: usize = 1_000;
-const MAX_REASON_BYTES: usize = 255;
 
 /// Resolves when the broker has confirmed an acknowledgement or a reply.
 type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
@@ -55,6 +53,14 @@ pub(super) struct Settlement {
     pub(super) replies: Vec<(u64, Event)>,
     /// The last number that the client has received.
     pub(super) after: u64,
+}
+
+pub(super) struct Nack {
+    pub(super) number: u64,
+    pub(super) reason: Option<String>,
+    /// The names that have failed, if the other names of a set's message have succeeded.
+    pub(super) names: Option<Vec<String>>,
+    pub(super) retry: Retry,
 }
 
 #[derive(Clone, Copy)]
@@ -179,7 +185,7 @@ impl Consumer {
             request: delivery.is_request(),
             // The names of a set's filters follow that of the set.
             matched: delivery.subscriptions.get(1..).filter(|_| self.source.is_durable()).unwrap_or_default(),
-            content: Content::new(&delivery.event, self.settings.as_documents),
+            content: Content::new(&delivery.event, self.settings.view),
         })
     }
 
@@ -191,12 +197,12 @@ impl Consumer {
         self.gaps.retain(|(before, _)| highest <= *before);
         let mut confirmations: Vec<_> =
             replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
-        for Nack { number, reason, names } in nacks {
-            if let Some(Received { delivery, handle: Some(handle), .. }) = self.unsettled.remove(&number.0) {
+        for Nack { number, reason, names, retry } in nacks {
+            if let Some(Received { delivery, handle: Some(handle), .. }) = self.unsettled.remove(&number) {
                 let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
                 match names {
-                    Some(names) => confirmations.push(handle.nack_names(&delivery, &names, reason)),
-                    None => handle.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]),
+                    Some(names) => confirmations.push(handle.nack_names_with(&delivery, &names, reason, retry)),
+                    None => handle.nack_with(reason, retry),
                 }
             }
         }
@@ -241,7 +247,7 @@ impl Consumer {
     /// Refuses a settlement that this consumer cannot apply. Returns its highest number.
     fn check(&self, Settlement { acks, nacks, replies, after }: &Settlement) -> Result<u64, Problem> {
         let conflict = |kind: &str, detail: String| Problem::new(StatusCode::CONFLICT, kind, detail);
-        let numbers = acks.iter().chain(nacks.iter().map(|it| &it.number.0)).chain(replies.iter().map(|it| &it.0));
+        let numbers = acks.iter().chain(nacks.iter().map(|it| &it.number)).chain(replies.iter().map(|it| &it.0));
         let highest = *numbers.fold(after, Ord::max);
         if highest > self.last_number {
             return Err(conflict("unknown_number", format!("this consumer has not returned the number {highest}"))
@@ -251,10 +257,10 @@ impl Consumer {
             return Err(conflict("not_shared", "only a shared durable consumer can reject events".to_owned())
                 .hint("create the consumer with durable and shared"));
         }
-        for Nack { number, names, .. } in nacks {
-            if let (Some(names), Some(Received { delivery, handle: Some(handle), .. })) =
-                (names, self.unsettled.get(&number.0))
-            {
+        for Nack { number, names, retry, .. } in nacks {
+            let Some(Received { delivery, handle: Some(handle), .. }) = self.unsettled.get(number) else { continue };
+            handle.check_retry(*retry)?;
+            if let Some(names) = names {
                 handle.check_names(delivery, names).map_err(|error| conflict("not_matched", error.to_string()))?;
             }
         }

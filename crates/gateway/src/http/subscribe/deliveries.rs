@@ -3,7 +3,7 @@
 use super::source::{Fallback, MAX_ID_BROKERS, Received, ReplayStart, Source};
 use crate::access::{Caller, ended_by_rules};
 use crate::dormant::Dormant;
-use crate::http::output::{self, Content};
+use crate::http::output::{self, Content, View};
 use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use crate::quotas::StreamPermit;
 use crate::renderings::{Key, Renderings};
@@ -81,8 +81,7 @@ pub(crate) struct Deliveries {
     caller: Caller,
     /// Whether the reader selects by topic, and so relies on the `topic` attribute.
     pub(crate) checks_topics: bool,
-    /// Whether events are written as documents instead of flat attributes.
-    pub(crate) as_documents: bool,
+    pub(crate) view: View,
     /// The start of a stream whose events have ids.
     start: Option<ReplayStart>,
     /// The sources that are not complete, if the reader has asked to be notified when they are.
@@ -119,7 +118,7 @@ impl Deliveries {
             stopping,
             caller: caller.clone(),
             checks_topics: false,
-            as_documents: false,
+            view: View::default(),
             start: None,
             delayed: None,
             completing: None,
@@ -249,7 +248,7 @@ impl Deliveries {
             }
             out.extend_from_slice(br#""subscriptions":"#);
             let _ = serde_json::to_writer(&mut *out, &delivery.subscriptions[..]);
-            write_content(delivery, self.as_documents, self.checks_topics, out);
+            write_content(delivery, self.view, self.checks_topics, out);
         });
     }
 
@@ -329,15 +328,15 @@ impl Stream for Deliveries {
 }
 
 /// Appends the fields that all streams with these options have in common, and closes the event's object.
-fn write_content(Delivery { id, event, .. }: &Delivery, as_document: bool, is_by_topic: bool, out: &mut Vec<u8>) {
-    let key = Key { id: *id, event, format: u64::from(as_document) << 1 | u64::from(is_by_topic) };
+fn write_content(Delivery { id, event, .. }: &Delivery, view: View, is_by_topic: bool, out: &mut Vec<u8>) {
+    let key = Key { id: *id, event, format: view.code() << 1 | u64::from(is_by_topic) };
     CONTENTS.with_borrow_mut(|contents| {
         if let Some((fields, ())) = contents.get(key) {
             return out.extend_from_slice(fields);
         }
-        let (mut content, start) = (Content::new(event, as_document), out.len());
+        let (mut content, start) = (Content::new(event, view), out.len());
         // A subscriber to a topic expects the message in the payload, as with MQTT.
-        if is_by_topic && !as_document {
+        if is_by_topic && !view.has_document() {
             content.payload = payload::or_document(event);
         }
         content.finish_object(out);

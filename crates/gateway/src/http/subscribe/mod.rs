@@ -8,6 +8,7 @@ use crate::access::Caller;
 use crate::app::App;
 use crate::http::filters::{BoundFilter, FilterJson, read_body};
 use crate::http::header_text;
+use crate::http::output::View;
 use crate::http::parameters::Parameters;
 use crate::http::stream::StreamFormat;
 use crate::problem::Problem;
@@ -36,12 +37,12 @@ pub(crate) async fn subscribe(
     headers: HeaderMap,
     request: Request,
 ) -> Result<Response, Problem> {
-    parameters.only(&["filter", ":NAME", "topic", "since", "count", "document", "complete"])?;
+    parameters.only(&["filter", ":NAME", "topic", "since", "count", "document", "attributes", "complete"])?;
     let body: SubscribeBody = read_body(request).await?;
     let bound = BoundFilter::all(&parameters, "filter", body.filters)?;
     let filters = requested_filters(&parameters, &bound)?.into_iter().map(|filter| caller.authorize_filter(filter));
     let (filters, count) = (filters.collect::<Result<_, _>>()?, parameters.number("count")?);
-    let as_documents = parameters.flag("document")?;
+    let view = View::of(&parameters)?;
     let reports_completion = parameters.flag("complete")?;
     let format = StreamFormat::of(&headers);
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::Events).await?;
@@ -52,7 +53,7 @@ pub(crate) async fn subscribe(
     let Begun { source, missing, fallback } = Source::begin(client, filters, past.as_ref(), &caller).await?;
     let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
-    deliveries.as_documents = as_documents;
+    deliveries.view = view;
     if reports_completion {
         deliveries.report_completion(past.as_ref().map(|start| start.delayed.clone()).unwrap_or_default()).await;
     }

@@ -131,6 +131,8 @@ impl ClientAuthorizer {
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             CommandExt::PublishOnce(_) => {}
+            // The core accepts it only from a consumer, which was authorized when it attached.
+            CommandExt::Nack { .. } => {}
             CommandExt::LocateDurable { .. } | CommandExt::Age | CommandExt::AwaitSources(_) => {
                 self.require_or_admin(Right::Subscribe)?
             }

@@ -457,6 +457,7 @@ impl Consumers {
         if let Err(refusal) = journal.check_durable(name) {
             return journal.refuse_fenced(client, request, refusal, &mut net.cx);
         }
+        self.cancel_retry(client, name, upto, stores.schedule, &mut net.cx);
         let Some(record) = self.acknowledge_durable(client, name, upto, journal, &net.cx) else {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };

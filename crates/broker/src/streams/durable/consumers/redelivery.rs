@@ -3,6 +3,8 @@
 //! An event is redelivered immediately if its consumer disconnects or times out, and after a backoff if it is rejected,
 //! so that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as
 //! failed. After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
+//!
+//! A rejection may replace its backoff with a delay, or count as the last attempt. Neither is stored.
 
 use super::Consumers;
 use crate::context::Context;
@@ -10,10 +12,10 @@ use crate::envelope::max_event_bytes;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::interest::Network;
 use crate::streams::durable::requests::Caller;
-use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
+use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule, Task};
 use crate::streams::durable::stores::{Incoming, Stores};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::{ClientId, EventId, Position, Refusal, Time};
+use crate::{ClientId, EventId, Nack, Position, Refusal, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +33,7 @@ impl Consumers {
     pub(crate) fn on_nack(
         &mut self,
         &Caller { client, ref name, .. }: &Caller,
-        at: Position,
-        reason: &str,
+        &Nack { at, ref reason, retry, .. }: &Nack,
         stores: &mut Stores,
         journal: &mut Journal,
         net: &mut Network,
@@ -42,12 +43,29 @@ impl Consumers {
             return;
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
-        match consumer.refuse(client, at, reason, &subscription.details.settings, net.cx.now) {
-            Some(Duration::ZERO) => consumer.end_backoff(at),
+        match consumer.refuse(client, at, reason, retry, &subscription.details.settings, net.cx.now) {
+            Some(Duration::ZERO) => consumer.end_backoff(at, net.cx.now),
             Some(backoff) => stores.schedule.add_for(net.cx.now + backoff, name, NamedTask::Retry(at), &mut net.cx),
             None => {}
         }
         self.dispatch(name, stores, journal, net);
+    }
+
+    /// Frees the timer of an event that a consumer acknowledges during its delay. It could otherwise stay for a day.
+    pub(super) fn cancel_retry(
+        &self,
+        client: ClientId,
+        name: &Arc<str>,
+        at: Position,
+        schedule: &mut Schedule,
+        cx: &mut Context,
+    ) {
+        if let Some(consumer) = self.by_name.get(name).filter(|it| it.is_shared)
+            && let Some(open) = consumer.get(at).filter(|open| open.retry_at > cx.now)
+            && consumer.has(client)
+        {
+            schedule.cancel(open.retry_at, Task::Named(name.clone(), NamedTask::Retry(at)), cx);
+        }
     }
 
     /// Applies a consumer's ack timeout, if it has one, and schedules the next check.
@@ -99,9 +117,9 @@ impl Consumers {
         self.end_event(name, at, journal, &mut net.cx);
     }
 
-    pub(crate) fn end_backoff(&mut self, name: &str, at: Position) {
+    pub(crate) fn end_backoff(&mut self, name: &str, at: Position, now: Time) {
         if let Some(set) = self.by_name.get_mut(name) {
-            set.end_backoff(at);
+            set.end_backoff(at, now);
         }
     }
 

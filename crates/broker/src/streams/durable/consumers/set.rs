@@ -7,7 +7,7 @@
 use crate::common::Window;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
-use crate::{ClientId, EventId, Gap, Portion, Position, Time};
+use crate::{ClientId, EventId, Gap, Portion, Position, Retry, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -100,6 +100,8 @@ pub(super) struct OpenEvent {
     /// Deliveries whose failure is attributed to this event.
     pub(super) failures: u8,
     pub(super) reason: Option<Arc<str>>,
+    /// The end of its latest backoff or delay.
+    pub(super) retry_at: Time,
 }
 
 impl OpenEvent {
@@ -115,12 +117,25 @@ impl OpenEvent {
             tries: 0,
             failures: 0,
             reason: None,
+            retry_at: Time(0),
         }
     }
 
     fn fail(&mut self, reason: &str) {
         self.failures = self.failures.saturating_add(1);
         self.reason = Some(reason.into());
+    }
+
+    /// The wait after its latest failure. A dead letter is not delayed.
+    fn delay(&self, retry: Retry, settings: &Settings) -> Duration {
+        if self.failures >= settings.max_attempts {
+            return Duration::ZERO;
+        }
+        if let Retry::After(delay) = retry {
+            return delay;
+        }
+        let doubled = 2_u32.saturating_pow(u32::from(self.failures) - 1);
+        settings.backoff.saturating_mul(doubled).min(settings.max_backoff)
     }
 
     fn cached_bytes(&self) -> usize {
@@ -448,12 +463,13 @@ impl ConsumerSet {
         self.open.range(..=upto).map(|(at, _)| *at).collect()
     }
 
-    /// Records a rejection, and returns the backoff if that member held the event.
+    /// Records a rejection, and returns the delay of the retry if that member held the event.
     pub(super) fn refuse(
         &mut self,
         client: ClientId,
         at: Position,
         reason: &str,
+        retry: Retry,
         settings: &Settings,
         now: Time,
     ) -> Option<Duration> {
@@ -461,13 +477,13 @@ impl ConsumerSet {
         let open = self.open.get_mut(&at).filter(|open| open.holder == Some(client))?;
         open.holder = None;
         open.fail(reason);
-        let failures = open.failures;
-        self.member(client)?.window.remove(at);
-        if failures >= settings.max_attempts {
-            return Some(Duration::ZERO);
+        if retry == Retry::Never {
+            open.failures = u8::MAX;
         }
-        let doubled = 2_u32.saturating_pow(u32::from(failures) - 1);
-        Some(settings.backoff.saturating_mul(doubled).min(settings.max_backoff))
+        let delay = open.delay(retry, settings);
+        open.retry_at = now + delay;
+        self.member(client)?.window.remove(at);
+        Some(delay)
     }
 
     /// A member has acknowledged or rejected an event, so it works.
@@ -489,10 +505,11 @@ impl ConsumerSet {
         }
     }
 
-    /// Ends an event's backoff.
-    pub(super) fn end_backoff(&mut self, at: Position) {
+    /// Ends an event's backoff if it is due. A timer from before a seek may name an event that now waits for longer.
+    pub(super) fn end_backoff(&mut self, at: Position, now: Time) {
         let is_first = |key: u64| self.keys.get(&key).and_then(VecDeque::front) == Some(&at);
-        if self.open.get(&at).is_some_and(|open| open.holder.is_none() && open.key.is_none_or(is_first)) {
+        let due = self.open.get(&at).filter(|open| open.retry_at <= now);
+        if due.is_some_and(|open| open.holder.is_none() && open.key.is_none_or(is_first)) {
             self.postpone(at);
             self.make_ready(at);
         }

@@ -35,6 +35,13 @@ impl Durables {
             CommandExt::FilterSet { name, command } => {
                 self.on_set_command(Caller { client, request, name }, *command, readable, lower, net)?;
             }
+            CommandExt::Nack { name, mut nack } => {
+                nack.retry.check()?;
+                match nack.names.take() {
+                    Some(names) => self.fail_names(&Caller { client, request, name }, &nack, names, lower, net)?,
+                    None => self.on_nack((client, request), &name, &nack, lower.journal, net),
+                }
+            }
             CommandExt::ListDurable { after } => {
                 let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
                 let is_catching_up = lower.is_catching_up(net);

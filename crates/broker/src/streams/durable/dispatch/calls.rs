@@ -12,7 +12,7 @@ use crate::streams::durable::stores::stores;
 use crate::streams::journal::Journal;
 use crate::streams::replay::Key;
 use crate::streams::sources::Sources;
-use crate::{BrokerId, ClientId, Position, Reply, RequestId};
+use crate::{BrokerId, ClientId, Nack, Position, Reply, RequestId};
 use std::sync::Arc;
 
 /// Consumers.
@@ -51,8 +51,7 @@ impl Durables {
         &mut self,
         (client, request): (ClientId, RequestId),
         name: &Arc<str>,
-        at: Position,
-        reason: &str,
+        nack: &Nack,
         journal: &mut Journal,
         net: &mut Network,
     ) {
@@ -61,7 +60,7 @@ impl Durables {
             return net.cx.refuse(client, request, refusal);
         }
         net.cx.reply(client, request, Reply::Stored);
-        self.consumers.on_nack(&caller, at, reason, stores!(self), journal, net);
+        self.consumers.on_nack(&caller, nack, stores!(self), journal, net);
     }
 
     /// Detaches a client from a subscription, and returns whether it was attached.

@@ -261,7 +261,7 @@ impl Durables {
 
     fn run_named_task(&mut self, name: &Arc<str>, task: NamedTask, lower: &mut Lower, net: &mut Network) {
         match task {
-            NamedTask::Retry(at) => self.consumers.end_backoff(name, at),
+            NamedTask::Retry(at) => self.consumers.end_backoff(name, at, net.cx.now),
             NamedTask::AckTimeout(client) => {
                 self.consumers.check_ack_timeout(client, name, &mut self.schedule, &mut net.cx)
             }

@@ -7,7 +7,7 @@ use crate::streams::durable::requests::{Caller, check_readable, unsupported, wit
 use crate::streams::durable::sets::{Edited, check_batch, check_existing};
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{Journal, OnCommit};
-use crate::{DurableOptions, NameHash, Position, Refusal, RejectionKind, Reply, ReplyExt, SetCommand};
+use crate::{DurableOptions, Nack, NameHash, Refusal, RejectionKind, Reply, ReplyExt, Retry, SetCommand};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -37,7 +37,8 @@ impl Durables {
                 return Ok(());
             }
             SetCommand::Fail { at, names, reason } => {
-                return self.fail_names(&Caller { client, request, name: set }, at, names, &reason, lower, net);
+                let nack = Nack::new(at, &reason, Retry::Backoff);
+                return self.fail_names(&Caller { client, request, name: set }, &nack, names, lower, net);
             }
             SetCommand::Put(batch) => {
                 check_batch(&batch, lower.journal, &mut net.cx)?;
@@ -118,19 +119,21 @@ impl Durables {
     }
 
     /// Rejects a message for some of its names, and replies when the success of the others is stored.
-    fn fail_names(
+    pub(super) fn fail_names(
         &mut self,
         caller: &Caller,
-        at: Position,
+        nack: &Nack,
         names: Vec<NameHash>,
-        reason: &str,
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
         self.consumers.check_may_nack(caller)?;
-        lower.journal.keep_only_names(&caller.name, at, names, &mut net.cx)?;
+        if !lower.journal.is_set(&caller.name) {
+            return Err(RejectionKind::InvalidArgument.refusal("only the messages of a filter set have names"));
+        }
+        lower.journal.keep_only_names(&caller.name, nack.at, names, &mut net.cx)?;
         self.when_stored(OnCommit::Reply(caller.client, caller.request, Reply::Stored), lower, net);
-        self.consumers.on_nack(caller, at, reason, stores!(self), lower.journal, net);
+        self.consumers.on_nack(caller, nack, stores!(self), lower.journal, net);
         Ok(())
     }
 }
