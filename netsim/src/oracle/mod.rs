@@ -39,6 +39,7 @@ pub(crate) mod reliable;
 pub(crate) mod replays;
 pub(crate) mod requests;
 pub(crate) mod retained;
+pub(crate) mod retries;
 mod routes;
 pub(crate) mod sessions;
 pub(crate) mod shared;

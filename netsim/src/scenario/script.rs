@@ -343,11 +343,11 @@ impl Script {
                 ensure(self.reader(&reader)?.is_stored(), "only a stored subscription can be rewound")?;
                 simulator_only(move |world| world.rewind_reader(&reader))
             }
-            StepExt::StartWorkers { name, filter, .. } => {
+            StepExt::StartWorkers { name, filter, key, .. } => {
                 let is_new = self.readers.insert(name.clone(), crate::ReaderKind::Plain).is_none();
                 ensure(is_new, "each reader and each pool of workers must have its own name")?;
                 let filter = read_filter(&filter)?;
-                simulator_only(move |world| world.start_workers(broker, name.into(), filter))
+                simulator_only(move |world| world.start_workers(broker, name.into(), filter, key))
             }
             StepExt::CheckReaders {} => simulator_only(World::check_readers),
             StepExt::ChooseLinks { .. } => {

@@ -473,6 +473,9 @@ pub enum StepExt {
         name: String,
         /// The filter.
         filter: String,
+        /// The ordering key.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
     },
     /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
     #[non_exhaustive]

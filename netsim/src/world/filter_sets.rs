@@ -1,14 +1,15 @@
 //! The users of filter sets. A broker's set has an editor, which repeats an edit that a crash has interrupted, and two
-//! workers, which reject some messages, fail some names of others, and sometimes crash.
+//! workers, which reject some messages, fail some names of others, and sometimes crash. Some rejections name a delay.
 
 use crate::World;
 use crate::oracle::filter_sets::SetOracle;
 use crate::oracle::history::number_of;
 use crate::oracle::require;
+use crate::oracle::retries::{Retries, draw_retry};
 use enroute_broker::output::Output;
 use enroute_broker::{
     Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input,
-    InputExt, NameHash, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
+    InputExt, Nack, NameHash, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
 };
 use enroute_filter::{Event, Filter, Limits};
 use rand::RngExt;
@@ -34,6 +35,7 @@ pub(crate) struct FilterSets {
 #[derive(Default)]
 struct Set {
     oracle: SetOracle,
+    retries: Retries,
     /// The unconfirmed edits. Only the first is in flight.
     edits: VecDeque<(Arc<str>, Option<Filter>)>,
     /// The editor's connection, while it has nothing in flight.
@@ -106,6 +108,7 @@ impl World {
     pub(crate) fn resume_set(&mut self, host: usize) {
         let Some(set) = self.filter_sets.sets.get_mut(&host) else { return };
         (set.idle_editor, set.connections) = Default::default();
+        set.retries = Retries::default();
         let editor = self.connect_to_set(host);
         self.send_to_set(host, editor, Request::Create, create());
     }
@@ -185,6 +188,7 @@ impl World {
         let Some(number) = number_of(&event) else { return self.complain("a set delivered an unknown event".into()) };
         let (names, known) = (&delivery.subscriptions[1..], self.oracle.reliable.get(number));
         let checked = self.filter_sets.at(host).oracle.deliver(at, names, (number, &event), known);
+        let checked = checked.and(self.filter_sets.at(host).retries.deliver(at, None, self.now));
         self.report(format_args!("for publication {number}, {}", name_of(host)), checked);
         let work = Duration::from_millis(self.random.random_range(0..MAX_WORK_MS));
         if self.hosts[host].disk.log.released_upto() >= Some(at) {
@@ -203,7 +207,7 @@ impl World {
                 self.feed(host, Input::ClientDisconnected { client });
                 return self.start_set_worker(host);
             }
-            1 => (Request::Other, Command::Refuse { name: name_of(host), at, reason: "not now".into() }),
+            1 => return self.reject_set_message(host, client, Request::Other, at, None),
             2..6 => return self.fail_some_names(host, client, at, names),
             _ => (self.filter_sets.at(host).process(at, names), Command::Acknowledge { name: name_of(host), upto: at }),
         };
@@ -218,7 +222,23 @@ impl World {
         }
         let names = failed.iter().map(|name| NameHash::of(name)).collect();
         let purpose = self.filter_sets.at(host).process(at, done);
-        self.send_to_set(host, client, purpose, SetCommand::Fail { at, names, reason: "not these".into() });
+        self.oracle.disturb();
+        self.reject_set_message(host, client, purpose, at, Some(names));
+    }
+
+    fn reject_set_message(
+        &mut self,
+        host: usize,
+        client: ClientId,
+        purpose: Request,
+        at: Position,
+        names: Option<Vec<NameHash>>,
+    ) {
+        let mut nack = Nack::new(at, "not now", draw_retry(&mut self.retry_random));
+        nack.names = names;
+        self.filter_sets.at(host).retries.reject(at, nack.retry, self.now);
+        let request = self.filter_sets.request(purpose);
+        self.send_nack(host, client, request, name_of(host), nack);
     }
 
     /// Lets the workers finish, and checks that no match is missing.

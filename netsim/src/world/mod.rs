@@ -159,6 +159,8 @@ pub(crate) struct Host {
 pub struct World {
     pub(crate) settings: Settings,
     pub(crate) random: Random,
+    /// The workers draw their retries from this stream, so that those shift no other draw.
+    pub(crate) retry_random: Random,
     pub(crate) now: Time,
     scheduler: Scheduler,
     invariant_checks: InvariantChecks,
@@ -256,6 +258,7 @@ impl World {
         }
         World {
             random,
+            retry_random: seeded(settings.seed, "retries"),
             now: Time(0),
             scheduler: Scheduler::default(),
             invariant_checks: InvariantChecks::default(),

@@ -2,17 +2,19 @@
 //!
 //! Most jobs succeed. Some are rejected at every attempt, and some outlast the timeout once. Each acknowledged event
 //! must be finished by a worker, or become a dead letter after failures that the workers have caused. A stop of the
-//! broker is not such a failure.
+//! broker is not such a failure. A rejection may name a delay or give up, which [`Retries`] checks.
 
 use crate::World;
 use crate::oracle::history::number_of;
 use crate::oracle::require;
+use crate::oracle::retries::{Retries, draw_retry};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, ConsumerLimits, DurableCommand, DurableOptions, Input, InputExt,
-    Position, Reply, RequestId, StartPosition,
+    Attachment, ClientId, Command, CommandExt, ConsumerLimits, DurableCommand, DurableOptions, Input, InputExt, Nack,
+    Position, Reply, RequestId, Retry, SetCommand, StartPosition, Time,
 };
 use enroute_filter::{Event, Filter, Limits};
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,8 @@ const MAX_ATTEMPTS: u8 = 3;
 const WORKERS: usize = 5;
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 const WORK_TIME: Duration = Duration::from_millis(400);
+/// The share of the rejections that give up.
+const GIVE_UP_SHARE: f64 = 0.25;
 /// The requests of a worker that have a consequence.
 const CREATE: RequestId = RequestId(1);
 const ATTACH: RequestId = RequestId(2);
@@ -47,11 +51,21 @@ impl Job {
     }
 }
 
+/// One delivery of a job.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    /// The number of the publication.
+    number: usize,
+    at: Position,
+    times_out_at: Time,
+}
+
 /// The workers of one subscription.
 #[derive(Debug)]
 struct Pool {
     host: usize,
     filter: Filter,
+    key: Option<String>,
     connections: Vec<ClientId>,
     /// The number of the first publication after the subscription's confirmation.
     first_owed: Option<usize>,
@@ -61,6 +75,7 @@ struct Pool {
     finished: BTreeSet<usize>,
     /// The number of rejections of each publication.
     rejections: BTreeMap<usize, u32>,
+    retries: Retries,
 }
 
 /// The pools of a world.
@@ -89,21 +104,27 @@ impl Workers {
 
     /// Ends the connections of a broker's workers, and returns them.
     pub(crate) fn disconnect(&mut self, host: usize) -> Vec<ClientId> {
-        let local = self.pools.values_mut().filter(|pool| pool.host == host);
-        local.flat_map(|pool| std::mem::take(&mut pool.connections)).collect()
+        let mut ended = Vec::new();
+        for pool in self.pools.values_mut().filter(|pool| pool.host == host) {
+            pool.retries = Retries::default();
+            ended.append(&mut pool.connections);
+        }
+        ended
     }
 }
 
 impl World {
-    pub(crate) fn start_workers(&mut self, host: usize, name: Arc<str>, filter: Filter) {
+    pub(crate) fn start_workers(&mut self, host: usize, name: Arc<str>, filter: Filter, key: Option<String>) {
         let pool = Pool {
             host,
             filter,
+            key,
             connections: Vec::new(),
             first_owed: None,
             started: BTreeSet::new(),
             finished: BTreeSet::new(),
             rejections: BTreeMap::new(),
+            retries: Retries::default(),
         };
         self.workers.pools.insert(name, pool);
         self.connect_workers(host);
@@ -128,6 +149,7 @@ impl World {
         let host = pool.host;
         let mut options = DurableOptions::default();
         options.max_attempts = Some(MAX_ATTEMPTS);
+        options.key = pool.key.as_deref().map(Arc::from);
         let create = DurableCommand::Create { filter: pool.filter.clone(), start: StartPosition::End, options };
         self.workers.names.insert(client, name.clone());
         self.oracle.disturb();
@@ -156,32 +178,64 @@ impl World {
                 self.send_from_worker(client, ATTACH, DurableCommand::Attach(attachment));
             }
             Output::DeliverDurably { at, delivery, .. } => {
-                let event = Event::from_bytes(delivery.event, &Limits::default());
-                let Some(number) = event.ok().as_ref().and_then(number_of) else {
+                let event = Event::from_bytes(delivery.event, &Limits::default()).ok();
+                let Some(number) = event.as_ref().and_then(number_of) else {
                     return self.complain(format!("a worker of {name} got an event that was never published"));
                 };
                 let is_late = pool.started.insert(number) && Job::of(number) == Job::Slow;
                 let time = if is_late { ACK_TIMEOUT + WORK_TIME / 2 } else { WORK_TIME };
-                self.later(time, Box::new(move |world| world.finish_job(client, number, at)));
+                let key = pool.key.as_ref().and_then(|key| Some(format!("{:?}", event.as_ref()?.get(key)?)));
+                let checked = pool.retries.deliver(at, key, self.now);
+                self.report(format_args!("for publication {number}, the pool {name}"), checked);
+                let attempt = Attempt { number, at, times_out_at: self.now + ACK_TIMEOUT };
+                self.later(time, Box::new(move |world| world.finish_job(client, attempt)));
             }
             _ => {}
         }
     }
 
-    fn finish_job(&mut self, client: ClientId, number: usize, at: Position) {
+    fn finish_job(&mut self, client: ClientId, attempt: Attempt) {
         let Some((_, &mut Pool { host, .. })) = self.workers.pool_of(client) else { return };
         if self.is_suspended(host) {
-            return self.when_awake(host, move |world| world.finish_job(client, number, at));
+            return self.when_awake(host, move |world| world.finish_job(client, attempt));
+        }
+        if Job::of(attempt.number) == Job::Invalid {
+            return self.reject_job(host, client, attempt);
         }
         let Some((name, pool)) = self.workers.pool_of(client) else { return };
-        let command = if Job::of(number) == Job::Invalid {
-            *pool.rejections.entry(number).or_default() += 1;
-            Command::Refuse { name, at, reason: "it is invalid".into() }
-        } else {
-            pool.finished.insert(number);
-            Command::Acknowledge { name, upto: at }
-        };
+        pool.finished.insert(attempt.number);
+        let command = Command::Acknowledge { name, upto: attempt.at };
         self.feed(host, Input::Command { client, request: FINISH, command });
+    }
+
+    fn reject_job(&mut self, host: usize, client: ClientId, Attempt { number, at, times_out_at }: Attempt) {
+        let Some((name, pool)) = self.workers.pool_of(client) else { return };
+        *pool.rejections.entry(number).or_default() += 1;
+        let gives_up = self.retry_random.random_bool(GIVE_UP_SHARE);
+        let retry = if gives_up { Retry::Never } else { draw_retry(&mut self.retry_random) };
+        // The broker ignores the rejection of an event that it has taken back.
+        if self.now < times_out_at {
+            pool.retries.reject(at, retry, self.now);
+        }
+        self.send_nack(host, client, FINISH, name, Nack::new(at, "it is invalid", retry));
+    }
+
+    /// Sends a rejection with the command that a client library would choose.
+    pub(crate) fn send_nack(&mut self, host: usize, client: ClientId, request: RequestId, name: Arc<str>, nack: Nack) {
+        let command = match nack {
+            Nack { retry: Retry::Backoff, names: None, at, reason, .. } => {
+                let command = Command::Refuse { name, at, reason: reason.into() };
+                return self.feed(host, Input::Command { client, request, command });
+            }
+            Nack { retry: Retry::Backoff, names: Some(names), at, reason, .. } => {
+                CommandExt::FilterSet { name, command: Box::new(SetCommand::Fail { at, names, reason }) }
+            }
+            nack => {
+                self.oracle.history.count(if nack.retry == Retry::Never { "nacks_given_up" } else { "nacks_delayed" });
+                CommandExt::Nack { name, nack }
+            }
+        };
+        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
     }
 
     /// Checks that the pools have finished their jobs, and that the invalid ones are dead letters.

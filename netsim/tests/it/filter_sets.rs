@@ -55,7 +55,7 @@ fn run_with_set(network: &str, home: &str, segments: u8, steps: &str, seed: u64)
     );
     let report = Scenario::parse(&scenario).and_then(|it| Run::new(it, seed)?.run_extended()).unwrap();
     assert!(report.report.is_good(), "{report}");
-    for name in ["set_partial_failures", "set_messages_carried"] {
+    for name in ["set_partial_failures", "set_messages_carried", "nacks_delayed"] {
         assert!(json!(report)["exercised"][name].is_u64(), "{name}: {report}");
     }
     report.to_string()

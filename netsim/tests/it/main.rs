@@ -30,6 +30,7 @@ mod recordings;
 mod recovery;
 mod replays;
 mod reports;
+mod retries;
 mod scenarios;
 mod seek;
 mod shared_filters;

@@ -55,7 +55,10 @@ impl Additions {
     fn add_workers(&mut self, steps: &mut Vec<Step>, broker: &str) {
         let start = steps.iter().position(|step| matches!(step, Step::Wait { .. })).unwrap_or_default();
         let filter = one_of(&mut self.random, &FILTERS).into();
-        steps.insert(start, StepExt::StartWorkers { broker: broker.into(), name: "jobs".into(), filter }.into());
+        steps.insert(
+            start,
+            StepExt::StartWorkers { broker: broker.into(), name: "jobs".into(), filter, key: None }.into(),
+        );
     }
 
     /// Stops a broker of the repaired network just after a burst. It may start again while the events are in flight.
