@@ -5,7 +5,7 @@ use crate::context::Receiver;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
-use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent, traced};
+use crate::trace::{Tracer, durable_misses, group_misses, trace_brokers, trace_leaves, trace_parent, traced};
 use crate::{ClientId, Command, Nack, Refusal, Reply, RequestId, Retry, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -166,7 +166,7 @@ impl Broker {
 
     /// Explains where an event would go if it were published here now. `now` is as for [`Broker::handle`].
     ///
-    /// This costs one match, one test of each replay, and a search for near misses in at most about 30,000 filters.
+    /// This costs one match, one test of each replay, and a search for near misses in at most about 65,000 filters.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
         let Broker { net, local, streams, .. } = self;
         net.cx.now = net.cx.now.max(now);
@@ -181,12 +181,15 @@ impl Broker {
         );
         let mut subscriptions = streams.durables.trace_sessions(event, &streams.journal, &net.cx);
         subscriptions.extend(of_clients);
+        subscriptions.extend(durable_misses(event, streams.durable_filters()));
+        let groups = local.groups.matching_group_names(event, net);
+        subscriptions.extend(group_misses(event, local.groups.client_filters(), &groups));
         Trace {
             complete: net.router.has_event_in_scope(event, &net.cx)
                 && net.interest.view_is_complete_for(event, &net.router, &net.cx),
             subscriptions,
             durable: streams.durables.matching_durable_names(event),
-            groups: local.groups.matching_group_names(event, net),
+            groups,
             brokers: trace_brokers(&mut tracer, net),
             leaves: trace_leaves(&mut tracer, net),
             parent: trace_parent(&mut tracer, net),

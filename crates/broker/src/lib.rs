@@ -144,3 +144,5 @@ pub use routing::{LONG_WAY, Members, cost_of};
 
 pub use streams::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub use subscribers::Insertions;
+#[doc(hidden)]
+pub use trace::failed_conditions;

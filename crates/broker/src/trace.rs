@@ -3,22 +3,23 @@
 //! The recipients come from the functions that forwarding calls. This module only finds the filters that explain them.
 
 use crate::common::TestRestorer;
-use crate::envelope::has_reserved_constraint;
 use crate::envelope::reserved::PARENT;
 use crate::envelope::reserved::attribute::ENROUTE_PREFIX;
+use crate::envelope::{GroupMarker, has_reserved_constraint};
 use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
-use crate::{Bound, BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
+use crate::{AnnouncedFilter, Bound, BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
 use enroute_protocol::diagnostics::is_internal_filter;
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-/// The maximum number of conjunctions that are searched for matches and near misses. It applies separately to local
-/// clients and to other brokers.
+/// The maximum number of conjunctions that are searched for matches and near misses. It applies separately to plain
+/// subscriptions, durable subscriptions, groups and other brokers.
 const MAX_COMPARED: usize = 1 << 14;
-/// The maximum number of non-matching subscriptions in a trace.
+/// The maximum number of non-matching subscriptions of each kind in a trace.
 const MAX_NEAR_MISSES: usize = 10;
 /// The maximum numbers of matching subscriptions and of brokers in a trace.
 const MAX_LISTED: usize = 10_000;
@@ -28,7 +29,7 @@ pub(super) fn trace_brokers(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<B
     let net = &*net;
     let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(MAX_LISTED);
     let trace = |id: BrokerId| {
-        let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
+        let filters = net.interest.remote().filters_of(id);
         let verdict = tracer.bounded(recipients.contains(&id), net.interest.bounds().of(id), filters);
         BrokerTrace { id: id.to_string(), path: net.router.path_to(id, &net.cx), verdict }
     };
@@ -38,7 +39,7 @@ pub(super) fn trace_brokers(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<B
 pub(super) fn trace_leaves(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<BrokerTrace> {
     let recipients: BTreeSet<_> = net.interest.leaves.recipients(tracer.event).into_iter().collect();
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
-        let filters = filters.iter().map(|(filter, _)| filter.or_always());
+        let filters = filters.iter().map(|(filter, _)| filter);
         let verdict = tracer.bounded(recipients.contains(&link), net.interest.leaves.bound_on(link), filters);
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
     };
@@ -49,10 +50,30 @@ pub(super) fn trace_parent(tracer: &mut Tracer<'_>, net: &mut Network) -> Option
     let id = net.interest.uplink.as_ref()?.parent()?.to_string();
     let wants = net.interest.would_send_up(tracer.event, &net.cx);
     let verdict = match net.interest.confinement().filter(|bound| !bound.may_publish(tracer.event)) {
-        Some(bound) => tracer.broker(wants, bound.publish.conjunctions().iter().cloned()),
-        None => tracer.broker(wants, net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always())),
+        Some(bound) => tracer.broker(wants, bound.publish.conjunctions().iter().cloned().map(RemoteFilter::plain)),
+        None => tracer.bounded(wants, None, net.interest.remote().filters_of(PARENT)),
     };
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
+}
+
+/// The nearest misses among durable subscriptions, which have no client.
+pub(super) fn durable_misses<'a>(
+    event: &Event,
+    filters: impl Iterator<Item = (&'a str, &'a Filter)>,
+) -> Vec<SubscriptionTrace> {
+    Tracer::new(event, 0).near_misses(filters.map(|(name, filter)| (ClientId(0), name, filter)))
+}
+
+/// The nearest misses among the members of groups that get nothing. One member stands for all with the same filter.
+pub(super) fn group_misses<'a>(
+    event: &Event,
+    members: impl Iterator<Item = Traced<'a>>,
+    matching: &[String],
+) -> Vec<SubscriptionTrace> {
+    let matching: BTreeSet<&str> = matching.iter().map(String::as_str).collect();
+    let mut seen = BTreeSet::new();
+    let missing = members.filter(|&(_, group, filter)| !matching.contains(group) && seen.insert((group, filter)));
+    Tracer::new(event, 0).near_misses(missing)
 }
 
 /// A subscription or a replay: its client, name and filter.
@@ -60,6 +81,25 @@ type Traced<'a> = (ClientId, &'a str, &'a Filter);
 
 pub(super) fn traced((client, subscription): (ClientId, &Subscription)) -> Traced<'_> {
     (client, subscription.name.text(), &subscription.filter)
+}
+
+/// A conjunction of another broker's interest or invitation.
+struct RemoteFilter {
+    conjunction: Conjunction,
+    is_of_group: bool,
+}
+
+impl RemoteFilter {
+    fn plain(conjunction: Conjunction) -> RemoteFilter {
+        RemoteFilter { conjunction, is_of_group: false }
+    }
+
+    fn announced(filter: &AnnouncedFilter) -> RemoteFilter {
+        match GroupMarker::detach(filter) {
+            Some((_, conjunction)) => RemoteFilter { conjunction, is_of_group: true },
+            None => RemoteFilter::plain(filter.or_always()),
+        }
+    }
 }
 
 /// Explains why filters match an event or not, within a budget.
@@ -107,20 +147,30 @@ impl<'e> Tracer<'e> {
         (distance, Verdict { wants, fails, filter: Some(abbreviate(&closest)) })
     }
 
-    fn broker(&mut self, wants: bool, filters: impl Iterator<Item = Conjunction>) -> Verdict {
+    fn broker(&mut self, wants: bool, filters: impl Iterator<Item = RemoteFilter>) -> Verdict {
         let share = self.left / self.brokers.max(1);
         self.brokers = self.brokers.saturating_sub(1);
-        // The filters of groups are skipped, because they contain a marker besides the members' filter.
-        let filters = filters.filter(|one| !has_reserved_constraint(one)).take(share.max(1));
-        let filters: Vec<Conjunction> = filters.map(|one| self.restorer.restore(one)).collect();
-        self.verdict(wants, filters.into_iter()).1
+        let mut explaining = Vec::new();
+        for filter in filters.filter(|it| !has_reserved_constraint(&it.conjunction)).take(share.max(1)) {
+            let conjunction = self.restorer.restore(filter.conjunction);
+            // A group that matches says nothing about this broker, because a member at another may get the event.
+            if !filter.is_of_group || !conjunction.matches(self.event) {
+                explaining.push(conjunction);
+            }
+        }
+        self.verdict(wants, explaining.into_iter()).1
     }
 
     /// As [`Tracer::broker`], but shows the broker's invitation if that excludes the event.
-    fn bounded(&mut self, wants: bool, bound: Option<&Bound>, filters: impl Iterator<Item = Conjunction>) -> Verdict {
+    fn bounded(
+        &mut self,
+        wants: bool,
+        bound: Option<&Bound>,
+        filters: impl Iterator<Item: Borrow<AnnouncedFilter>>,
+    ) -> Verdict {
         match bound.filter(|bound| !bound.may_get(self.event)) {
-            Some(bound) => self.broker(wants, bound.subscribe.conjunctions().iter().cloned()),
-            None => self.broker(wants, filters),
+            Some(bound) => self.broker(wants, bound.subscribe.conjunctions().iter().cloned().map(RemoteFilter::plain)),
+            None => self.broker(wants, filters.map(|filter| RemoteFilter::announced(filter.borrow()))),
         }
     }
 
@@ -136,15 +186,26 @@ impl<'e> Tracer<'e> {
         matching: impl Iterator<Item = Traced<'a>>,
         all: impl Iterator<Item = Traced<'a>>,
     ) -> Vec<SubscriptionTrace> {
-        let matching = matching.take(MAX_LISTED).map(|one| self.subscription(true, one));
-        let matching: Vec<_> = matching.collect();
+        let mut traces: Vec<_> = matching.take(MAX_LISTED).map(|one| self.subscription(true, one).1).collect();
+        traces.extend(self.near_misses(all));
+        traces
+    }
+
+    fn near_misses<'a>(&mut self, all: impl Iterator<Item = Traced<'a>>) -> Vec<SubscriptionTrace> {
         let others = all.filter(|(_, _, filter)| !filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
         let others: Vec<_> = others.collect();
         let mut close: Vec<_> = others.into_iter().map(|one| self.subscription(false, one)).collect();
         close.sort_by_key(|(distance, _)| *distance);
         close.truncate(MAX_NEAR_MISSES);
-        matching.into_iter().chain(close).map(|(_, trace)| trace).collect()
+        close.into_iter().map(|(_, trace)| trace).collect()
     }
+}
+
+/// The conditions that an event fails in the closest alternative of a filter, as a trace names them. Only this project's
+/// program uses it, and it may change.
+#[doc(hidden)]
+pub fn failed_conditions(filter: &Filter, event: &Event) -> Vec<String> {
+    Tracer::new(event, 0).verdict(false, filter.conjunctions().iter().cloned()).1.fails
 }
 
 fn distance(conjunction: &Conjunction, event: &Event) -> Distance {

@@ -50,7 +50,7 @@ async function traceEvent() {
 
 function sumUp({ subscriptions, durable, groups, complete }, brokers) {
   const links = new Set(ways.flatMap((way) => way.slice(1).map((id, index) => [way[index], id].sort().join())));
-  const here = subscriptions.filter((one) => one.wants).length;
+  const here = subscriptions.filter((one) => one.wants).length + durable.length;
   const words = [
     brokers.length
       ? `${counted(brokers.length, "other broker")} would receive it, over ${counted(links.size, "link")}.`
@@ -63,8 +63,8 @@ function sumUp({ subscriptions, durable, groups, complete }, brokers) {
   return words.filter(Boolean).join(" ");
 }
 
-function whoIs({ client, name, id, path }) {
-  if (client === 0) return html("p", {}, `Stored session ${name}`);
+function whoIs({ client, name, id, path, wants }) {
+  if (client === 0) return html("p", {}, `${wants ? "Stored session" : "Durable subscription"} ${name}`);
   if (client != null)
     return html(
       "p",

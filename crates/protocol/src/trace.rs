@@ -10,7 +10,7 @@ pub struct Trace {
     /// missing.
     pub complete: bool,
     /// The subscriptions of the broker's clients: all that match, followed by some near misses. Up to 1,000 matching
-    /// stored sessions come first.
+    /// stored sessions come first, and the near misses among durable subscriptions and members of groups come last.
     pub subscriptions: Vec<SubscriptionTrace>,
     /// The names of this broker's durable subscriptions that would store it.
     pub durable: Vec<String>,
@@ -28,9 +28,9 @@ pub struct Trace {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SubscriptionTrace {
-    /// The number of the client, or 0 for a stored session.
+    /// The number of the client, or 0 for a stored session that matches or a durable subscription that does not.
     pub client: u64,
-    /// The client's name for it.
+    /// The client's name for it, or the name of the durable subscription or group.
     pub name: String,
     /// Whether it matches.
     #[serde(flatten)]

@@ -174,6 +174,16 @@ impl Group {
 }
 
 impl Groups {
+    /// The members that are clients of this broker, each with its group and its filter.
+    pub(crate) fn client_filters(&self) -> impl Iterator<Item = (ClientId, &str, &Filter)> {
+        self.local.iter().flat_map(|(name, group)| {
+            group.members.iter().filter_map(move |(consumer, member)| match consumer {
+                Consumer::Client(client) => Some((*client, &**name, &member.filters.values().next()?.filter)),
+                Consumer::Leaf(_) => None,
+            })
+        })
+    }
+
     /// Adds a client to a group, or replaces its filter if it is a member already.
     pub(crate) fn on_join(
         &mut self,

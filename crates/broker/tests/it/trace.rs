@@ -1,6 +1,6 @@
 //! Tracing: where an event would be delivered, and why other filters reject it.
 
-use crate::support::{SECOND, World, event};
+use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
 
 fn verdict(wants: bool, filter: &str, fails: &[&str]) -> Verdict {
@@ -86,4 +86,45 @@ fn expressions_are_ranked_by_distance_too() {
     }
     let trace = world.trace(line[0], 50);
     assert_eq!(trace.subscriptions.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["near", "far", "never"]);
+}
+
+#[test]
+fn a_durable_subscription_is_explained_beside_many_closer_misses() {
+    let mut world = World::new();
+    let home = world.start_with_log("home");
+    for (name, filter) in [("all", "x > 0"), ("mistyped", "x > 0 AND y > 1")] {
+        world.await_command(
+            home,
+            1,
+            Command::SubscribeDurably { name: name.into(), filter: parse(filter), shared: None },
+        );
+    }
+    for client in 2..20 {
+        world.subscribe(home, client, "near", "x > 5");
+    }
+    let mut trace = world.trace(home, 5);
+    assert_eq!(trace.durable, ["all"]);
+    trace.subscriptions.retain(|it| it.name != "near");
+    let verdict = verdict(false, "x > 0 AND y > 1", &["y > 1"]);
+    assert_eq!(trace.subscriptions, [SubscriptionTrace { client: 0, name: "mistyped".into(), verdict }]);
+}
+
+#[test]
+fn a_group_is_explained_once_at_its_broker_and_also_at_others() {
+    let mut world = World::new();
+    let line = world.line(2);
+    world.publish(line[0], 1, event("z", 0));
+    for client in [2, 3] {
+        let join = Command::Join { name: "resize".into(), filter: parse("x > 9"), sharing: Sharing::default() };
+        world.await_command(line[1], client, join);
+    }
+    world.advance(SECOND);
+    let verdict = verdict(false, "x > 9", &["x > 9"]);
+    assert_eq!(world.trace(line[0], 5).brokers[0].verdict, verdict);
+    assert_eq!(
+        world.trace(line[1], 5).subscriptions,
+        [SubscriptionTrace { client: 2, name: "resize".into(), verdict }]
+    );
+    assert_eq!(world.trace(line[0], 10).brokers[0].verdict, Verdict::default());
+    assert_eq!(world.trace(line[1], 10).subscriptions, []);
 }

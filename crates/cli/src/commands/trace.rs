@@ -136,7 +136,8 @@ fn render(trace: &Trace, report: &StatusReport) -> String {
     let names = Names::of(report);
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let brokers = brokers.map(|broker| broker_line(broker, &names));
-    let lines: Vec<Line<'_>> = trace.subscriptions.iter().map(subscription_line).chain(brokers).collect();
+    let subscriptions = trace.subscriptions.iter().map(|subscription| subscription_line(subscription, status));
+    let lines: Vec<Line<'_>> = subscriptions.chain(brokers).collect();
     let (wanting, others): (Vec<_>, Vec<_>) = lines.into_iter().partition(|(_, _, verdict)| verdict.wants);
     let mut sections = vec![summary(trace)];
     if !wanting.is_empty() {
@@ -160,7 +161,8 @@ fn summary(trace: &Trace) -> String {
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let (reached, unreached): (Vec<_>, Vec<_>) =
         brokers.filter(|broker| broker.verdict.wants).partition(|broker| !broker.path.is_empty());
-    let subscriptions = trace.subscriptions.iter().filter(|subscription| subscription.verdict.wants).count() as u64;
+    let plain = trace.subscriptions.iter().filter(|subscription| subscription.verdict.wants).count();
+    let subscriptions = (plain + trace.durable.len()) as u64;
     let mut text = format!(
         "{} and {} here would get the event",
         counted(reached.len() as u64, "other broker", "other brokers"),
@@ -171,7 +173,7 @@ fn summary(trace: &Trace) -> String {
             &format!("\n{} unreachable", counted(unreached.len() as u64, "matching broker is", "matching brokers are"));
     }
     for (what, names) in [("durable subscription", &trace.durable), ("group", &trace.groups)] {
-        text.extend(names.iter().map(|name| format!("\nthe {what} {} would also get it", printable(name))));
+        text.extend(names.iter().map(|name| format!("\nthe {what} {} would get it", printable(name))));
     }
     if !trace.complete {
         text += "\nthis list may be incomplete: subscriptions from some brokers are not synchronised yet";
@@ -179,9 +181,15 @@ fn summary(trace: &Trace) -> String {
     text
 }
 
-fn subscription_line(SubscriptionTrace { client, name, verdict }: &SubscriptionTrace) -> Line<'_> {
+fn subscription_line<'a>(
+    SubscriptionTrace { client, name, verdict }: &'a SubscriptionTrace,
+    status: &NodeStatus,
+) -> Line<'a> {
+    let is_member = !verdict.wants && status.broker.groups.iter().any(|group| group.name == *name);
     let recipient = match *client {
-        0 => format!("stored session {name}"),
+        0 if verdict.wants => format!("stored session {name}"),
+        0 => format!("durable subscription {name}"),
+        number if is_member => format!("client {}, group {name}", count(number)),
         number => format!("client {}, subscription {name}", count(number)),
     };
     (recipient, "local".into(), verdict)
@@ -250,6 +258,14 @@ mod tests {
   aa              direct  n > 9                     n > 9 AND x = 1
   cc              none    no matching subscription  -";
         assert_eq!(render(&trace, &NodeStatus::default().into()), expected);
+    }
+
+    #[test]
+    fn durable_subscriptions_are_counted_and_named() {
+        let missing = SubscriptionTrace { client: 0, name: "large".into(), verdict: Verdict::default() };
+        let trace = Trace { subscriptions: vec![missing], durable: vec!["orders".into()], ..Trace::default() };
+        let text = render(&trace, &NodeStatus::default());
+        assert!(text.contains("1 subscription here") && text.contains("  durable subscription large"), "{text}");
     }
 
     #[test]

@@ -44,7 +44,10 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
 /// `report` identifies the clients.
 pub(super) fn redact_trace(trace: &mut Trace, report: &StatusReport, caller: &Caller) {
     let own = own_clients(report, caller);
-    trace.subscriptions.retain(|subscription| own.contains(&subscription.client));
+    trace.subscriptions.retain(|subscription| match subscription.client {
+        0 => !subscription.verdict.wants && caller.owns_durable(&subscription.name),
+        client => own.contains(&client),
+    });
     trace.durable.retain(|name| caller.owns_durable(name));
     trace.groups.clear();
     for broker in trace.brokers.iter_mut().chain(&mut trace.leaves).chain(&mut trace.parent) {

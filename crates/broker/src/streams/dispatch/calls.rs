@@ -208,6 +208,12 @@ impl Streams {
         }
     }
 
+    /// The names and filters of the durable subscriptions that are not sets.
+    pub(crate) fn durable_filters(&self) -> impl Iterator<Item = (&str, &Filter)> {
+        let subscriptions = self.journal.ledger().subscriptions.iter().filter(|(_, it)| it.set.is_none());
+        subscriptions.map(|(name, it)| (&**name, &*it.filter))
+    }
+
     pub(crate) fn run_backfills(&mut self, net: &mut Network) -> bool {
         self.durables.run_backfills(lower!(self), net)
     }

@@ -5,8 +5,9 @@ use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::{Context, Failure};
 use crate::input::json_argument;
 use crate::output::Output;
+use enroute_broker::failed_conditions;
 use enroute_filter::keys::{describe_keys, entries, is_scanned};
-use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Hint, Test, ValueSet};
+use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Filter, Hint, Limits, Test, ValueSet};
 use serde::Serialize;
 use std::io::{self, Read};
 
@@ -27,6 +28,16 @@ struct Answer {
 struct Sample {
     r#match: bool,
     hints: Vec<Hint>,
+    /// The failed conditions of the closest alternative.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fails: Vec<FailedCondition>,
+}
+
+#[derive(Serialize)]
+struct FailedCondition {
+    condition: String,
+    /// The attributes of the condition that the event lacks.
+    absent: Vec<String>,
 }
 
 /// How one conjunction of a filter is matched.
@@ -52,7 +63,11 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     let parts: Vec<Part> = filter.conjunctions().iter().map(Part::of).collect();
     let sample = event.map(|event| {
         warn_of_timestamp_arithmetic(&filter, &event);
-        Sample { r#match: filter.matches(&event), hints: options.parameters.bindings().hints(&text, &event) }
+        Sample {
+            r#match: filter.matches(&event),
+            hints: options.parameters.bindings().hints(&text, &event),
+            fails: failures(&filter, &event),
+        }
     });
     let mut output = Output::new();
     if options.json {
@@ -79,8 +94,12 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     for warning in warnings {
         output.text(format_args!("warning:   {}", warning.message))?;
     }
-    if let Some(Sample { r#match, hints }) = sample {
+    if let Some(Sample { r#match, hints, fails }) = sample {
         output.text(format_args!("event:     {}", if r#match { "matches" } else { "does not match" }))?;
+        for FailedCondition { condition, absent } in fails {
+            let note = if absent.is_empty() { String::new() } else { format!(" (the event lacks {})", list(&absent)) };
+            output.text(format_args!("fails:     {condition}{note}"))?;
+        }
         for hint in hints {
             output.text(format_args!("hint:      {hint}"))?;
         }
@@ -100,6 +119,24 @@ fn read_sample(options: &ExplainOptions) -> Result<Option<Event>, Failure> {
             reading.as_ref().unwrap_or(&EventOptions::default()).read_as(&text, options.document).map(Some)
         }
     }
+}
+
+fn failures(filter: &Filter, event: &Event) -> Vec<FailedCondition> {
+    let describe = |condition: String| {
+        // A long condition is abbreviated, and then has no explanation.
+        let mut absent = Explanation::of(&condition, &Limits::default()).map(|it| it.mentioned).unwrap_or_default();
+        absent.retain(|name| !has_field(event, name));
+        FailedCondition { condition, absent }
+    };
+    failed_conditions(filter, event).into_iter().map(describe).collect()
+}
+
+/// Whether the event has a value, an array or an object of this name. The hints explain a confusion of those.
+fn has_field(event: &Event, name: &str) -> bool {
+    let field = name.trim_end_matches(Event::ARRAY_SUFFIX).trim_end_matches(".*");
+    let event = event.expanded();
+    let mut rests = event.attributes().filter_map(|(other, _)| other.strip_prefix(field));
+    rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 impl Part {
@@ -163,8 +200,24 @@ fn read_all() -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::Part;
-    use enroute_filter::Filter;
+    use super::*;
+
+    #[test]
+    fn a_failed_condition_names_the_attributes_that_the_event_lacks() {
+        let event = Event::from_document(r#"{"dest":"SFO","n":1,"tags":["a"],"detail":{"state":"on"}}"#).unwrap();
+        for (filter, expected) in [
+            ("n = 1 OR m = 2", ""),
+            ("n = 1 AND Dest = 'SFO'", "Dest = 'SFO': Dest"),
+            ("state = 'on'", "state = 'on': state"),
+            ("n > 1 OR m = 2", "n > 1: none"),
+            ("n - price > 5", "n - price > 5: price"),
+            ("tags = 'a'", "tags = 'a': none"),
+        ] {
+            let found = failures(&filter.parse().unwrap(), &event);
+            let lines: Vec<_> = found.iter().map(|it| format!("{}: {}", it.condition, list(&it.absent))).collect();
+            assert_eq!(lines.concat(), expected);
+        }
+    }
 
     #[test]
     fn alternatives_are_not_described_as_a_choice_of_one_key() {

@@ -184,12 +184,13 @@ async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
         api.consumer(json!({ "filter": filter, "group": word })).await;
         api.consumer(json!({ "filter": filter, "durable": format!("{user}:{word}") })).await;
     }
-    for line in ["GET /status", "GET /metrics", "GET /v1/trace?event=%7B%22n%22:1%7D"] {
+    for line in ["GET /status", "GET /metrics", "GET /v1/trace?event=%7B%22n%22:1%7D", "GET /v1/trace?event=%7B%7D"] {
         let (restricted, whole) = (ann.send(line, Value::Null).await.body, bob.send(line, Value::Null).await.body);
         let words = ["garden", "lawyer", "bob"];
         assert_eq!(words.map(|word| restricted.contains(word)), [true, false, false], "{restricted}");
         assert_eq!(words.map(|word| whole.contains(word)), [true; 3], "{whole}");
     }
+    assert!(ann.send("GET /v1/trace?event=%7B%7D", Value::Null).await.body.contains("ann:garden"));
     let status = ann.ok("GET /status", Value::Null).await;
     assert_eq!(status["extension"]["durable_subscriptions"], 2);
     assert_eq!(status["clients"].as_array().unwrap().len(), 3);
