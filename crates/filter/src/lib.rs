@@ -27,6 +27,8 @@ mod samples;
 mod set;
 mod structs;
 mod timestamp;
+#[doc(hidden)]
+pub mod topic;
 mod value;
 
 pub use codec::DecodeError;

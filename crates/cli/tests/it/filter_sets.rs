@@ -131,6 +131,8 @@ fn put_and_replace_read_the_same_files() {
     put(&format!("[7,{entry}]")).fails("entry 1: ").fails("stored 1 filter");
     put(&format!("[7]\n{entry}")).fails("line 1: ").fails("stored 1 filter");
     put(&format!("[{entry}")).fails("not one complete JSON array");
+    put(&format!("[\n  {entry},\n]")).fails("trailing comma at line 3");
+    put("name,filter\na,n = 1").fails("not CSV");
     for input in [entry, r#"["a","n = 1"]"#, format!("\u{feff}\n[{entry}{}]", "\n".repeat(5_000)).as_str()] {
         assert!(put(input).succeeds().stderr.contains("stored 1 filter"));
         broker.run(&["set", "replace", "alerts", "", "--file", "-", "--count", "1"], input).succeeds();

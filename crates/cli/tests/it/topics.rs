@@ -11,6 +11,7 @@ fn json(line: &str) -> Value {
 fn a_topic_combines_with_a_filter_and_keeps_its_payload() {
     let broker = Broker::start(&[]);
     let mut warm = broker.subscriber(&["--topic", "home/+/celsius", "value > 20", "--full"]);
+    assert!(broker.run(&["pub", "--topic", "$SYS/broker/version"], "1").succeeds().stderr.contains("warning: $SYS"));
     broker.run(&["pub", "--topic", "home/celsius"], "30").succeeds();
     broker.run(&["pub", "--topic", "home/a/celsius"], "19\r\n21.5\r\n{ \"value\": 22 }").succeeds();
     broker.run(&["pub", "--topic", "home/a/celsius", "--format", "csv"], "value,n\n23,1\n").succeeds();

@@ -341,11 +341,11 @@ fn a_unit_after_a_number_is_named() {
 #[test]
 fn a_topic_or_subject_is_not_taken_for_a_name() {
     for (text, meant) in [
-        ("home/#", "topic = 'home' OR topic PREFIX 'home/'"),
-        ("home/+/temp", "topic LIKE 'home/%/temp' AND topic NOT LIKE '%/%/%/%'"),
-        ("home/temp", "topic = 'home/temp'"),
-        ("[home/temp]", "topic = 'home/temp'"),
-        ("#", "topic IS NOT NULL"),
+        ("home/#", "topic.l1 = 'home'"),
+        ("home/+/temp", "topic.l1 = 'home' AND topic.l2 IS NOT NULL AND topic.l3 = 'temp' AND topic.l4 IS NULL"),
+        ("home/temp", "topic.l1 = 'home' AND topic.l2 = 'temp' AND topic.l3 IS NULL"),
+        ("[home/temp]", "topic.l1 = 'home' AND topic.l2 = 'temp' AND topic.l3 IS NULL"),
+        ("#", "topic.l1 IS NOT NULL AND topic.l1 NOT PREFIX '$'"),
         ("orders.*", "subject LIKE 'orders.%' AND subject NOT LIKE '%.%.%'"),
         ("orders.>", "subject LIKE 'orders.%'"),
         ("orders.eu.created", "subject = 'orders.eu.created'"),
@@ -357,4 +357,12 @@ fn a_topic_or_subject_is_not_taken_for_a_name() {
         assert!(!Filter::parse(text).unwrap_err().message().contains("Try:"), "{text}");
     }
     assert_eq!(["flood", "[flood]", "flood = TRUE", "flood AND storm"].map(|text| kinds(text).len()), [1, 0, 0, 0]);
+}
+
+#[test]
+fn an_eventbridge_pattern_is_referred_to_the_converter() {
+    for values in [1, 1_000] {
+        let pattern = format!("{{\n  \"source\": {:?}\n}}", vec!["shop"; values]);
+        assert!(Filter::parse(&pattern).unwrap_err().message().contains("enroute filter convert"));
+    }
 }

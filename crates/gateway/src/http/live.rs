@@ -17,9 +17,9 @@ use axum::http::header::{ACCEPT, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use enroute_filter::{Filter, Limits};
-use enroute_protocol::StartPosition;
-use enroute_session::Client;
+use enroute_protocol::{Refusal, Right, StartPosition, ask_filter};
 use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions, limiting_setting};
+use enroute_session::{Client, ClientError};
 use futures::stream::unfold;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -80,11 +80,12 @@ pub(crate) async fn live(
         && app.advertises()
     {
         // A reader publishes asks, for which the broker would otherwise fetch all filters.
-        drop(client.advertise_nowait("asks", enroute_protocol::ask_filter(name)).await?);
+        drop(client.advertise_nowait("asks", ask_filter(name)).await?);
     }
     let format = StreamFormat::of(&headers);
+    let table = parameters.single("table")?;
     let mut changes = Changes {
-        query: client.live(source, query).await?,
+        query: client.live(source, query).await.map_err(|error| start_problem(error, table))?,
         client,
         caller,
         format,
@@ -124,6 +125,17 @@ pub(crate) async fn live(
         }
     }
     Ok(format.response(unfold(changes, |mut changes| async move { Some((Ok(changes.next().await?), changes)) })))
+}
+
+/// A reader of a named table publishes asks, which the denial of a publication does not explain.
+fn start_problem(error: ClientError, table: Option<&str>) -> Problem {
+    match (&error, table) {
+        (ClientError::Refused(Refusal::NotPermitted(denial)), Some(name)) if denial.right == Right::Publish => {
+            let asks = ask_filter(name);
+            Problem::from(error).hint(format!("to read this table, the access rule needs {asks} in `publish`"))
+        }
+        _ => error.into(),
+    }
 }
 
 fn optional_duration(parameters: &Parameters, name: &str) -> Result<Option<Duration>, Problem> {

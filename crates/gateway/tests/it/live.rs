@@ -195,6 +195,15 @@ async fn the_brokers_rules_refuse_and_end_queries() {
 }
 
 #[tokio::test]
+async fn a_rule_that_forbids_asks_gets_a_hint() {
+    let rule = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\nsubscribe = \"enroute.rows = 'north' AND n = 1\"\n";
+    let read = move || AccessRules::from_toml(rule).map_err(|error| error.to_string());
+    let site = Site::of(Node::builder().access(read), &user("ann", "ann")).await;
+    let problem = site.call("GET /v1/live?table=north&token=ann", "", "").await.json();
+    assert!(problem["hint"].as_str().is_some_and(|hint| hint.contains("enroute.ask = 'north'")), "{problem}");
+}
+
+#[tokio::test]
 async fn a_users_right_narrows_the_rows_of_a_named_table() {
     let rights = "subscribe = \"enroute.rows = 'north' AND n = 1 AND secret IS NULL\"\npublish = 'FALSE'\n";
     let site = Site::with(&(user("root", "root") + &user("ann", "ann") + rights)).await;

@@ -4,6 +4,7 @@ use super::MAX_LEVELS;
 use super::payload::{self, Converted};
 use crate::topic::TopicError;
 use bytes::Bytes;
+use enroute_filter::topic::{LevelTest, level_name, level_tests};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, Value, ValueRef};
 use enroute_protocol::Mode;
 use enroute_protocol::attribute::MQTT_QOS;
@@ -13,7 +14,7 @@ use std::sync::LazyLock;
 pub const NO_LEVELS: &str =
     "the event has a `topic` without its levels `topic.l1`, `topic.l2`, …, so no subscriber to that topic receives it";
 
-/// The test of a first level that is a wildcard. Topics that start with $ are reserved, and wildcards do not match them.
+/// The test of [`LevelTest::NotReserved`].
 static NOT_RESERVED: LazyLock<Test> = LazyLock::new(|| {
     let filter = Filter::parse("NOT a PREFIX '$'").expect("the filter is valid");
     filter.conjunctions()[0].constraints()[0].test().clone()
@@ -106,33 +107,18 @@ pub(crate) fn check_length(topic: &str) -> Result<(), TopicError> {
 /// # Errors
 /// A wildcard is misplaced, or the pattern exceeds a limit.
 pub fn filter(pattern: &str) -> Result<Filter, TopicError> {
-    let (levels, is_open): (Vec<&str>, bool) = match pattern.strip_suffix('#') {
-        Some("") => (Vec::new(), true),
-        Some(start) if start.ends_with('/') => (start[..start.len() - 1].split('/').collect(), true),
-        Some(_) | None => (pattern.split('/').collect(), false),
-    };
-    if levels.iter().any(|level| *level != "+" && level.contains(['+', '#'])) {
-        return Err(TopicError::Pattern(pattern.to_owned()));
-    }
-    if levels.len() > MAX_LEVELS {
+    let levels = level_tests(pattern).ok_or_else(|| TopicError::Pattern(pattern.to_owned()))?;
+    if levels.get(MAX_LEVELS).is_some_and(|level| *level != LevelTest::Absent) {
         return Err(TopicError::TooDeep);
     }
-    let test_of = |level: &&str| if *level == "+" { Test::Present } else { Test::compare(Comparison::Eq, *level) };
-    let mut tests: Vec<Test> = levels.iter().map(test_of).collect();
-    match tests.first_mut() {
-        Some(first) if *first == Test::Present => *first = NOT_RESERVED.clone(),
-        Some(_) => {}
-        None => tests.push(NOT_RESERVED.clone()),
-    }
-    if !is_open {
-        tests.push(Test::Absent);
-    }
+    let tests = levels.into_iter().map(|level| match level {
+        LevelTest::Equals(text) => Test::compare(Comparison::Eq, text),
+        LevelTest::Present => Test::Present,
+        LevelTest::NotReserved => NOT_RESERVED.clone(),
+        LevelTest::Absent => Test::Absent,
+    });
     let constraints = LEVEL_NAMES.iter().zip(tests).map(|(name, test)| Constraint::new(name.as_str(), test));
     Ok(Filter::any_of(Conjunction::new(constraints), &Limits::default())?)
-}
-
-fn level_name(level: usize) -> String {
-    format!("topic.l{}", level + 1)
 }
 
 #[cfg(test)]
@@ -191,6 +177,20 @@ mod tests {
             ("$a/+/", "topic.l1 = '$a' AND topic.l2 IS NOT NULL AND topic.l3 = '' AND topic.l4 IS NULL"),
         ] {
             assert_eq!(filter(pattern).unwrap(), Filter::parse(text).unwrap(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn messages_suggest_the_filter_of_a_topic() {
+        let warnings = |text: &str| enroute_filter::Explanation::of(text, &Limits::default()).unwrap().warnings;
+        for pattern in ["#", "home/#", "home/+/c", "+/c", "+/+/#", "$SYS/#", "/a/+"] {
+            let error = Filter::parse(pattern).unwrap_err().message();
+            let warning = warnings(&format!("topic = '{pattern}'")).remove(0).message;
+            for message in [error, warning] {
+                let (_, suggested) = message.rsplit_once(" write ").unwrap();
+                assert_eq!(Filter::parse(suggested).unwrap(), filter(pattern).unwrap(), "{message}");
+                assert_eq!(warnings(suggested), [], "{message}");
+            }
         }
     }
 

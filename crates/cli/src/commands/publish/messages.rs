@@ -1,6 +1,7 @@
 //! `pub --topic`: divides the input into the payloads of messages.
 
 use crate::failure::Failure;
+use crate::output::tell;
 use enroute_client::Mode;
 use enroute_client::conversion::payload::{self, Converted};
 use enroute_client::conversion::topics::envelope;
@@ -19,6 +20,12 @@ pub(super) struct Topic {
 impl Topic {
     pub(super) fn new(name: &str, mode: Mode, records: &RecordOptions, file: Option<&Path>) -> Result<Topic, Failure> {
         let attributes = envelope(name, mode).map_err(|error| Failure::usage(error.to_string()))?;
+        if name.split('/').next() == Some("$SYS") {
+            tell(
+                "warning: $SYS topics are meant for the broker's statistics, and MQTT subscribers will take these \
+                 messages for the broker's own",
+            );
+        }
         let file = file.map(|file| file.to_string_lossy().to_lowercase()).unwrap_or_default();
         let is_table = matches!(file.trim_end_matches(".gz").rsplit_once('.'), Some((_, "csv" | "tsv")));
         let has_format = records.format.is_some() || records.decimal.is_some() || records.each.is_some();

@@ -39,11 +39,15 @@ impl FilterList {
         reader.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes).context("cannot read the filters")?;
         if matches!(without_mark(&bytes).trim_ascii_start(), [] | [b'[', ..]) {
             reader.read_to_end(&mut bytes).context("cannot read the filters")?;
-            // A line can be an array too: a name and a filter.
-            if let Ok(entries) = parse_array(&bytes)
-                && entries.first().is_none_or(|first| !first.get().starts_with('"'))
-            {
-                return Ok(FilterList::from_entries(&entries, parameters));
+            match parse_array(&bytes) {
+                // A line can be an array too: a name and a filter.
+                Ok(entries) if entries.first().is_none_or(|first| !first.get().starts_with('"')) => {
+                    return Ok(FilterList::from_entries(&entries, parameters));
+                }
+                Err(error) if starts_array_of_objects(&bytes) => {
+                    return Err(Failure::new(format!("the input is not one complete JSON array of filters: {error}")));
+                }
+                Ok(_) | Err(_) => {}
             }
         }
         // A terminal reports its end only once.
@@ -60,7 +64,7 @@ impl FilterList {
                 continue;
             }
             let starts_array = line.text.as_ref().is_ok_and(|text| text.trim_start().starts_with('['));
-            let entry = line.text.and_then(|text| serde_json::from_str(text).map_err(|error| error.to_string()));
+            let entry = line.text.and_then(parse_line);
             list.add("line", line.number, entry, parameters);
             if starts_array && (list.valid, list.invalid) == (0, 1) {
                 tell("hint: the input is not one complete JSON array of filters, so it is read as lines");
@@ -111,6 +115,17 @@ impl FilterList {
         }
         if is_repeated { self.filters[place].1 = filter } else { self.filters.push((name, filter)) }
     }
+}
+
+fn parse_line(text: &str) -> Result<FilterLine, String> {
+    if !text.trim_start().starts_with(['{', '[']) {
+        return Err(r#"expected a JSON object such as {"name":"a","filter":"n > 1"}, not CSV or plain text"#.to_owned());
+    }
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+fn starts_array_of_objects(bytes: &[u8]) -> bool {
+    without_mark(bytes).iter().filter(|byte| !byte.is_ascii_whitespace()).take(2).eq(b"[{")
 }
 
 fn parse_array(bytes: &[u8]) -> serde_json::Result<Vec<&RawValue>> {

@@ -88,14 +88,14 @@ pub(super) fn check(condition: &Condition, usage: &Usage<'_>, limits: &Limits) -
         }
         // `current_user = 'ann'` is an ordinary constraint. Only capitals suggest a function here.
         Condition::Constraint { attribute, .. } if !attribute.contains(char::is_lowercase) => {
-            return sql_function(attribute, usage).into_iter().collect();
+            return sql_name(attribute, usage).into_iter().collect();
         }
         Condition::Computed { formula, .. } | Condition::Holds(formula) => vec![formula],
         Condition::Compared { left, right, .. } => vec![left, right],
         _ => return Vec::new(),
     };
     let names = formulas.iter().flat_map(|formula| formula.attributes());
-    let mut messages: Vec<String> = names.filter_map(|name| sql_function(name, usage)).collect();
+    let mut messages: Vec<String> = names.filter_map(|name| sql_name(name, usage)).collect();
     if let (true, Condition::Compared { left, comparison, right }) = (messages.is_empty(), condition) {
         messages.extend(unquoted_string(left, *comparison, right, usage, limits));
     }
@@ -112,11 +112,26 @@ fn array_as_value(array: &str, operator: &Operator) -> Option<String> {
     })
 }
 
-fn sql_function(name: &str, usage: &Usage<'_>) -> Option<String> {
-    let is_in = |functions: &[&str]| functions.iter().any(|function| function.eq_ignore_ascii_case(name));
-    let advice = if usage.quoted.contains(name) {
+/// Checks for the names that mean something else in SQL.
+fn sql_name(name: &str, usage: &Usage<'_>) -> Option<String> {
+    if usage.quoted.contains(name) {
         return None;
-    } else if is_in(&CLOCK_FUNCTIONS) {
+    }
+    sql_function(name).or_else(|| sql_placeholder(name))
+}
+
+/// Checks for `$1`, which is a parameter in PostgreSQL.
+fn sql_placeholder(name: &str) -> Option<String> {
+    name.strip_prefix('$')?.parse::<u32>().ok()?;
+    Some(format!(
+        "{name} is read as an attribute, not as a parameter: parameters have names, such as :limit; if it is an \
+         attribute, write [{name}]"
+    ))
+}
+
+fn sql_function(name: &str) -> Option<String> {
+    let is_in = |functions: &[&str]| functions.iter().any(|function| function.eq_ignore_ascii_case(name));
+    let advice = if is_in(&CLOCK_FUNCTIONS) {
         "filters cannot read the clock, so use a TIMESTAMP literal or a parameter"
     } else if is_in(&USER_FUNCTIONS) {
         "filters do not know the user, so use a string or a parameter"

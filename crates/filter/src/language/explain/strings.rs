@@ -6,6 +6,7 @@ use crate::language::condition::Condition;
 use crate::language::expression::Operator;
 use crate::language::print::{attribute as named, string_literal};
 use crate::language::suggest::as_time;
+use crate::topic::{LevelTest, level_name, level_tests};
 use crate::{Comparison, Value};
 
 /// A string with wildcards that filters do not have.
@@ -95,13 +96,20 @@ fn wildcard_warning(string: &str, Wildcards { reason, mut meant }: Wildcards, is
     Warning { kind: WarningKind::NeverTrue, message }
 }
 
-/// Returns the condition on the attribute `topic` that an MQTT topic filter stands for.
-pub(in crate::language) fn topic_condition(text: &str) -> Condition {
-    match mqtt_wildcards("topic", text) {
-        Some(Wildcards { mut meant, .. }) if meant.len() == 1 => meant.remove(0),
-        Some(Wildcards { meant, .. }) => Condition::Or(meant),
-        None => constraint("topic", Operator::Compare(Comparison::Eq, text.into())),
+/// Returns the condition on a topic's levels that an MQTT topic filter stands for, unless a wildcard is misplaced.
+pub(in crate::language) fn topic_condition(pattern: &str) -> Option<Condition> {
+    let mut all = Vec::new();
+    for (index, level) in level_tests(pattern)?.into_iter().enumerate() {
+        let test = |operator| constraint(&level_name(index), operator);
+        match level {
+            LevelTest::Equals(text) => all.push(test(Operator::Compare(Comparison::Eq, text.into()))),
+            LevelTest::Present => all.push(not(test(Operator::IsNull))),
+            // The first test is redundant, but the negation would draw a warning without it.
+            LevelTest::NotReserved => all.extend([Operator::IsNull, Operator::Prefix("$".into())].map(test).map(not)),
+            LevelTest::Absent => all.push(test(Operator::IsNull)),
+        }
     }
+    if all.len() > 1 { Some(Condition::And(all)) } else { all.pop() }
 }
 
 /// Returns the condition on the attribute `subject` that a NATS subject stands for. It is wider if that has both kinds
@@ -128,6 +136,8 @@ fn mqtt_wildcards(attribute: &str, string: &str) -> Option<Wildcards> {
     }
     let equals = |attribute: &str, text: &str| constraint(attribute, Operator::Compare(Comparison::Eq, text.into()));
     let meant = match (has_plus, is_open) {
+        // Other attributes have no levels, and need patterns.
+        _ if attribute == "topic" => Vec::from_iter(topic_condition(string)),
         (false, _) if levels.is_empty() => vec![not(constraint(attribute, Operator::IsNull))],
         (false, _) => {
             let parent = levels.join("/");
@@ -140,19 +150,7 @@ fn mqtt_wildcards(attribute: &str, string: &str) -> Option<Wildcards> {
             let deeper = format!("%{}", "/%".repeat(levels.len()));
             vec![Condition::And(vec![like(attribute, parts.join("/")), not(like(attribute, deeper))])]
         }
-        // No LIKE pattern expresses this case, but the gateways publish each level of `topic` as an attribute.
-        (true, true) if attribute == "topic" => {
-            let mut all = Vec::new();
-            for (number, &level) in (1..).zip(&levels) {
-                let name = format!("topic.l{number}");
-                if level != "+" {
-                    all.push(equals(&name, level));
-                } else if number == levels.len() {
-                    all.push(not(constraint(&name, Operator::IsNull)));
-                }
-            }
-            if all.len() > 1 { vec![Condition::And(all)] } else { all }
-        }
+        // No LIKE pattern expresses this case.
         (true, true) => Vec::new(),
     };
     Some(Wildcards { reason: "the MQTT wildcards + and # have no meaning in filters", meant })

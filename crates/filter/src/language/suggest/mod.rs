@@ -30,6 +30,11 @@ pub(super) fn add(mut error: ParseError, source: &str, parameters: &Bindings, li
     if matches!(error.kind, ParseErrorKind::Limit(_)) {
         return error;
     }
+    if is_event_pattern(source) {
+        error.expected += ". This looks like JSON, but a filter is a condition such as source = 'shop'. If it is an \
+            EventBridge pattern, translate it with `enroute filter convert`";
+        return error;
+    }
     if let Some(advice) = units::advice(&error, source) {
         error.expected += &advice;
     }
@@ -68,6 +73,14 @@ pub(super) fn add(mut error: ParseError, source: &str, parameters: &Bindings, li
         error.expected.push_str(&text);
     }
     error
+}
+
+/// Whether the text is a JSON object with a list of values. One without a list can be respelled as a filter.
+fn is_event_pattern(source: &str) -> bool {
+    source
+        .trim_start()
+        .strip_prefix('{')
+        .is_some_and(|members| members.trim_start().starts_with('"') && members.contains('['))
 }
 
 /// Whether a suggestion that parses exceeds a limit, or would itself draw a warning that it cannot match.

@@ -19,7 +19,7 @@ pub(in crate::language) fn advice(text: &str) -> Option<String> {
         Some(format!(
             "looks like an MQTT topic, but a filter is a condition on attributes: pass it as a topic, as in \
              `enroute sub --topic '{text}'`, or write {}",
-            topic_condition(text)
+            topic_condition(text)?
         ))
     } else if has_levels('.', "*", ">") && !text.split('.').any(str::is_empty) {
         Some(format!(
