@@ -2,6 +2,7 @@
 
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
+use crate::identity::{stored_invitation, stored_keypair};
 use enroute_protocol::Home;
 use enroute_session::{
     Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, ReplicaAddresses, Settings,
@@ -10,7 +11,8 @@ use enroute_session::{
 use enroute_transport::{ConnectionMeter, TransportOptions, check_address, is_websocket};
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
@@ -109,6 +111,19 @@ impl Builder {
     #[doc(hidden)]
     pub fn or(self, address: Multiaddr) -> Builder {
         self.add_broker(address)
+    }
+
+    /// Authenticates with the key in a directory from `enroute key` or `enroute fleet add`. It also presents that
+    /// directory's `identity.invitation` if the file exists, unless you [give another](Builder::invitation).
+    ///
+    /// # Errors
+    /// The directory has no valid key, or a file cannot be read.
+    pub fn identity(mut self, directory: impl AsRef<Path>) -> io::Result<Builder> {
+        self.keypair = Some(stored_keypair(directory.as_ref())?);
+        if self.settings.invitation.is_none() {
+            self.settings.invitation = stored_invitation(directory.as_ref())?;
+        }
+        Ok(self)
     }
 
     /// Authenticates with this key instead of a random one, so that the client has a stable peer id.

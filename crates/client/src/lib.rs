@@ -39,6 +39,7 @@
 mod builder;
 mod connector;
 mod home;
+mod identity;
 
 pub use builder::{Builder, connect};
 pub use enroute_filter::{
@@ -63,5 +64,7 @@ pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaSt
 pub use enroute_session::{consumer, filter_set, live, topic};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
+#[doc(hidden)]
+pub use identity::stored_invitation;
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

@@ -66,7 +66,8 @@ def connect(
         brokers: `HOST:PORT`, a `wss://` URL or a multiaddress, or several for failover. The default is
             $ENROUTE_BROKER, or else 127.0.0.1:7440.
         identity: The directory of a key from `enroute key`. The default is $ENROUTE_IDENTITY, or else a random key.
-        invitation: The line that `enroute invite` has printed for that key. The default is $ENROUTE_INVITATION.
+        invitation: The line that `enroute invite` has printed for that key. The default is $ENROUTE_INVITATION,
+            or else the file `identity.invitation` beside the key.
         ca_file: A PEM file with the certificates to trust for `wss://`. The default is $ENROUTE_CA_FILE, or else the
             system's certificates.
         name: The client's name in `enroute status`.

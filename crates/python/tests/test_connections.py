@@ -62,6 +62,10 @@ def test_a_closed_network_admits_only_an_invited_identity(start_broker, tmp_path
         enroute.connect(hub.address, identity=tmp_path)
 
     invitation = invite("meter", "--role", "client", "--publish", "site = 'north'")
+    beside_key = tmp_path / "meter" / "identity.invitation"
+    beside_key.write_text(invitation)
+    enroute.connect(hub.address, identity=tmp_path / "meter").close()
+    beside_key.write_text("The argument has precedence.")
     with enroute.connect(hub.address, identity=tmp_path / "meter", invitation=f"\ufeff{invitation}") as client:
         client.publish({"site": "north"})
         with pytest.raises(enroute.AccessDeniedError):

@@ -87,6 +87,15 @@ fn invitations_pass_through_files() {
     let broker = Broker::of(start(&variables, &["run"]));
     broker.run(&["status"], "").fails("invitation");
     broker.run(&["status", "--identity", &client, "--invitation-file", &for_client], "").succeeds();
+
+    // The library finds the invitation beside the key.
+    let builder = enroute_client::Builder::new(enroute_client::parse_address(&broker.address).unwrap());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let connects = || runtime.block_on(builder.clone().identity(&client).unwrap().connect()).is_ok();
+    assert!(!connects());
+    std::fs::copy(&for_client, format!("{client}/identity.invitation")).unwrap();
+    assert!(connects());
+    assert!(builder.identity(scratch.path("none")).unwrap_err().to_string().contains("identity.key"));
 }
 
 #[test]

@@ -150,7 +150,7 @@ impl Admission {
             return match (self.revoked_at(&peer), is_required) {
                 (Some(_), _) => Err(revoked(&peer)),
                 (None, true) => Err("this broker requires an invitation from clients: create one with `enroute \
-                                     invite --role client`, and connect with --identity and --invitation"
+                                     invite --role client`, and present it with the client's identity"
                     .into()),
                 (None, false) => Ok(None),
             };
