@@ -1,9 +1,11 @@
 /* The C driver of the common scenario. README.md describes the steps. */
+#define _POSIX_C_SOURCE 200809L
 #include "enroute.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #define WAIT_MS 60000
 #define POLL_MS 10
@@ -165,6 +167,44 @@ static void nack(void) {
     enroute_consumer_close(jobs);
 }
 
+static double seconds(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec + now.tv_nsec / 1e9;
+}
+
+static void retry(const char *name) {
+    enroute_consumer *jobs;
+    char failed[80], topic[80], reason[16] = "";
+    snprintf(failed, sizeof failed, "enroute.failed = '%s'", name);
+    snprintf(topic, sizeof topic, "%s/van", name);
+    check(enroute_durable_shared(client, name, NULL, 0, 0, NULL, &jobs));
+    check(enroute_subscribe(client, "failed", failed));
+    check(enroute_publish_topic(client, topic, (const uint8_t *)"{\"n\":1}", 7, true, WAIT_MS));
+    check(enroute_publish_topic(client, topic, (const uint8_t *)"{\"n\":2}", 7, true, WAIT_MS));
+    enroute_event *first = next(jobs);
+    /* A refused delay leaves the event unsettled. */
+    if (enroute_nack_delay(first, "", -1) == ENROUTE_OK || enroute_nack_delay(first, "", INT64_MAX) == ENROUTE_OK) {
+        exit(1);
+    }
+    double rejected_at = seconds();
+    check(enroute_nack_delay(first, "busy", 300));
+    enroute_event *second = next(jobs);
+    bool has_waited = seconds() - rejected_at >= 0.25;
+    check(enroute_nack_dead_letter(second, "invalid"));
+    enroute_event *third = next(jobs);
+    check(enroute_ack(third, WAIT_MS));
+    enroute_event *letter = next_plain();
+    sscanf(member(letter, "\"enroute.reason\":"), "\"%15[^\"]", reason);
+    printf("{\"step\":\"retry\",\"topic\":\"%s\",\"received\":[%d,%d,%d],\"has_waited\":%s,\"reason\":\"%s\"}\n",
+           enroute_event_topic(first), number(first), number(second), number(third), boolean(has_waited), reason);
+    enroute_event_free(first);
+    enroute_event_free(second);
+    enroute_event_free(third);
+    enroute_event_free(letter);
+    enroute_consumer_close(jobs);
+}
+
 static int ascending(const void *a, const void *b) {
     return *(const int *)a - *(const int *)b;
 }
@@ -235,6 +275,8 @@ int main(void) {
     traceparent();
     durable();
     nack();
+    retry("tasks");
+    retry("alerts");
     group(address);
     request();
     failed_request();

@@ -270,3 +270,16 @@ def test_threads_share_a_subscription_and_a_close_ends_their_loops(client):
         assert [loop.result() for loop in loops] == [[], []]
     with pytest.raises(enroute.ClosedError):
         client.publish({})
+
+
+def test_an_invalid_retry_leaves_the_message_unsettled(client: enroute.Client) -> None:
+    jobs = client.shared("jobs", "n > 0")
+    client.publish({"n": 1}, durable=True)
+    job = jobs.next(WAIT)
+    with pytest.raises(enroute.EnrouteError, match="24 hours"):
+        job.nack(delay=timedelta(days=2))
+    with pytest.raises(ValueError, match="negative"):
+        job.nack(delay=-1)
+    with pytest.raises(ValueError, match="either"):
+        job.nack(delay=0, dead_letter=True)
+    job.ack(WAIT)

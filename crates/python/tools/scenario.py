@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import enroute_pubsub as enroute
@@ -69,6 +70,25 @@ def rejected_job(client: enroute.Client) -> None:
     report("nack", received=[job.data["n"] for job in both], redelivered=[job.attempts > 1 for job in both])
 
 
+def chosen_retries(
+    client: enroute.Client, name: str, jobs: enroute.Subscription[enroute.Delivery] | enroute.Subscription[enroute.Hit]
+) -> None:
+    with jobs, client.subscribe(f"enroute.failed = '{name}'") as failed:
+        for n in 1, 2:
+            client.publish({"n": n}, topic=f"{name}/van", durable=True)
+        first = jobs.next(TIMEOUT)
+        rejected_at = time.monotonic()
+        first.nack("busy", delay=0.3)
+        second = jobs.next(TIMEOUT)
+        has_waited = time.monotonic() - rejected_at >= 0.25
+        second.nack("invalid", dead_letter=True)
+        third = jobs.next(TIMEOUT)
+        third.ack(TIMEOUT)
+        reason = failed.next(TIMEOUT).attributes["enroute.reason"]
+    received = [job.data["n"] for job in (first, second, third)]
+    report("retry", topic=first.topic, received=received, has_waited=has_waited, reason=reason)
+
+
 def queue_group(client: enroute.Client, broker: str) -> None:
     with enroute.connect(broker) as other:
         members = [member.group("resize", "kind = 'image'") for member in (client, other)]
@@ -103,6 +123,8 @@ def main() -> None:
         plain_events(client)
         orders_across_a_crash(client)
         rejected_job(client)
+        chosen_retries(client, "tasks", client.shared("tasks"))
+        chosen_retries(client, "alerts", client.filter_set("alerts").consume())
         queue_group(client, broker)
         requests(client)
 

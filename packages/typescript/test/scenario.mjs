@@ -1,6 +1,7 @@
 // The driver of the common scenario, which packages/scenario/README.md specifies.
 
 import { once } from "node:events";
+import { performance } from "node:perf_hooks";
 import { NoRespondersError, connect } from "enroute-pubsub";
 
 const print = (step, members) => console.log(JSON.stringify({ step, ...members }));
@@ -57,6 +58,28 @@ print("nack", {
   received: [first.data.n, second.data.n],
   redelivered: [first, second].map((job) => job.redeliveries > 0),
 });
+
+async function retry(name, worker) {
+  const failed = await client.subscribe(`enroute.failed = '${name}'`);
+  for (const n of numbers(2)) await client.publish({ n }, { topic: `${name}/van`, durable: true });
+  const delayed = await worker.next();
+  const rejectedAt = performance.now();
+  await delayed.nack("busy", { delay: 300 });
+  const invalid = await worker.next();
+  const hasWaited = performance.now() - rejectedAt >= 250;
+  await invalid.nack("invalid", { deadLetter: true });
+  const last = await worker.next();
+  await last.ack();
+  print("retry", {
+    topic: delayed.topic,
+    received: [delayed, invalid, last].map((job) => job.data.n),
+    has_waited: hasWaited,
+    reason: (await failed.next()).attributes["enroute.reason"],
+  });
+  await failed.close();
+}
+await retry("tasks", await client.shared("tasks"));
+await retry("alerts", await client.filterSet("alerts").consume());
 
 const other = connect(process.env.SCENARIO_HTTP);
 const members = [await client.group("resize", "kind = 'image'"), await other.group("resize", "kind = 'image'")];

@@ -80,6 +80,8 @@ static void only_consumer(const char *address) {
     size_t length;
     assert(memcmp(enroute_event_payload(first, &length), "raw", 3) == 0 && length == 3);
     assert(enroute_nack(first, "no") == ENROUTE_INVALID);
+    assert(enroute_nack_dead_letter(first, "no") == ENROUTE_INVALID);
+    assert(strcmp(enroute_event_topic(first), "") == 0);
 
     /* A thread that waits for the next event does not block an acknowledgement. */
     pthread_t thread;

@@ -331,7 +331,7 @@ pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
     let Target { caller, parameters, .. } = &target;
     parameters.only(&["count", "document", "attributes"])?;
     let count = check_range("count", parameters.number("count")?.unwrap_or(DEFAULT_PEEK_COUNT), 1..=MAX_PEEK_COUNT)?;
-    let view = View::of(&parameters)?;
+    let view = View::of(parameters)?;
     let waiting = target.connect(false).await?.peek(count as u32).await?;
     // The names of a set's filters are as private as the filters.
     if waiting.iter().any(|it| !it.matched.is_empty()) {

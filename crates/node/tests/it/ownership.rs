@@ -251,5 +251,8 @@ async fn a_restricted_client_adopts_a_set_replaces_it_at_its_limit_and_fails_a_n
     let mut next = async || within("a message", worker.next()).await.unwrap().unwrap();
     assert!(next().await.nack_names(&["a"], "it has not matched").await.is_err());
     next().await.nack_names(&["c"], "no address").await.unwrap();
-    assert_eq!(next().await.matched(), ["c".into()]);
+    let retried = next().await;
+    assert_eq!(retried.matched(), ["c".into()]);
+    retried.nack_with("later", enroute_broker::Retry::After(std::time::Duration::ZERO)).unwrap();
+    assert_eq!(next().await.redeliveries(), 3);
 }

@@ -1,6 +1,7 @@
 //! Shared durable subscriptions, across reconnects.
 
 use super::*;
+use crate::consumer::Retry;
 use crate::{ConsumerLimits, SharedSubscription};
 
 async fn begin(client: &Client, broker: &mut Broker) -> SharedSubscription {
@@ -79,4 +80,23 @@ async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
     }
     let tasks = [all.next().await.unwrap(), all.next().await.unwrap(), all.next().await.unwrap()];
     assert_eq!(tasks.map(|task| task.id.sequence), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_impossible_retry_is_an_error_and_an_ordinary_rejection() {
+    let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
+    let subscribing = client.consumer(Filter::always()).durable("all").shared().into_future();
+    let mut all = tokio::join!(subscribing, broker.confirm()).0.unwrap();
+    broker.deliver_at((1, 1), 1).await;
+    let error = all.next().await.unwrap().unwrap().nack_with("busy", Retry::After(2 * Retry::MAX_DELAY)).unwrap_err();
+    assert!(error.to_string().contains("24 hours"), "{error}");
+    assert_eq!(broker.confirm().await, refuse(1, "busy"));
+
+    drop(broker);
+    let mut older = Broker::accept_in(6, streams.recv().await.unwrap(), 8).await;
+    older.reattach(Reply::InForce { brokers: 0 }).await;
+    older.deliver_at((1, 2), 2).await;
+    let error = all.next().await.unwrap().unwrap().nack_with("invalid", Retry::Never).unwrap_err();
+    assert!(error.to_string().contains("upgrade it"), "{error}");
+    assert_eq!(older.confirm().await, refuse(2, "invalid"));
 }

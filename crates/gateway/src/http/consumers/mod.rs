@@ -101,7 +101,7 @@ impl NackBody {
             (None, false) => Retry::Backoff,
             (Some(delay), false) => Retry::After(delay),
             (None, true) => Retry::Never,
-            (Some(_), true) => return Err(Problem::bad("options", "a nack has either delay or dead_letter")),
+            (Some(_), true) => return Err(Problem::bad("invalid_argument", "a nack has either delay or dead_letter")),
         };
         Ok(Nack { number: self.number.0, reason: self.reason, names: self.names, retry })
     }

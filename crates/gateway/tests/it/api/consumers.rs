@@ -51,6 +51,28 @@ async fn a_rejected_event_is_redelivered_until_it_is_a_dead_letter() {
 }
 
 #[tokio::test]
+async fn a_nack_names_a_delay_or_gives_up() {
+    let site = site("retries", "").await;
+    let api = Api::new(&site);
+    api.ok("PUT /v1/durable/jobs", json!({ "filter": "n > 0", "backoff": "1h" })).await;
+    let mut failed = api.consumer(json!({ "durable": "failed", "filter": "enroute.failed = 'jobs'" })).await;
+    let mut jobs = api.consumer(json!({ "durable": "jobs", "shared": true })).await;
+    api.publish([1]).await;
+    jobs.take(1).await;
+    for (nack, error) in [
+        (json!({ "number": 1, "delay": "25h" }), "400 out_of_range"),
+        (json!({ "number": 1, "delay": "soon" }), "400 duration"),
+        (json!({ "number": 1, "delay": "1s", "dead_letter": true }), "400 invalid_argument"),
+    ] {
+        assert_eq!(jobs.error(json!({ "nack": [nack] })).await, error);
+    }
+    jobs.call(json!({ "nack": [{ "number": 1, "delay": "1ms" }], "max": 0 })).await;
+    assert_eq!(jobs.take(1).await[0]["redeliveries"], 1);
+    jobs.call(json!({ "nack": [{ "number": 2, "reason": "invalid", "dead_letter": true }], "max": 0 })).await;
+    assert_eq!(failed.take(1).await[0]["attributes"]["enroute.reason"], "invalid");
+}
+
+#[tokio::test]
 async fn an_acknowledgement_makes_room_for_a_waiting_fetch() {
     let site = site("window", "").await;
     let api = Api::new(&site);

@@ -2,6 +2,7 @@
 
 mod carrying;
 mod failed_names;
+mod retries;
 
 use super::eviction::{evict, seal};
 use crate::support::*;
