@@ -17,6 +17,7 @@ use crate::inline_vec::InlineVec;
 use crate::{ArrayCache, Event, FormulaTest, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
 use enroute_tables::Order;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A condition over an event's attributes, stored as an OR of [`Conjunction`]s in canonical form. A filter without
@@ -71,6 +72,12 @@ impl Filter {
     /// a much larger result is built.
     pub fn and(&self, other: &Filter, limits: &Limits) -> Result<Filter, LimitExceeded> {
         let mut union = Union::new(limits);
+        let count = self.conjunctions.len() * other.conjunctions.len();
+        union.is_irreducible = count > 1 && self.is_independent_of(other);
+        // With a lowered limit, the first one that is exceeded decides whether the parser may rewrite the filter.
+        if union.is_irreducible && limits.maximum(Limit::Conjunctions) == Limit::Conjunctions.default_maximum() {
+            limits.check(Limit::Conjunctions, count)?;
+        }
         for mine in &*self.conjunctions {
             for theirs in &*other.conjunctions {
                 check_patterns_of_product(mine, theirs, limits)?;
@@ -80,6 +87,14 @@ impl Filter {
             }
         }
         union.finish()
+    }
+
+    /// Returns whether the filters share no attribute and no formula. Two conjunctions of their product could then cover
+    /// each other or merge only if two of one factor did, which its canonical form excludes.
+    fn is_independent_of(&self, other: &Filter) -> bool {
+        let [mine, theirs] = [self, other].map(|it| it.conjunctions.iter().flat_map(Conjunction::constraints));
+        let [my_tests, their_tests] = [self, other].map(|it| it.conjunctions.iter().flat_map(Conjunction::formulas));
+        are_disjoint(mine, theirs, Constraint::attribute) && are_disjoint(my_tests, their_tests, FormulaTest::formula)
     }
 
     /// Wraps conjunctions unchanged. Returns `None` if they are not in canonical form.
@@ -131,6 +146,13 @@ impl From<Conjunction> for Filter {
     }
 }
 
+fn are_disjoint<I: Iterator, K: Ord>(left: I, right: I, key: fn(I::Item) -> K) -> bool {
+    // Most keys repeat, so inserting them is faster than collecting and sorting all.
+    let mut keys = BTreeSet::new();
+    keys.extend(left.map(key));
+    !right.map(key).any(|it| keys.contains(&it))
+}
+
 /// Rejects an AND of conjunctions whose pattern terms would multiply far beyond the limit.
 fn check_patterns_of_product(left: &Conjunction, right: &Conjunction, limits: &Limits) -> Result<(), LimitExceeded> {
     let maximum = limits.maximum(Limit::Patterns);
@@ -169,11 +191,13 @@ struct Union<'a> {
     cost: usize,
     /// Encoded size of the conjunctions so far.
     bytes: usize,
+    /// Whether it is known that no conjunction covers another or merges with it.
+    is_irreducible: bool,
 }
 
 impl<'a> Union<'a> {
     fn new(limits: &'a Limits) -> Union<'a> {
-        Union { limits, conjunctions: Vec::new(), weight: 0, cost: 0, bytes: 0 }
+        Union { limits, conjunctions: Vec::new(), weight: 0, cost: 0, bytes: 0, is_irreducible: false }
     }
 
     fn add(&mut self, conjunction: Conjunction) -> Result<(), LimitExceeded> {
@@ -189,7 +213,7 @@ impl<'a> Union<'a> {
     }
 
     /// Absorbs and merges until nothing changes, in an order that depends on the conjunctions alone.
-    fn normalise(&mut self) -> Result<(), LimitExceeded> {
+    fn reduce(&mut self) {
         let mut conjunctions = std::mem::take(&mut self.conjunctions);
         conjunctions.order();
         // Merging a list one item at a time would give the same result, but compare all its patterns for each item.
@@ -198,6 +222,13 @@ impl<'a> Union<'a> {
                 Some(list) => insert(&mut self.conjunctions, list),
                 None => run.iter().for_each(|conjunction| insert(&mut self.conjunctions, conjunction.clone())),
             }
+        }
+    }
+
+    /// Establishes the canonical form, and checks the limits.
+    fn normalise(&mut self) -> Result<(), LimitExceeded> {
+        if !self.is_irreducible {
+            self.reduce();
         }
         self.conjunctions.order();
         let patterns = self.conjunctions.iter().map(Conjunction::pattern_count).sum();

@@ -257,3 +257,33 @@ fn conjunctions_that_differ_in_one_constraint_have_a_union() {
         assert_eq!(union, expected.map(conjunction), "{parts:?}");
     }
 }
+
+#[test]
+fn the_product_of_independent_filters_is_refused_before_it_is_built() {
+    let optional = |name: &str| {
+        let tests = Vec::from_iter((0..6).map(|it| format!("({name}{it} IN (1, 2) OR {name}{it} IS NULL)")));
+        Filter::parse(&tests.join(" AND ")).unwrap()
+    };
+    let excess = optional("a").and(&optional("b"), &Limits::default()).unwrap_err();
+    assert_eq!((excess.limit, excess.found), (Limit::Conjunctions, 64 * 64));
+}
+
+#[test]
+fn a_product_has_the_form_that_comparing_all_its_conjunctions_gives() {
+    let tests = "@ = 1;@ IN (1, 2);@ > 1;@ IS NULL;@ IS NOT NULL;@ CONTAINS 'a';@ = 'ab';@ PREFIX 'a';@ > g;1 IN @\
+        ;COALESCE(@, g) = 1;COALESCE(@, g) = 2;LOWER(@) = 'a';EXISTS @.*";
+    let tests = Vec::from_iter(tests.split(';'));
+    let random = &mut enroute_testkit::Random(enroute_testkit::seed(1));
+    let mut independent = 0;
+    for _ in 0..size(2_000, 20_000) {
+        let [left, right] = [["a", "c", "e"], ["b", "d", "e"]].map(|names| {
+            let [a, b, c, d] = [(); 4].map(|()| random.pick(&tests).replace('@', random.pick::<&str>(&names)));
+            Filter::parse(&format!("{a} OR {b} {} {c} OR {d}", random.pick(&["AND", "OR"]))).unwrap()
+        });
+        let product =
+            left.conjunctions().iter().flat_map(|one| right.conjunctions().iter().filter_map(|it| one.and(it)));
+        assert_eq!(Ok(and(&left, &right)), Filter::any_of(product, &Limits::default()), "{left} and {right}");
+        independent += usize::from(left.is_independent_of(&right));
+    }
+    assert!(independent > 500, "{independent}");
+}
