@@ -20,10 +20,12 @@
 //!    they decide needs nothing else. One that they only narrow down falls under rule 2.
 //! 7. The alternatives of a nested filter become [entries] of their own if they have keys. Their size counts
 //!    under rule 3.
+//! 8. The [body](Body) of an `ANY` goes into a matcher if it has keys. The matcher charges for the work that each
+//!    element causes, up to [`MAX_ELEMENT_STEPS`]. The tests that it lets pass fall under rule 2.
 
 use super::{Batch, Matcher};
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
-use enroute_filter::keys::{Searched, entries, searches};
+use enroute_filter::keys::{Body, Searched, add_bound, entries, searches};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, SubscriptionId};
 use enroute_tables::Pages;
@@ -32,6 +34,8 @@ use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
 const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
+/// For each of the two matchers.
+const MAX_ELEMENT_STEPS: u64 = 1_000_000;
 /// Enough for about 100,000 array tests, or 256 MiB of compiled regular expressions.
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
 /// Scales the fixed cost of a test on strings to an estimate of its memory.
@@ -214,13 +218,17 @@ impl Contents {
         weight: u64,
     ) -> SubscriptionId {
         let memberships: Vec<FormulaTest> = tests.extract_if(.., |test| test.membership().is_some()).collect();
+        let has_room = self.held_weight < MAX_HELD_WEIGHT;
+        let quantifiers = Vec::from_iter(tests.extract_if(.., |test| has_room && Body::indexed(test).is_some()));
         let (searches, searched) = searches(&tests);
         let those = |kind: Searched| tests.iter().zip(&searched).filter(move |it| *it.1 == kind).map(|it| it.0.clone());
-        if !(searches.is_empty() && memberships.is_empty()) && plain.has_patterns() {
+        if !(searches.is_empty() && memberships.is_empty() && quantifiers.is_empty()) && plain.has_patterns() {
             // The patterns that were announced for older brokers would repeat the searches.
             plain = without_implied(
                 &plain,
-                those(Searched::Partly).chain(those(Searched::Fully)).chain(memberships.clone()),
+                those(Searched::Partly)
+                    .chain(those(Searched::Fully))
+                    .chain(memberships.iter().chain(&quantifiers).cloned()),
             );
         }
         let (mut indexed, values) = self.values.acquire(those(Searched::No));
@@ -242,10 +250,18 @@ impl Contents {
                 entry.is_widened |= !indexed.contains(&costed.test);
             }
         }
+        entry.tests.reserve_exact(quantifiers.len());
+        for costed in quantifiers.into_iter().map(CostedTest::new) {
+            self.held_weight += costed.weight;
+            indexed.push(costed.test.clone());
+            entry.tests.push(costed);
+        }
         self.widened += usize::from(entry.is_widened);
         *self.owners.entry(owner).or_default() += 1;
         let id = SubscriptionId(self.entries.insert(None).into());
-        self.matcher_of(&entry).insert_with_searches(id, owner, &and_tests(plain, indexed).into(), &searches);
+        let matcher = self.matcher_of(&entry);
+        matcher.limit_array_steps(MAX_ELEMENT_STEPS);
+        matcher.insert_with_searches(id, owner, &and_tests(plain, indexed).into(), &searches);
         self.entries[id.0 as u32] = Some(entry);
         id
     }
@@ -306,7 +322,9 @@ impl SimpleValues {
         for bound in tests.flat_map(|test| test.simple_bounds()) {
             let is_new = !self.uses.contains_key(bound.formula());
             let count = self.counts.entry(bound.formula().required_attribute().cloned()).or_default();
-            if (*count < MAX_SIMPLE_VALUES || !is_new) && !values.contains(bound.formula()) {
+            if values.contains(bound.formula()) {
+                add_bound(&mut bounds, bound);
+            } else if *count < MAX_SIMPLE_VALUES || !is_new {
                 *count += usize::from(is_new);
                 let uses = self.uses.entry(bound.formula().clone());
                 values.push(uses.key().clone());

@@ -147,11 +147,16 @@ impl Quantifier {
         array_name(&self.array).is_some() && self.body.conjunctions().iter().all(names_only_element)
     }
 
+    /// Returns whether a text has one of the needles, or there are none.
+    pub(crate) fn has_needle_in(&self, text: &str) -> bool {
+        self.needles.is_empty() || self.needles.iter().any(|needle| text.contains(needle.as_str()))
+    }
+
     pub(super) fn evaluate(&self, event: &Event, cache: &mut ArrayCache) -> Option<bool> {
         let text = event.get(&self.array)?.as_str()?;
         // This avoids parsing most arrays. It also keeps the index, which looks for the same substrings, in agreement
         // with the evaluation if a publisher has written an array that is not compact JSON.
-        if !self.needles.is_empty() && !self.needles.iter().any(|needle| text.contains(needle.as_str())) {
+        if !self.has_needle_in(text) {
             return Some(false);
         }
         let mut elements = cache.elements(event, &self.array, text)?.iter_mut();
@@ -209,6 +214,19 @@ impl ArrayCache {
         for element in self.elements(event, attribute, text).unwrap_or_default() {
             with_scalar(&text[element.range.clone()], &mut found);
         }
+    }
+
+    /// Returns each readable element of the array in `attribute` as an event, with its place in the array's text. The
+    /// event must be [expanded](Event::expanded). This method is internal to Enroute.
+    #[doc(hidden)]
+    pub fn flattened<'a>(
+        &'a mut self,
+        event: &'a Event,
+        attribute: &str,
+    ) -> impl Iterator<Item = (Range<usize>, &'a Event)> {
+        let text = event.get(attribute).and_then(ValueRef::as_str).unwrap_or_default();
+        let elements = self.elements(event, attribute, text).unwrap_or_default();
+        elements.iter_mut().filter_map(move |element| Some((element.range.clone(), element.open(text)?.0)))
     }
 
     /// Returns the elements of the array `text`, which is the value of the event's `attribute`.
@@ -289,7 +307,8 @@ fn flatten(mut name: String, json: &str, depth: usize, leaves: &mut Vec<(String,
             members.retain(|(key, _)| !key.ends_with(ARRAY_SUFFIX));
             members.order_by(|a, b| a.0.cmp(&b.0));
             for same_key in members.chunk_by(|a, b| a.0 == b.0) {
-                let (name, member) = (format!("{name}.{}", same_key[0].0), same_key[0].1.get());
+                let name = [&name, ".", &same_key[0].0].concat();
+                let member = same_key[0].1.get();
                 // Parsers disagree about which value of a repeated key counts.
                 if same_key[1..].iter().all(|(_, other)| other.get() == member) {
                     flatten(name, member, depth + 1, leaves)?;

@@ -1,9 +1,9 @@
 //! The conditions of a conjunction that can serve as its key.
 
-use super::{cells, entries, literals, searches};
+use super::{Body, cells, entries, literals, searches};
 use crate::formula::{number_or_time, points};
 use crate::{Class, Conjunction, Constraint, FormulaTest, Test, ValueSet};
-use std::fmt::Display;
+use std::fmt::{Display, from_fn};
 
 /// Returns the conditions by which an index can find a conjunction. The choice among them depends on the events.
 pub fn describe_keys(conjunction: &Conjunction) -> Vec<String> {
@@ -33,12 +33,25 @@ fn any_key(conjunction: &Conjunction, accept: &mut dyn FnMut(&dyn Display) -> bo
     let is_key = |constraint: &&Constraint| is_selective(constraint.test());
     conjunction.constraints().iter().filter(is_key).any(|key| accept(key))
         || conjunction.formulas().iter().any(|test| {
+            if let Some(body) = Body::indexed(test) {
+                return accept(&from_fn(|f| body.indexed_part().as_ref().unwrap_or(test).fmt(f)));
+            }
             if test.membership().is_some() || is_computed_key(test) || !searches([test]).0.is_empty() {
                 return accept(test);
             }
             test.bounds().iter().filter(is_key).any(|key| accept(key))
                 || test.derived_bounds().iter().filter(|it| is_computed_key(it)).any(|key| accept(key))
         })
+}
+
+/// Adds a bound to tests that must all hold. An index takes one test for each formula, so the bound narrows an existing
+/// test of its formula. It is dropped if they contradict each other, or if one has patterns, which could multiply.
+pub fn add_bound(tests: &mut Vec<FormulaTest>, bound: FormulaTest) {
+    let Some(known) = tests.iter_mut().find(|it| it.formula() == bound.formula()) else { return tests.push(bound) };
+    let has_patterns = known.values().has_patterns() || bound.values().has_patterns();
+    if !has_patterns && let Some(both) = known.and(&bound) {
+        *known = both;
+    }
 }
 
 /// Returns whether a test selects by a value that other filters can share, such as `UPPER(name)` or `price * quantity`.
@@ -78,7 +91,7 @@ mod tests {
 
     #[test]
     fn keys_are_the_selective_constraints_and_bounds() {
-        let cases: [(&str, &[&str], bool); 14] = [
+        let cases: [(&str, &[&str], bool); 17] = [
             ("a = 1 AND b > 2 AND c <> 3 AND d", &["a = 1", "b > 2", "d = TRUE"], false),
             ("a <> 1", &[], false),
             ("a NOT CONTAINS 'x'", &[], true),
@@ -90,7 +103,10 @@ mod tests {
             (r"a MATCHES '.*\bword\b.*'", &[r"a MATCHES '.*\bword\b.*'"], false),
             ("COALESCE(a, '') = 'x'", &["a = 'x'"], false),
             ("ANY(s IN a WHERE s ILIKE 'X')", &["ANY(x IN a WHERE CASEFOLD(x) = 'x')"], false),
-            ("ANY(s IN a WHERE s > 5)", &[], true),
+            ("ANY(s IN a WHERE s > 5)", &["ANY(x IN a WHERE x > 5)"], false),
+            ("ANY(s IN a WHERE s.k = 1 AND s.v > s.w)", &["ANY(x IN a WHERE x.k = 1)"], false),
+            ("ANY(s IN a WHERE s.k = 1 OR s.v > s.w)", &[], true),
+            ("ALL(s IN a WHERE s > 5)", &[], true),
             ("a MATCHES '[0-9]+'", &[], true),
             (
                 "IN_POLYGON(y, p[0], 'POLYGON((1 0, 9 0, 9 4, 1 0))')",

@@ -5,11 +5,13 @@
 //! - `cells` serve single values, lists, narrow ranges and prefixes.
 //! - `literals` serve patterns in the covering forest.
 //! - `searches` serve patterns, regular expressions, words, folded strings and `ANY` in the matcher.
+//! - `bodies` serve an `ANY` that has a range or several tests.
 //! - `entries` give the alternatives of a nested filter their own keys.
 //!
 //! Any other test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
 
 mod arrays;
+mod bodies;
 mod cells;
 mod conditions;
 mod entries;
@@ -18,8 +20,9 @@ mod search;
 mod tree;
 
 pub use arrays::Scope;
+pub use bodies::Body;
 pub use cells::{Cell, Grid, Grids, cells};
-pub use conditions::{describe_keys, is_computed_equality, is_computed_key, is_scanned};
+pub use conditions::{add_bound, describe_keys, is_computed_equality, is_computed_key, is_scanned};
 pub use entries::entries;
 pub(crate) use literals::string_literals;
 pub use literals::{literals, pattern_literals};

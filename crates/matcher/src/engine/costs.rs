@@ -56,6 +56,7 @@ impl Enindex {
             + in_vectors / 32
             + 4 * (state.computed_values.len() + evaluator.evaluated.len())
             + self.sets.searches.work(&evaluator.text)
+            + evaluator.quantifiers.work
     }
 
     /// Adds the steps of one event to their rows.
@@ -74,7 +75,8 @@ impl Enindex {
     #[doc(hidden)]
     pub fn costliest(&self) -> Option<(SubscriptionId, u64)> {
         let costs = self.costs.lock().unwrap_or_else(PoisonError::into_inner);
-        let &Tracked { row, steps, .. } = costs.0.iter().max_by_key(|it| it.steps)?;
+        let rows = costs.0.iter().map(|it| (it.row, it.steps)).chain(self.sets.quantifiers.costliest());
+        let (row, steps) = rows.max_by_key(|(_, steps)| *steps)?;
         let words = self.rows.row(row);
         let id = if let Some(variants) = self.variants(row) {
             variants.any_id()?

@@ -10,7 +10,7 @@
 //!   dictionary codes ([`predicates::dictionary`]). A constraint that codes cannot express is stored once and evaluated
 //!   in full ([`predicates::sets`]). Patterns, regular expressions and words are found by their literals ([`text`]).
 //!   Membership in an array is an equality with any of its elements ([`predicates::elements`]).
-//!   [`predicates::translate`] lists the cases.
+//!   The bodies of `ANY` have indexes of their own ([`quantifiers`]). [`predicates::translate`] lists the cases.
 //! - **Statistics.** Each slot has a *histogram* that divides its codes into at most 253 *buckets* of about equal
 //!   probability ([`statistics`]), based first on operands and later on events. A *position* refines a bucket to 16
 //!   bits. Histograms are replaced in generations, and a *view* is one slot's histogram for the even or the odd
@@ -47,6 +47,7 @@ mod placement;
 mod postings;
 mod predicates;
 mod prefetch;
+mod quantifiers;
 mod rows;
 mod simd;
 mod sparse;

@@ -296,7 +296,7 @@ impl Enindex {
     /// Returns the best search of an entry, if it is a better key than the `other`.
     fn choose_search(&self, rated: &[RatedPredicate], other: Choice, cells: Option<&CellKey>) -> Option<Choice> {
         let searches = rated.iter().enumerate().filter(|(_, it)| it.predicate.kind == Kind::Search);
-        let ratings = searches.map(|(index, it)| (index, self.sets.searches.rate(it.predicate.words[2])));
+        let ratings = searches.map(|(index, it)| (index, self.sets.rate_search(it.predicate.words[2])));
         let (index, rating) = ratings.min_by_key(|(_, it)| it.cost * (SHARERS_PER_SEARCH + it.sharers) as u64)?;
         let met = rating.popularity + rating.sharers / SHARERS_PER_SEARCH;
         let probability = (met as f32 / self.row_count as f32).min(1.0);
@@ -349,8 +349,11 @@ impl Enindex {
         let header = self.rows.header_mut(row);
         set_key(header, key);
         header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
+        for search in rated.iter().filter(|it| it.predicate.kind == Kind::Search).map(|it| it.predicate.words[2]) {
+            self.sets.post_search(search, row, as_search(key) == Some(search), self.generations.current);
+        }
         match placement {
-            Placement::Search(search) => self.sets.searches.post(search),
+            Placement::Search(_) => {}
             Placement::Unkeyed => self.unkeyed += 1,
             Placement::Equality(slot, _) => self.slots[slot].equalities += 1,
             Placement::Range(_, bucket_range) => {
@@ -398,9 +401,7 @@ impl Enindex {
         if key == UNKEYED {
             self.unkeyed -= 1;
         } else if let Some(search) = as_search(key) {
-            if self.lists.len_of(key) == 1 {
-                self.sets.searches.unpost(search);
-            }
+            self.sets.unpost_search(search, row, self.lists.len_of(key) == 1);
         } else if let Some(slot) = equality_slot(key) {
             self.slots[slot].equalities -= 1;
         }

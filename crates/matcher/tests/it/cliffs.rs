@@ -191,3 +191,39 @@ fn a_prefix_stays_the_key_beside_a_common_search_and_a_common_element() {
         |it: usize| format!("t PREFIX 'tenant/{}/' AND 'x' IN tags AND s CONTAINS 'the' AND n <> {it}", it / 10);
     assert_cheap(1_000, filter, r#"{"t":"tenant/77/a","tags":["x"],"s":"the","n":0}"#);
 }
+
+#[test]
+fn thresholds_in_an_array_have_keys() {
+    let json = r#"{"k":0,"a":[{"name":"t0","v":1,"all":[1]},{"name":"t1","v":0},{"name":"other","v":9999}]}"#;
+    for shape in [
+        "ANY(m IN a WHERE m.name = 't@' AND m.v > #)",
+        "k = @ AND ANY(m IN a WHERE m.name = 't0' AND m.v > #)",
+        "ANY(m IN a WHERE m.name = 't1' AND m.v < 5) AND ANY(m IN a WHERE m.name = 't0' AND m.v > #)",
+        "ANY(m IN a WHERE ANY(v IN m.all WHERE v > #))",
+    ] {
+        let filter = |it: usize| shape.replace('@', &(it % 3).to_string()).replace('#', &it.to_string());
+        let work = work_for(2_000, filter, json);
+        assert!(work < 150, "{work} for {shape}");
+    }
+}
+
+#[test]
+fn the_array_alerts_of_other_tenants_cost_nothing() {
+    let alert = |it| format!("tenant = 't{}' AND ANY(m IN a WHERE m.name = 'load' AND m.v > {it})", it / 10);
+    assert_cheap(2_000, alert, r#"{"tenant":"t77","a":[{"name":"load","v":9999}]}"#);
+}
+
+#[test]
+fn bounds_on_one_computed_value_narrow_each_other() {
+    let blocks = |it| format!("IN_CIDR(a, '2001:db8::/32') AND IN_CIDR(a, '2001:db8:{it}::/48')");
+    assert_cheap(1_000, blocks, r#"{"a":"2001:db8:777::1"}"#);
+    let area = |it| format!("p[0] > 0 AND p[1] > 0 AND DISTANCE(p[0], p[1], {}, {}) < 1", it / 30, it % 30);
+    assert_cheap(1_000, area, r#"{"p":[7,7]}"#);
+}
+
+#[test]
+fn a_shared_search_gets_new_keys() {
+    let list = |group: usize| joined(100, ", ", |it| format!("'item{}'", 10_000 + 100 * group + it));
+    let filter = |it| format!("t CONTAINS WORD ({}) AND t CONTAINS WORD 'discount' AND n <> {it}", list(it / 10));
+    assert_cheap(500, filter, r#"{"t":"A discount on item10007","n":0}"#);
+}

@@ -12,6 +12,7 @@ mod large;
 mod memory;
 mod model;
 mod patterns;
+mod quantifiers;
 mod random;
 mod sizes;
 mod threads;

@@ -199,3 +199,38 @@ fn a_test_with_a_key_is_marked_however_many_exceptions_precede_it() {
         assert_eq!(owners(&mut index, &Event::from_document(json).expect("an event")), expected);
     }
 }
+
+fn metrics(count: usize, members: impl Fn(usize) -> String) -> Event {
+    let elements = Vec::from_iter((0..count).map(|it| format!("{{{}}}", members(it)))).join(",");
+    Event::from_document(&format!(r#"{{"site":1,"a":[{elements}]}}"#)).expect("an event")
+}
+
+#[test]
+fn alerts_on_an_array_are_charged_for_each_element() {
+    let event = metrics(1_000, |it| format!(r#""name":"t{it}","value":{}"#, if it == 77 { 501 } else { 9 }));
+    for shape in [
+        "ANY(m IN a WHERE m.name = 't#' AND m.value > 500)",
+        "site = 1 AND ANY(m IN a WHERE m.name ILIKE 'T#' AND ABS(m.value) > 500)",
+    ] {
+        let mut index = index_of((0..1_000).map(|it| with_marks(&conjunction(&shape.replace('#', &it.to_string())))));
+        assert_eq!((owners(&mut index, &event), index.untested()), (vec![Owner(77)], 0), "{shape}");
+    }
+}
+
+#[test]
+fn bodies_beyond_the_work_for_one_event_count_as_passed() {
+    let alert = |it| conjunction(&format!("ANY(m IN a WHERE m.k = 1 AND m.t MATCHES '[a-z]*[0-9]{{{it}}}')"));
+    let mut index = index_of((1..=40).map(|it| with_marks(&alert(it))));
+    let event = |count| metrics(count, |_| format!(r#""k":1,"t":"{}""#, "a".repeat(30)));
+    assert_eq!((owners(&mut index, &event(1)).len(), index.untested()), (0, 0));
+    assert_eq!((owners(&mut index, &event(1_000)).len(), index.untested()), (40, 1));
+}
+
+#[test]
+fn the_narrower_of_two_address_blocks_selects_the_candidates() {
+    let rule = |it| conjunction(&format!("IN_CIDR(a, '2001:db8::/32') AND IN_CIDR(a, '2001:db8:{it}::/48')"));
+    let mut index = index_of((0..100).map(|it| with_marks(&rule(it))));
+    let event = Event::from_document(r#"{"a":"2001:db8:77::1"}"#).expect("an event");
+    assert_eq!(owners(&mut index, &event), [Owner(77)]);
+    assert_eq!(index.contents.map(|contents| contents.candidates.len()), Some(1));
+}

@@ -6,8 +6,10 @@ use crate::failure::{Context, Failure};
 use crate::input::json_argument;
 use crate::output::Output;
 use enroute_broker::failed_conditions;
-use enroute_filter::keys::{describe_keys, entries, is_scanned};
-use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Filter, Hint, Limits, Test, ValueSet};
+use enroute_filter::keys::{Body, describe_keys, entries, is_scanned};
+use enroute_filter::{
+    Class, Conjunction, Constraint, Event, Explanation, Filter, FormulaTest, Hint, Limits, Test, ValueSet,
+};
 use serde::Serialize;
 use std::io::{self, Read};
 
@@ -141,11 +143,15 @@ fn has_field(event: &Event, name: &str) -> bool {
 
 impl Part {
     fn of(conjunction: &Conjunction) -> Part {
-        let mut indexed: Vec<String> = conjunction.with_bounds().own_constraints().map(Constraint::to_string).collect();
+        let rest = without_indexed_bodies(conjunction).unwrap_or_else(|| conjunction.clone());
+        let mut indexed: Vec<String> = rest.with_bounds().own_constraints().map(Constraint::to_string).collect();
+        let bodies = conjunction.formulas().iter().filter_map(Body::indexed);
+        indexed.extend(bodies.filter_map(Body::indexed_part).map(|test| test.to_string()));
         if indexed.is_empty() {
             indexed = conjunction.constraints().iter().map(presence).collect();
         }
-        let tested: Vec<String> = conjunction.formulas().iter().map(|test| test.to_string()).collect();
+        let tested: Vec<String> =
+            conjunction.formulas().iter().filter(|test| !is_decided(test)).map(|test| test.to_string()).collect();
         if indexed.is_empty() && !tested.is_empty() {
             indexed.push("nothing".to_owned());
         }
@@ -167,6 +173,19 @@ impl Part {
             keys => format!("the most selective of {}", keys.join("; ")),
         }
     }
+}
+
+/// Removes each `ANY` whose body has an index, which does not use its bounds.
+fn without_indexed_bodies(conjunction: &Conjunction) -> Option<Conjunction> {
+    let constraints = Conjunction::new(conjunction.own_constraints().cloned())?;
+    let mut others = conjunction.formulas().iter().filter(|test| Body::indexed(test).is_none());
+    others.try_fold(constraints, |all, test| all.and(&Conjunction::from_test(test.clone())?))
+}
+
+/// Returns whether a test is an `ANY` that the index decides without evaluating an expression.
+fn is_decided(test: &FormulaTest) -> bool {
+    Body::indexed(test)
+        .is_some_and(|it| it.filter().conjunctions().iter().flat_map(Conjunction::formulas).all(is_decided))
 }
 
 /// Describes the constraint that a formula implies for one of its attributes.
@@ -217,6 +236,16 @@ mod tests {
             let lines: Vec<_> = found.iter().map(|it| format!("{}: {}", it.condition, list(&it.absent))).collect();
             assert_eq!(lines.concat(), expected);
         }
+    }
+
+    #[test]
+    fn the_indexed_part_of_a_body_is_shown() {
+        let part = |text: &str| Part::of(&text.parse::<Filter>().unwrap().conjunctions()[0]);
+        let alert = "k = 1 AND ANY(x IN a WHERE x.name = 'n' AND x.value > 5)";
+        assert_eq!([part(alert).indexed, part(alert).tested], [alert, ""]);
+        let relative = part("ANY(x IN a WHERE x.name = 'n' AND x.value > x.most)");
+        assert_eq!([&relative.indexed, &relative.key()], ["ANY(x IN a WHERE x.name = 'n')"; 2]);
+        assert!(relative.tested.contains("x.most"));
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Evaluates searches and tests on formulas for the candidates that need them.
 
 use crate::engine::predicates::formulas::StoredTest;
+use crate::engine::quantifiers::Results;
 use crate::engine::text::TextScratch;
-use enroute_filter::{ArrayCache, Event, Formula, Value};
+use enroute_filter::{ArrayCache, Event, Formula, FormulaTest, Value};
 
 /// The most values of formulas that are kept for one event. Each may be as long as an attribute.
 const MAX_VALUES: usize = 32;
@@ -11,7 +12,10 @@ const MAX_VALUES: usize = 32;
 /// most once, however many entries share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evaluator {
-    arrays: ArrayCache,
+    /// Changes must follow a call of [`Evaluator::arrays`] or [`Evaluator::quantifiers`].
+    pub(crate) arrays: ArrayCache,
+    pub(crate) quantifiers: Results,
+    pub(crate) meter: Meter,
     /// Changes must go through [`Evaluator::text`].
     pub(crate) text: TextScratch,
     /// The result of each test, by its number.
@@ -28,6 +32,54 @@ pub(crate) struct Evaluator {
     is_used: bool,
 }
 
+/// Counts the [steps](FormulaTest::cost) that an event causes in the bodies of quantifiers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Meter {
+    /// The steps that are allowed, if the event is itself an element. Beyond them, its results are meaningless.
+    pub(crate) limit: Option<u64>,
+    pub(crate) spent: u64,
+}
+
+impl Meter {
+    /// Charges for a formula on an element, and returns whether it may be evaluated. Other events have no limit.
+    #[inline]
+    pub(super) fn allows(&mut self, cost: Cost, formula: &Formula, event: &Event) -> bool {
+        let Some(limit) = self.limit else { return true };
+        if self.spent <= limit {
+            self.spent += cost.steps(input_bytes(formula, event));
+        }
+        self.spent <= limit
+    }
+}
+
+/// The result of [`FormulaTest::cost`], which takes longer to compute than many tests take to evaluate.
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
+pub(crate) struct Cost {
+    fixed: u64,
+    /// The further steps for each KiB of strings and arrays.
+    per_kib: u64,
+}
+
+impl Cost {
+    pub(crate) fn of(test: &FormulaTest) -> Cost {
+        let fixed = test.cost(0);
+        Cost { fixed, per_kib: test.cost(1 << 10) - fixed }
+    }
+
+    pub(crate) fn steps(self, bytes: usize) -> u64 {
+        self.fixed + self.reading(bytes)
+    }
+
+    fn reading(self, bytes: usize) -> u64 {
+        self.per_kib.saturating_mul(bytes as u64).div_ceil(1 << 10)
+    }
+}
+
+/// Returns the length of the strings and arrays that a formula reads.
+fn input_bytes(formula: &Formula, event: &Event) -> usize {
+    formula.attributes().filter_map(|name| event.get(name)?.as_str()).map(str::len).sum()
+}
+
 impl Evaluator {
     /// Forgets the previous event.
     #[inline]
@@ -41,6 +93,8 @@ impl Evaluator {
     fn clear(&mut self) {
         self.arrays.clear();
         self.text.clear();
+        self.quantifiers.clear();
+        self.meter.spent = 0;
         self.values.clear();
         self.charges.clear();
         for number in self.evaluated.drain(..) {
@@ -55,8 +109,14 @@ impl Evaluator {
         &mut self.arrays
     }
 
+    /// Returns what is known about the quantifiers for the current event.
+    pub(crate) fn quantifiers(&mut self) -> &mut Results {
+        self.is_used = true;
+        &mut self.quantifiers
+    }
+
     /// Returns what is known about the strings of the current event.
-    pub(super) fn text(&mut self) -> &mut TextScratch {
+    pub(crate) fn text(&mut self) -> &mut TextScratch {
         self.is_used = true;
         &mut self.text
     }
@@ -86,12 +146,13 @@ impl Evaluator {
         if let Some(&Some(result)) = self.results.get(number as usize) {
             return result;
         }
-        let StoredTest { test, formula, steps_per_kib } = stored;
-        if *steps_per_kib > 0 && !self.values.iter().any(|(other, _)| other == formula) {
-            let bytes: usize =
-                test.formula().attributes().filter_map(|name| event.get(name)?.as_str()).map(str::len).sum();
-            self.charges
-                .extend((bytes > 0).then(|| (self.row, steps_per_kib.saturating_mul(bytes as u64).div_ceil(1 << 10))));
+        let StoredTest { test, formula, cost } = stored;
+        if !self.meter.allows(*cost, test.formula(), event) {
+            return false;
+        }
+        if cost.per_kib > 0 && !self.values.iter().any(|(other, _)| other == formula) {
+            let bytes = input_bytes(test.formula(), event);
+            self.charges.extend((bytes > 0).then(|| (self.row, cost.reading(bytes))));
         }
         let result = self.with_value(*formula, test.formula(), event, |value| {
             value.is_some_and(|value| test.values().contains(value.as_ref()))

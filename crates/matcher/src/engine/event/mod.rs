@@ -12,6 +12,7 @@ use super::predicates::elements::{self, Elements, TextBuffer};
 use super::predicates::inputs::InputValues;
 use super::predicates::sets::Sets;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
+use super::quantifiers::{Reader, as_quantifier};
 use super::rows::{HEADER, Kind, SHARED};
 use super::simd::{set_bits, take_ids};
 use super::subscribers::owner_tag::OwnerTag;
@@ -70,6 +71,8 @@ pub(crate) struct EventState {
     sources: Vec<u32>,
     /// The slots of the arrays whose elements have yet to be looked up.
     arrays: Vec<u32>,
+    /// The attributes whose quantifiers, if they have any, have yet to be evaluated.
+    quantified: Vec<u32>,
     pub(super) elements: Elements,
     /// The values of computed attributes, sorted by their attribute numbers.
     pub(super) computed_values: Vec<(u32, Value)>,
@@ -132,6 +135,9 @@ impl EventState {
         }
         if sets.formulas.has_slots() {
             self.read_formulas(event, slots, sets, evaluator);
+        }
+        while let Some(attribute) = self.quantified.pop() {
+            Reader::new(sets, event, evaluator).read(attribute);
         }
     }
 
@@ -209,7 +215,10 @@ impl EventState {
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         self.set(sets.formulas.universal_slot(), 1 << 32);
         for index in 0..=self.sources.len() {
-            for (formula, attribute) in sets.formulas.computed_from(self.sources.get(index).copied()) {
+            for (formula, cost, attribute) in sets.formulas.computed_from(self.sources.get(index).copied()) {
+                if !evaluator.meter.allows(*cost, formula, event) {
+                    continue;
+                }
                 let Some(value) = formula.evaluate_with(event, evaluator.arrays()) else { continue };
                 self.read_value(*attribute, raw(&value), slots, sets, evaluator);
                 self.computed_values.push((*attribute, value));
@@ -250,6 +259,9 @@ impl EventState {
                 }
                 if attribute.has_searches {
                     sets.searches.read(number, string.to_str(), evaluator.text());
+                    if !sets.quantifiers.is_empty() {
+                        self.quantified.push(number);
+                    }
                 }
             }
         }
@@ -432,6 +444,9 @@ impl EventState {
                 Kind::Test => is_within && self.passes_test(rest[3], event, sets),
                 Kind::Formula => is_within && evaluator.passes(rest[3], sets.formulas.test(rest[3]), event),
                 Kind::Element => self.elements.contains(slot, first),
+                Kind::Search if let Some(number) = as_quantifier(rest[3]) => {
+                    is_within && Reader::new(sets, event, evaluator).passes(number)
+                }
                 Kind::Search => {
                     let string = || self.value(slots[slot].attribute, &slots.attribute_of(slot).name, event)?.as_str();
                     is_within && sets.searches.passes(rest[3], string, evaluator.text())

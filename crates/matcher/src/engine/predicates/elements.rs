@@ -2,8 +2,8 @@
 //!
 //! The array has one slot, whose dictionary gives a code to each value that a filter looks for. An event looks up its
 //! elements there, and then the entries that are posted under their codes. A code proves the membership, so the test
-//! itself is never evaluated. A list of values is a [search](crate::engine::text), and other tests on arrays are
-//! [formulas](super::formulas).
+//! itself is never evaluated. A list of values is a [search](crate::engine::text). Other tests on arrays are
+//! [quantifiers](crate::engine::quantifiers) or [formulas](super::formulas).
 
 use enroute_filter::{Number, ValueRef};
 use enroute_tables::Order;

@@ -8,7 +8,7 @@
 //!
 //! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
 //! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
-//! entry has nothing else to be found by. The same goes for a condition such as `ANY` or `MATCHES`, so that it is
+//! entry has nothing else to be found by. The same goes for a condition such as `ALL` or `MATCHES`, so that it is
 //! evaluated only if a candidate needs it.
 //!
 //! A computed attribute costs only the events that have its *source*, the attribute that its formula requires. Their
@@ -22,6 +22,7 @@
 use super::inputs::{Input, InputValues};
 use super::interner::Interner;
 use super::slots::{Aspect, NO_SLOT, Slots};
+use crate::engine::event::evaluator::Cost;
 use crate::engine::rows;
 use crate::engine::simd::vectorised;
 use crate::engine::subscribers::variants::Variants;
@@ -53,8 +54,8 @@ pub(crate) struct Formulas {
     pub(crate) variants: Pages<Variants>,
     /// The computed attributes, by the numbers of their formulas.
     attributes: BTreeMap<u32, ComputedAttribute>,
-    /// The formula and the number of each, listed by [`source_index`].
-    by_source: Vec<Vec<(Formula, u32)>>,
+    /// The formula, the cost and the number of each, listed by [`source_index`].
+    by_source: Vec<Vec<(Formula, Cost, u32)>>,
     /// Their count for the name of each source.
     counts: BTreeMap<Option<Arc<str>>, usize>,
     /// The slot of the tests that need no attribute, such as `COALESCE(a, 0) = 0`. Every event has it.
@@ -67,8 +68,7 @@ pub(crate) struct StoredTest {
     pub(crate) test: FormulaTest,
     /// The number of its formula.
     pub(crate) formula: u32,
-    /// Its estimated cost for each KiB of strings and arrays.
-    pub(crate) steps_per_kib: u64,
+    pub(crate) cost: Cost,
 }
 
 /// A formula that is evaluated once per event and indexed like an attribute.
@@ -133,16 +133,16 @@ impl Formulas {
         let number = self.formulas.acquire(test.formula());
         let known = self.attributes.get(&number).map(|computed| computed.attribute);
         if known.is_none() && !self.is_due(test, promotion, self.formulas.references(number) as usize) {
-            let stored =
-                StoredTest { test: test.clone(), formula: number, steps_per_kib: test.cost(1 << 10) - test.cost(0) };
+            let stored = StoredTest { test: test.clone(), formula: number, cost: Cost::of(test) };
             return Evaluation::Test(self.tests.acquire(&stored));
         }
-        let attribute = known.unwrap_or_else(|| self.promote(test.formula(), number, slots));
+        let attribute = known.unwrap_or_else(|| self.promote(test, number, slots));
         Evaluation::Attribute(Arc::clone(&slots.attribute_at(attribute).name))
     }
 
     /// Adds a computed attribute, and returns its number.
-    fn promote(&mut self, formula: &Formula, number: u32, slots: &mut Slots) -> u32 {
+    fn promote(&mut self, test: &FormulaTest, number: u32, slots: &mut Slots) -> u32 {
+        let formula = test.formula();
         let attribute = slots.acquire_attribute(&format!("{number:0>NAME_BYTES$}").into());
         slots.attribute_mut(attribute).formula = Some(number);
         let source = formula.required_attribute().map(|name| slots.acquire_attribute(name));
@@ -150,7 +150,7 @@ impl Formulas {
             slots.attribute_mut(source).is_source = true;
         }
         self.by_source.resize_with(self.by_source.len().max(source_index(source) + 1), Vec::new);
-        self.by_source[source_index(source)].push((formula.clone(), attribute));
+        self.by_source[source_index(source)].push((formula.clone(), Cost::of(test), attribute));
         *self.counts.entry(formula.required_attribute().cloned()).or_default() += 1;
         self.attributes.insert(number, ComputedAttribute { attribute, source });
         attribute
@@ -216,7 +216,7 @@ impl Formulas {
             && let Some(ComputedAttribute { attribute, source }) = self.attributes.remove(&number)
         {
             let name = source.map(|source| Arc::clone(&slots.attribute_at(source).name));
-            self.by_source[source_index(source)].retain(|(_, other)| *other != attribute);
+            self.by_source[source_index(source)].retain(|(.., other)| *other != attribute);
             source.into_iter().chain([attribute]).for_each(|it| slots.release_attribute(it));
             match self.counts.get_mut(&name) {
                 Some(count @ 2..) => *count -= 1,
@@ -225,9 +225,9 @@ impl Formulas {
         }
     }
 
-    /// Returns the formulas and numbers of the attributes that are computed from a source, or that need none.
+    /// Returns the formulas, costs and numbers of the attributes that are computed from a source, or that need none.
     #[inline]
-    pub(crate) fn computed_from(&self, source: Option<u32>) -> &[(Formula, u32)] {
+    pub(crate) fn computed_from(&self, source: Option<u32>) -> &[(Formula, Cost, u32)] {
         self.by_source.get(source_index(source)).map_or(&[], |all| all)
     }
 

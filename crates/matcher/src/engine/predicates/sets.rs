@@ -3,7 +3,8 @@
 
 use super::formulas::Formulas;
 use super::slots::Slots;
-use crate::engine::text::Searches;
+use crate::engine::quantifiers::{Quantifiers, as_quantifier};
+use crate::engine::text::{Rating, Searches};
 use enroute_filter::{Constraint, Test};
 use enroute_tables::{Directory, Pages};
 
@@ -18,11 +19,12 @@ pub(crate) struct SetTest {
 }
 
 /// All tests in use.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Sets {
     tests: Pages<SetTest>,
     by_constraint: Directory,
     pub(crate) searches: Searches,
+    pub(crate) quantifiers: Quantifiers,
     pub(crate) formulas: Formulas,
 }
 
@@ -57,6 +59,40 @@ impl Sets {
         slots.release_attribute(attribute);
     }
 
+    /// Rates a search or a quantifier as a key.
+    pub(crate) fn rate_search(&self, search: u32) -> Rating {
+        match as_quantifier(search) {
+            Some(number) => self.quantifiers.rate(number, &self.searches),
+            None => self.searches.rate(search),
+        }
+    }
+
+    /// Notes that a row with a search or a quantifier has been posted, and whether that is its key.
+    pub(crate) fn post_search(&mut self, search: u32, row: u32, is_key: bool, generation: u32) {
+        match as_quantifier(search) {
+            Some(number) => self.quantifiers.post(number, row, is_key),
+            None if is_key => self.searches.post(search, generation),
+            None => {}
+        }
+    }
+
+    /// Notes that a search or a quantifier is no longer the key of a row, which may have been the last such row.
+    pub(crate) fn unpost_search(&mut self, search: u32, row: u32, is_last: bool) {
+        match as_quantifier(search) {
+            Some(number) => self.quantifiers.unpost(number, row),
+            None if is_last => self.searches.unpost(search),
+            None => {}
+        }
+    }
+
+    /// Drops a reference to a search or a quantifier.
+    pub(crate) fn release_search(&mut self, search: u32) {
+        match as_quantifier(search) {
+            Some(number) => self.quantifiers.release(number, &mut self.searches),
+            None => self.searches.release(search),
+        }
+    }
+
     pub(crate) fn memory_usage(&self) -> usize {
         let test = |test: &SetTest| {
             let Test::In(set) = test.constraint.test() else { return 0 };
@@ -68,6 +104,7 @@ impl Sets {
         self.tests.memory_usage()
             + self.by_constraint.memory_usage()
             + self.searches.memory_usage()
+            + self.quantifiers.memory_usage()
             + self.formulas.memory_usage()
             + self.tests.iter().map(test).sum::<usize>()
     }

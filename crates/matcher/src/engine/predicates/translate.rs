@@ -12,6 +12,7 @@
 //! | one interval of strings | a range of order codes, with a test at the edges if four bytes do not decide |
 //! | patterns with literals | `Search` with the number of their [search](crate::engine::text) |
 //! | arrays with one given element | `Element` with its dictionary code |
+//! | arrays with an element that matches a filter | `Search` with the number of their [quantifier](crate::engine::quantifiers) |
 //! | anything else | the range of codes that may pass, and a test |
 //!
 //! [`super::formulas`] describes the translation of formulas.
@@ -22,8 +23,9 @@ use super::formulas::{Evaluation, Promotion};
 use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use crate::engine::PerPredicate;
+use crate::engine::quantifiers::QUANTIFIER;
 use crate::engine::rows::{Kind, Predicate};
-use enroute_filter::keys::{Search, Searched, is_computed_equality, is_computed_key, searches};
+use enroute_filter::keys::{Body, Search, Searched, add_bound, is_computed_equality, is_computed_key, searches};
 use enroute_filter::{Class, Conjunction, Constraint, FormulaTest, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -134,8 +136,15 @@ impl Translator<'_> {
     ) -> (PerPredicate<Predicate>, Vec<FormulaTest>) {
         let (mut predicates, mut arrays) = (PerPredicate::new(), Vec::new());
         let (mut formulas, mut undecided) = (Vec::new(), Vec::new());
-        let (own_searches, searched) = searches(conjunction.formulas());
-        for (test, searched) in conjunction.formulas().iter().zip(searched) {
+        let mut tests = PerPredicate::new();
+        for test in conjunction.formulas() {
+            match Body::indexed(test) {
+                Some(body) => predicates.push(self.quantifier(test, body.array())),
+                None => tests.push(test),
+            }
+        }
+        let (own_searches, searched) = searches(tests.iter().copied());
+        for (test, searched) in tests.into_iter().zip(searched) {
             match searched {
                 Searched::Fully => {}
                 Searched::Partly => undecided.push(test),
@@ -167,8 +176,8 @@ impl Translator<'_> {
             // A constraint may have given the same search.
             if predicates.contains(&predicate) { _ = self.release(&predicate) } else { predicates.push(predicate) }
         }
-        let mut remaining = derived_bounds(&formulas);
-        remaining.extend(formulas.into_iter().chain(undecided).cloned());
+        let mut remaining = with_derived_bounds(&formulas);
+        remaining.extend(undecided.into_iter().cloned());
         (predicates, remaining)
     }
 
@@ -176,6 +185,13 @@ impl Translator<'_> {
         let slot = self.slots.acquire(&search.attribute, Aspect::Present);
         let number = self.sets.searches.acquire(search, self.slots[slot].attribute, self.slots);
         Predicate { slot, kind: Kind::Search, words: [1, 1, number, 0] }
+    }
+
+    fn quantifier(&mut self, test: &FormulaTest, array: &Arc<str>) -> Predicate {
+        let slot = self.slots.acquire(array, Aspect::Present);
+        let Sets { quantifiers, searches, .. } = self.sets;
+        let number = quantifiers.acquire(test, self.slots[slot].attribute, searches, self.slots);
+        Predicate { slot, kind: Kind::Search, words: [1, 1, number | QUANTIFIER, 0] }
     }
 
     /// Returns the array and the predicate of a membership test. Returns `None` and changes nothing for other tests.
@@ -344,7 +360,7 @@ impl Translator<'_> {
             }
         }
         if predicate.kind == Kind::Search {
-            self.sets.searches.release(predicate.words[2]);
+            self.sets.release_search(predicate.words[2]);
         }
         let formula = self.slots.attribute_at(attribute).formula;
         let is_last = self.slots.release(slot);
@@ -369,16 +385,14 @@ fn is_key(bound: &Constraint) -> bool {
     !is_whole_line(bound)
 }
 
-/// Returns the bounds that tests imply for computed values. An entry has at most one predicate for each formula, so
-/// the first bound wins, and a test of the filter itself wins over all.
-fn derived_bounds(tests: &[&FormulaTest]) -> Vec<FormulaTest> {
-    let mut bounds = Vec::new();
+/// Returns the bounds that tests imply for computed values, and then the tests. Each formula occurs once.
+fn with_derived_bounds(tests: &[&FormulaTest]) -> Vec<FormulaTest> {
+    let mut all: Vec<FormulaTest> = tests.iter().copied().cloned().collect();
     for bound in tests.iter().flat_map(|test| test.derived_bounds()) {
-        if tests.iter().copied().chain(&bounds).all(|other| other.formula() != bound.formula()) {
-            bounds.push(bound);
-        }
+        add_bound(&mut all, bound);
     }
-    bounds
+    all.rotate_left(tests.len());
+    all
 }
 
 /// Returns whether the test is a truth value computed from an array or with a literal, such as a regular expression. As

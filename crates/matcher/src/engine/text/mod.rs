@@ -38,6 +38,8 @@ struct Stored {
     sets: Box<[StringSet]>,
     /// The distinct literals under which it is posted.
     keys: SmallVec<[u32; 2]>,
+    /// The generation in which they were chosen.
+    generation: u32,
     hash: u32,
     text: u32,
     /// The number of predicates that use it.
@@ -62,6 +64,7 @@ const PASSED: u8 = 2;
 
 impl TextScratch {
     pub(crate) fn clear(&mut self) {
+        self.passed.clear();
         if self.read.used.is_empty() {
             return;
         }
@@ -69,7 +72,6 @@ impl TextScratch {
         self.read.clear();
         self.found.clear();
         self.results.clear();
-        self.passed.clear();
     }
 
     #[inline]
@@ -105,7 +107,8 @@ impl Searches {
             self.searches[number].users += 1;
             return number;
         }
-        let stored = Stored { program, sets: search.sets.into(), keys: SmallVec::new(), hash, text, users: 1 };
+        let stored =
+            Stored { program, sets: search.sets.into(), keys: SmallVec::new(), generation: 0, hash, text, users: 1 };
         let number = self.searches.insert(stored);
         self.by_content.insert(hash, number);
         number
@@ -133,12 +136,17 @@ impl Searches {
         Rating { popularity: popularity as usize, sharers: *users as usize - 1, cost, nodes: program.len() }
     }
 
-    /// Posts each alternative of a search under its cheapest literals, unless the search is posted already.
-    pub(crate) fn post(&mut self, search: u32) {
-        let Stored { program, sets, keys: posted, text, .. } = &mut self.searches[search];
-        if !posted.is_empty() {
-            return;
+    /// Posts each alternative of a search under its cheapest literals. They are chosen once in each generation, because
+    /// the first searches cannot know which literals will become popular.
+    pub(crate) fn post(&mut self, search: u32, generation: u32) {
+        let previous = std::mem::replace(&mut self.searches[search].generation, generation);
+        if !self.searches[search].keys.is_empty() {
+            if previous == generation {
+                return;
+            }
+            self.unpost(search);
         }
+        let Stored { program, sets, keys: posted, text, .. } = &mut self.searches[search];
         let (mut postings, mut keys) = (Vec::new(), Vec::new());
         for start in program::alternatives(program) {
             program::choose_keys(program, start, &|literal| self.literals.cost_as_key(literal), &mut keys);
@@ -257,14 +265,14 @@ impl Stored {
 
 /// A small counter for each number. Resetting them takes time only for those in use.
 #[derive(Clone, Debug, Default)]
-struct Counters {
+pub(super) struct Counters {
     counts: Vec<u8>,
     /// The numbers that have been counted, in the order of their first occurrence.
-    used: Vec<u32>,
+    pub(super) used: Vec<u32>,
 }
 
 impl Counters {
-    fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         for number in self.used.drain(..) {
             self.counts[number as usize] = 0;
         }
@@ -272,7 +280,7 @@ impl Counters {
 
     /// Makes room for the numbers below `bound`.
     #[inline]
-    fn reserve(&mut self, bound: usize) {
+    pub(super) fn reserve(&mut self, bound: usize) {
         if self.counts.len() < bound {
             self.counts.resize(bound, 0);
         }
@@ -284,13 +292,13 @@ impl Counters {
     }
 
     #[inline]
-    fn has(&self, number: u32) -> bool {
+    pub(super) fn has(&self, number: u32) -> bool {
         self.get(number) > 0
     }
 
     /// Returns the new count, which stops at 255.
     #[inline]
-    fn add(&mut self, number: u32) -> u8 {
+    pub(super) fn add(&mut self, number: u32) -> u8 {
         let count = &mut self.counts[number as usize];
         if *count == 0 {
             self.used.push(number);
