@@ -185,9 +185,10 @@ impl Groups {
     /// For each group, the reachable brokers with members that want an event.
     fn candidates_by_group(&mut self, event: &Event, net: &Network) -> BTreeMap<Arc<str>, Candidates> {
         let mut candidates: BTreeMap<Arc<str>, Candidates> = BTreeMap::new();
-        for (group, consumer) in self.matching_members(event) {
-            let (members, ordering_key) = self.local.get(&group).map_or((0, None), |it| it.members_of(consumer));
-            candidates.entry(group).or_default().add(net.cx.identity.id, members, ordering_key);
+        for (name, target) in self.matching_members(event) {
+            let Some(group) = self.local.get(&name) else { continue };
+            let ordering_key = group.ordering_key_of(target).cloned();
+            candidates.entry(name).or_default().add(net.cx.identity.id, group.size_of(target), ordering_key);
         }
         for (GroupMarker { group, broker, members, ordering_key, confirms }, _) in
             self.remote_members.index.matches(event)
@@ -261,6 +262,10 @@ impl Groups {
             return members.keys().copied().min_by_key(|broker| full(broker));
         };
         if let Some(ordering_key) = ordering_key {
+            // A broker's score takes one hash for each of its members.
+            if let [(only, _)] = free[..] {
+                return Some(only);
+            }
             let key = hash_key(event, ordering_key);
             return free
                 .iter()

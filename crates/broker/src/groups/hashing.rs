@@ -28,12 +28,15 @@ pub(super) fn hash_group(group: &str) -> u64 {
 
 /// The highest score for a key among this many members at one location.
 pub(super) fn highest_score(key: u64, place: u64, members: u32) -> u64 {
-    let draw = |member: u32| {
-        let mut bytes = [0; 20];
-        bytes[..8].copy_from_slice(&key.to_le_bytes());
-        bytes[8..16].copy_from_slice(&place.to_le_bytes());
-        bytes[16..].copy_from_slice(&member.to_le_bytes());
-        xxh3_64(&bytes)
-    };
-    (0..members).map(draw).max().unwrap_or(0)
+    (0..members).map(|member| score(key, place, member)).max().unwrap_or(0)
+}
+
+/// The score for a key of one member at a location.
+#[inline]
+pub(super) fn score(key: u64, place: u64, member: u32) -> u64 {
+    let mut bytes = [0; 20];
+    bytes[..8].copy_from_slice(&key.to_le_bytes());
+    bytes[8..16].copy_from_slice(&place.to_le_bytes());
+    bytes[16..].copy_from_slice(&member.to_le_bytes());
+    xxh3_64(&bytes)
 }

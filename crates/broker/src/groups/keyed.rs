@@ -178,7 +178,8 @@ impl Groups {
     /// Gives out the waiting assignments of a key, as far as its member has room.
     pub(super) fn serve_key(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) {
         while let Some((place, head)) = self.keyed.inbound.head(key).cloned() {
-            let Some(&consumer) = self.eligible_members(&head, net).first() else {
+            let targets = self.connected_members(&head, net);
+            let Some(consumer) = self.local.get(&key.0).and_then(|group| group.owner(key.1, &targets)) else {
                 if self.reason_to_return(&head, net) != AssignmentKind::Unwanted {
                     return self.return_key(key, AssignmentKind::Gone, requests, net);
                 }

@@ -1,7 +1,8 @@
 //! The members' side: selects the member that gets an assignment, and queues assignments while all members are full.
 
-use super::hashing::{hash_group, hash_key, highest_score};
-use super::{Consumer, FilterKey, Groups};
+use super::group::Group;
+use super::hashing::hash_group;
+use super::{Consumer, Groups, Target};
 use crate::context::{Context, Timer};
 use crate::envelope::{
     Assignment, AssignmentKind, GroupMarker, GroupMessage, MAX_GROUP_NAME_BYTES, MAX_UNWANTED, uses_reserved_attribute,
@@ -9,14 +10,12 @@ use crate::envelope::{
 use crate::interest::{MemberFilter, Network, Requester};
 use crate::output::Output;
 use crate::requests::Requests;
-use crate::{
-    AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Position, Refusal, RequestId, Sharing, Time,
-};
-use enroute_filter::{Event, Filter};
+use crate::{AnnouncedFilter, BrokerId, ClientId, Delivery, LinkId, Position, Refusal, RequestId, Sharing};
+use enroute_filter::Filter;
 use enroute_matcher::SubscriptionId;
 use enroute_tables::Order;
 use smallvec::smallvec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,138 +39,6 @@ pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leaf broker that has returned an assignment gets no more for this long.
 const FULL_LEAF_BACKOFF: Duration = Duration::from_millis(250);
-
-/// The local part of a group.
-#[derive(Debug, Default)]
-pub(super) struct Group {
-    members: BTreeMap<Consumer, Member>,
-    /// Assignments that no member has room for, each with the end of its wait.
-    waiting: VecDeque<(Time, Assignment)>,
-    waiting_bytes: usize,
-    /// The number of events that local members have acknowledged.
-    done: u64,
-}
-
-/// A client, or a leaf broker that has members.
-#[derive(Debug, Default)]
-struct Member {
-    /// A client has one filter, and a leaf broker may have several.
-    filters: BTreeMap<u64, MemberFilter>,
-    ordering_key: Option<Arc<str>>,
-    /// The most events that it may leave unacknowledged.
-    max_in_flight: usize,
-    in_flight: VecDeque<(Position, Assignment)>,
-    /// Grows with each assignment. The member with the lowest value gets the next one.
-    served: u64,
-    /// The time until which a leaf broker counts as full.
-    full_until: Time,
-    /// The keys that wait only for room at this member, ordered by the sequence number of their oldest assignment.
-    blocked: BTreeSet<(u64, u64)>,
-}
-
-impl Member {
-    fn has_room(&self, now: Time) -> bool {
-        self.in_flight.len() < self.max_in_flight && self.full_until <= now
-    }
-}
-
-impl Group {
-    fn enqueue(&mut self, until: Time, assignment: Assignment) {
-        self.waiting_bytes += assignment.event.as_bytes().len();
-        self.waiting.push_back((until, assignment));
-    }
-
-    fn take(&mut self, place: usize) {
-        let taken = self.waiting.remove(place);
-        self.waiting_bytes -= taken.map_or(0, |(_, assignment)| assignment.event.as_bytes().len());
-    }
-
-    /// The least served of these consumers that has room.
-    fn least_served(&self, consumers: &[Consumer], now: Time) -> Option<Consumer> {
-        let members = consumers.iter().filter_map(|consumer| Some((*consumer, self.members.get(consumer)?)));
-        let ready = members.filter(|(_, member)| member.has_room(now));
-        ready.min_by_key(|(_, member)| member.served).map(|(consumer, _)| consumer)
-    }
-
-    fn take_waiting(&mut self) -> VecDeque<(Time, Assignment)> {
-        self.waiting_bytes = 0;
-        std::mem::take(&mut self.waiting)
-    }
-
-    /// The number of members that a consumer represents, and their ordering key.
-    pub(super) fn members_of(&self, consumer: Consumer) -> (u32, Option<Arc<str>>) {
-        let Some(member) = self.members.get(&consumer) else { return (0, None) };
-        let members = member.filters.values().map(|member_filter| member_filter.members as u32).max();
-        (members.unwrap_or(0), member.ordering_key.clone())
-    }
-
-    /// The hash of an event's ordering key, if one of these members names a key.
-    fn key_for(&self, event: &Event, consumers: &[Consumer]) -> Option<u64> {
-        let ordering_key =
-            consumers.iter().filter_map(|consumer| self.members.get(consumer)?.ordering_key.as_ref()).min();
-        ordering_key.map(|ordering_key| hash_key(event, ordering_key))
-    }
-
-    /// Returns the matching members that may receive an event: all of them, or the owner of its ordering key.
-    fn entitled(&self, assignment: &Assignment, mut consumers: Vec<Consumer>) -> Vec<Consumer> {
-        if let Some(key) = assignment.key.or_else(|| self.key_for(&assignment.event, &consumers)) {
-            let number = |consumer: &Consumer| match consumer {
-                Consumer::Client(client) => highest_score(key, client.0, 1),
-                Consumer::Leaf(link) => highest_score(key, !link.0, self.members_of(*consumer).0),
-            };
-            consumers = consumers.into_iter().max_by_key(number).into_iter().collect();
-        }
-        consumers
-    }
-
-    /// Whether a member has room for a keyed assignment. If not, the key is served when the member next acknowledges.
-    pub(super) fn reserve(&mut self, consumer: Consumer, sequence: u64, key: u64) -> bool {
-        let Some(member) = self.members.get_mut(&consumer) else { return false };
-        let has_room = member.in_flight.len() < member.max_in_flight;
-        if !has_room {
-            member.blocked.insert((sequence, key));
-        }
-        has_room
-    }
-
-    /// The key that has waited longest for a member, if that member has room.
-    fn next_blocked(&mut self, consumer: Consumer) -> Option<u64> {
-        let member = self.members.get_mut(&consumer).filter(|member| member.in_flight.len() < member.max_in_flight)?;
-        member.blocked.pop_first().map(|(_, key)| key)
-    }
-
-    pub(super) fn retain_blocked(&mut self, still_waits: impl Fn(u64, u64) -> bool) {
-        for member in self.members.values_mut() {
-            member.blocked.retain(|(sequence, key)| still_waits(*sequence, *key));
-        }
-    }
-
-    pub(super) fn confirms(&self, consumer: Consumer) -> bool {
-        self.members
-            .get(&consumer)
-            .is_some_and(|member| member.filters.values().any(|member_filter| member_filter.confirms))
-    }
-
-    pub(super) fn filters_of(&self, consumer: Consumer) -> BTreeMap<u64, MemberFilter> {
-        self.members.get(&consumer).map(|member| member.filters.clone()).unwrap_or_default()
-    }
-
-    pub(super) fn replace_filter(&mut self, consumer: Consumer, number: u64, member_filter: MemberFilter) {
-        if let Some(member) = self.members.get_mut(&consumer) {
-            member.filters.insert(number, member_filter);
-        }
-    }
-
-    pub(super) fn status(&self, name: &Arc<str>) -> GroupStatus {
-        GroupStatus {
-            name: name.to_string(),
-            members: self.members.keys().map(|consumer| u64::from(self.members_of(*consumer).0)).sum(),
-            in_hand: self.members.values().map(|member| member.in_flight.len() as u64).sum(),
-            waiting: self.waiting.len() as u64,
-            done: self.done,
-        }
-    }
-}
 
 impl Groups {
     /// The members that are clients of this broker, each with its group and its filter.
@@ -246,23 +113,37 @@ impl Groups {
         net: &mut Network,
     ) {
         let id: SubscriptionId = net.cx.new_subscription_id();
-        let key: FilterKey = (name.clone(), consumer, number);
         let filter = Arc::new(member_filter.filter.clone());
-        match consumer {
-            Consumer::Client(_) => self.index.insert(id, key, &filter),
-            Consumer::Leaf(_) => self.index.insert_for_peer(id, key, &filter),
-        };
+        self.leave_pool(name, consumer);
         let group = self.local.entry(name.clone()).or_default();
-        let served = group.members.values().map(|member| member.served).min().unwrap_or(0);
-        let member = group.members.entry(consumer).or_insert_with(|| Member { served, ..Member::default() });
-        (member.max_in_flight, member.ordering_key) = (max_in_flight, member_filter.ordering_key.clone());
-        member.filters.insert(number, member_filter.clone());
+        group.add_filter(consumer, number, member_filter.clone(), max_in_flight);
+        match consumer {
+            Consumer::Client(client) => {
+                if let Some(new) = group.join_pool(client, &member_filter) {
+                    self.index.insert(id, (name.clone(), Target::Pool(new), 0), &filter);
+                }
+            }
+            Consumer::Leaf(link) => {
+                _ = self.index.insert_for_peer(id, (name.clone(), Target::Leaf(link), number), &filter)
+            }
+        }
         net.interest.update_member_filter(name, &member_filter, true, &mut net.router, &mut net.cx);
+    }
+
+    /// Removes a client from its pool, and an empty pool from the index.
+    fn leave_pool(&mut self, name: &Arc<str>, consumer: Consumer) {
+        if let Consumer::Client(client) = consumer
+            && let Some(ended) = self.local.get_mut(name).and_then(|group| group.leave_pool(client))
+        {
+            self.index.remove(&(name.clone(), Target::Pool(ended), 0));
+        }
     }
 
     /// Removes one filter of a member.
     fn remove_filter(&mut self, name: &Arc<str>, consumer: Consumer, number: u64, net: &mut Network) {
-        self.index.remove(&(name.clone(), consumer, number));
+        if let Consumer::Leaf(link) = consumer {
+            self.index.remove(&(name.clone(), Target::Leaf(link), number));
+        }
         let member = self.local.get_mut(name).and_then(|group| group.members.get_mut(&consumer));
         if let Some(member_filter) = member.and_then(|member| member.filters.remove(&number)) {
             net.interest.update_member_filter(name, &member_filter, false, &mut net.router, &mut net.cx);
@@ -279,8 +160,8 @@ impl Groups {
         for number in self.filter_ids_of(name, consumer) {
             self.remove_filter(name, consumer, number, net);
         }
-        let member = self.local.get_mut(name).and_then(|group| group.members.remove(&consumer));
-        member.map(|member| member.in_flight).unwrap_or_default()
+        self.leave_pool(name, consumer);
+        self.local.get_mut(name).map(|group| group.remove_member(consumer)).unwrap_or_default()
     }
 
     /// Removes a client from a group, and reassigns its unacknowledged events. Returns whether it was a member.
@@ -342,14 +223,14 @@ impl Groups {
         if let Some(key) = assignment.key {
             return self.offer_keyed(key, assignment, requests, net);
         }
-        let consumers = self.connected_members(&assignment, net);
-        let Some(group) = self.local.get_mut(&assignment.group).filter(|_| !consumers.is_empty()) else {
+        let targets = self.connected_members(&assignment, net);
+        let Some(group) = self.local.get_mut(&assignment.group).filter(|_| !targets.is_empty()) else {
             let kind = self.reason_to_return(&assignment, net);
             return self.return_assignment(assignment, kind, requests, net);
         };
-        if let Some(key) = group.key_for(&assignment.event, &consumers) {
+        if let Some(key) = group.key_for(&assignment.event, &targets) {
             self.offer_keyed(key, Assignment { key: Some(key), ..assignment }, requests, net);
-        } else if let Some(consumer) = group.least_served(&consumers, net.cx.now) {
+        } else if let Some(consumer) = group.least_served(&targets, net.cx.now) {
             self.deliver(consumer, assignment, requests, net);
         } else if group.waiting_bytes + assignment.event.as_bytes().len() > net.cx.config.waiting_bytes / 4 {
             self.return_assignment(assignment, AssignmentKind::Full, requests, net);
@@ -394,10 +275,10 @@ impl Groups {
     }
 
     /// The members that want an assignment and may read it, except for leaf brokers that have returned it as unwanted.
-    fn interested_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
-        let has_declined = |consumer: &Consumer| match consumer {
-            Consumer::Client(_) => false,
-            Consumer::Leaf(link) => net
+    fn interested_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Target> {
+        let has_declined = |target: &Target| match target {
+            Target::Pool(_) => false,
+            Target::Leaf(link) => net
                 .interest
                 .leaves
                 .control_capable_leaf(*link)
@@ -405,26 +286,20 @@ impl Groups {
         };
         let wanting =
             self.matching_members(&assignment.event).into_iter().filter(|(name, _)| *name == assignment.group);
-        wanting.map(|(_, consumer)| consumer).filter(|consumer| !has_declined(consumer)).collect()
+        wanting.map(|(_, target)| target).filter(|target| !has_declined(target)).collect()
     }
 
     /// The members here that could take an assignment, each once.
-    fn connected_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
-        let mut consumers = self.interested_members(assignment, net);
+    pub(super) fn connected_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Target> {
+        let mut targets = self.interested_members(assignment, net);
         // The filters of a disconnected leaf broker may still be registered.
-        consumers.retain(|consumer| match consumer {
-            Consumer::Client(_) => true,
-            Consumer::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
+        targets.retain(|target| match target {
+            Target::Pool(_) => true,
+            Target::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
         });
-        consumers.order();
-        consumers.dedup();
-        consumers
-    }
-
-    /// The members here that may get an event, each once.
-    pub(super) fn eligible_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
-        let consumers = self.connected_members(assignment, net);
-        self.local.get(&assignment.group).map_or_else(Vec::new, |group| group.entitled(assignment, consumers))
+        targets.order();
+        targets.dedup();
+        targets
     }
 
     pub(super) fn deliver(
@@ -435,30 +310,28 @@ impl Groups {
         net: &mut Network,
     ) {
         let Some(group) = self.local.get_mut(&assignment.group) else { return };
-        let members = group.members_of(consumer).0.max(1);
-        let Some(member) = group.members.get_mut(&consumer) else { return };
-        // A leaf broker gets as many events for each of its members as a client does.
-        member.served += 1_000_000 / u64::from(members);
         match consumer {
             Consumer::Leaf(link) => {
+                group.note_delivery(consumer, None);
                 let id = net.cx.next_control_id();
                 net.interest.leaves.send_to_child(link, id, assignment.to_bytes(AssignmentKind::Deliver), &mut net.cx);
             }
             Consumer::Client(client) => {
                 self.deliveries += 1;
                 let at = net.cx.own_position(self.deliveries);
-                let (id, group, event) =
-                    (assignment.id, hash_group(&assignment.group), assignment.event.as_bytes().clone());
+                let id = assignment.id;
+                let group_hash = hash_group(&assignment.group);
+                let event = assignment.event.as_bytes().clone();
                 let delivery = Delivery { id, event, subscriptions: [assignment.group.clone()].into() };
                 // Zero stands for an unknown age.
                 let age = assignment.age.map_or(Duration::ZERO, |(age, then)| {
                     age.saturating_add(net.cx.now.since(then)).max(Duration::from_micros(1))
                 });
-                member.in_flight.push_back((at, assignment));
+                group.note_delivery(consumer, Some((at, assignment)));
                 net.cx.counters.delivered += 1;
                 net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: false, age, tries: 0 });
                 if id.is_request() {
-                    requests.report_group_responders(id, group, 1, net);
+                    requests.report_group_responders(id, group_hash, 1, net);
                 }
             }
         }
@@ -473,13 +346,11 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) -> bool {
-        let group = self.local.get_mut(name);
-        let Some(Group { members, done: count, .. }) = group else { return false };
-        let Some(member) = members.get_mut(&Consumer::Client(client)) else { return false };
-        let index = member.in_flight.iter().position(|(at, _)| *at == done);
-        let assignment = index.and_then(|index| member.in_flight.remove(index)).map(|(_, assignment)| assignment);
-        *count += u64::from(assignment.is_some());
         let consumer = Consumer::Client(client);
+        let Some(group) = self.local.get_mut(name).filter(|it| it.members.contains_key(&consumer)) else {
+            return false;
+        };
+        let assignment = group.acknowledge(consumer, done);
         // The keys that have waited longest come first, so that a busy key cannot starve them.
         while let Some(key) = self.local.get_mut(name).and_then(|group| group.next_blocked(consumer)) {
             self.serve_key(&(name.clone(), key), requests, net);
@@ -499,12 +370,12 @@ impl Groups {
         let (now, mut place) = (net.cx.now, 0);
         while place < MAX_SKIPPED
             && let Some(group) = self.local.get(name)
-            && group.members.values().any(|member| member.has_room(now))
+            && group.has_room(now)
             && let Some(assignment) = group.waiting.get(place).map(|(_, assignment)| assignment.clone())
         {
-            let consumers = self.eligible_members(&assignment, net);
+            let targets = self.connected_members(&assignment, net);
             let Some(group) = self.local.get_mut(name) else { break };
-            match group.least_served(&consumers, now) {
+            match group.next_member(&assignment, &targets, now) {
                 Some(consumer) => {
                     group.take(place);
                     self.deliver(consumer, assignment, requests, net);

@@ -9,13 +9,16 @@
 //! - The [envelope](crate::envelope) defines how brokers announce their members and how assignments travel.
 //! - [`hashing`] maps the values of an ordering key to members, and [`keyed`] keeps their order when members change.
 //! - [`chooser`] is the chooser's side, and [`members`] is the side of the members' broker.
+//! - [`group`] chooses among the members at one broker, where the clients with equal filters form [`pools`].
 //! - To its parent, a leaf broker counts as the members at and below it. Events that are published at or below a leaf
 //!   go upstream, and the core assigns them.
 
 mod chooser;
+mod group;
 mod hashing;
 mod keyed;
 mod members;
+mod pools;
 mod queues;
 mod rights;
 
@@ -25,8 +28,9 @@ use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use chooser::RemoteMembers;
 use enroute_filter::{Event, Filter};
+use group::Group;
 use keyed::Keyed;
-use members::Group;
+use pools::PoolId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -38,8 +42,15 @@ enum Consumer {
     Leaf(LinkId),
 }
 
-/// Identifies a member's filter by its group, its consumer and its id.
-type FilterKey = (Arc<str>, Consumer, u64);
+/// The members that a filter in the index stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    Pool(PoolId),
+    Leaf(LinkId),
+}
+
+/// Identifies a filter by its group, its target and its id. The only filter of a pool has the id 0.
+type FilterKey = (Arc<str>, Target, u64);
 
 /// The state of all groups.
 #[derive(Debug, Default)]
@@ -138,6 +149,76 @@ mod tests {
             _ => None,
         };
         net.cx.out.iter().filter_map(delivery).collect()
+    }
+
+    #[test]
+    fn clients_with_equal_filters_share_an_entry_and_are_chosen_as_if_each_had_its_own() {
+        struct Model {
+            least: i64,
+            room: usize,
+            served: u64,
+            held: Vec<u64>,
+        }
+        let (mut groups, mut requests) = (Groups::default(), Requests::default());
+        let mut net = Network::for_test("here", Config::default());
+        let random = &mut enroute_testkit::Random(enroute_testkit::seed(1));
+        let name: Arc<str> = "jobs".into();
+        let mut models: BTreeMap<u64, Model> = BTreeMap::new();
+        for _ in 0..5_000 {
+            let client = ClientId(random.below(20));
+            let n = random.below(3) as i64;
+            match random.below(16) {
+                0 => {
+                    groups.leave_groups(client, &mut requests, &mut net);
+                    models.remove(&client.0);
+                }
+                1..3 => {
+                    let room = 1 + random.below(3) as usize;
+                    let filter = Filter::parse(&format!("n >= {n}")).expect("a filter");
+                    let sharing = Sharing { at_once: room as _, by: None };
+                    groups.on_join((client, RequestId(1)), &name, filter, sharing, &mut requests, &mut net);
+                    let lowest = models.values().map(|it| it.served).min().unwrap_or(0);
+                    let (served, held) =
+                        models.remove(&client.0).map_or((lowest, Vec::new()), |it| (it.served, it.held));
+                    models.insert(client.0, Model { least: n, room, served, held });
+                }
+                3..10 => {
+                    let Some(done) = models.get_mut(&client.0).and_then(|it| it.held.pop()) else { continue };
+                    groups.acknowledge_assignment(client, &name, net.cx.own_position(done), &mut requests, &mut net);
+                }
+                _ => {
+                    let event = Event::builder().attribute("n", n).build().expect("an event");
+                    assert!(groups.index.matches(&event).len() <= 3);
+                    let ready = models.iter_mut().filter(|(_, it)| it.least <= n && it.held.len() < it.room);
+                    let Some((expected, model)) = ready.min_by_key(|(_, it)| it.served) else { continue };
+                    let id = net.cx.next_event_id();
+                    net.cx.out.clear();
+                    groups.assign(id, &event, &mut requests, &mut net);
+                    assert_eq!(deliveries(&net), [(*expected, id.sequence)]);
+                    model.served += 1;
+                    model.held.push(groups.deliveries);
+                }
+            }
+        }
+        (0..20).for_each(|client| groups.leave_groups(ClientId(client), &mut requests, &mut net));
+        assert!(groups.deliveries > 1_000 && groups.index.is_empty() && groups.local.is_empty());
+    }
+
+    #[test]
+    fn a_key_belongs_to_the_client_with_the_highest_score_in_any_pool() {
+        let (mut groups, mut requests) = (Groups::default(), Requests::default());
+        let mut net = Network::for_test("here", Config::default());
+        for client in 0..30 {
+            let filter = Filter::parse(&format!("n >= -{}", client % 3)).expect("a filter");
+            let sharing = Sharing { at_once: 100, by: Some("n".into()) };
+            groups.on_join((ClientId(client), RequestId(1)), &"jobs".into(), filter, sharing, &mut requests, &mut net);
+        }
+        for n in 0..100 {
+            let event = Event::builder().attribute("n", n).build().expect("an event");
+            groups.assign(net.cx.next_event_id(), &event, &mut requests, &mut net);
+            let owner = (0..30).max_by_key(|client| hashing::highest_score(hashing::hash_key(&event, "n"), *client, 1));
+            assert_eq!(deliveries(&net).pop().map(|(client, _)| client), owner);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Members at restricted leaf brokers. Such a member is chosen only for events that its leaf may read, so that it
 //! takes nothing away from the other members.
 
-use super::{Consumer, Groups};
+use super::{Consumer, Groups, Target};
 use crate::LinkId;
 use crate::interest::Network;
 use crate::requests::Requests;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 impl Groups {
     /// The members here that want an event and may read it, with their groups.
-    pub(super) fn matching_members(&mut self, event: &Event) -> Vec<(Arc<str>, Consumer)> {
-        let wanting = self.index.matches(event).into_iter().map(|(group, consumer, _)| (group, consumer));
-        let readers = wanting.filter(|(_, consumer)| match consumer {
-            Consumer::Client(_) => true,
-            Consumer::Leaf(link) => self.readable.get(link).into_iter().flatten().all(|filter| filter.matches(event)),
+    pub(super) fn matching_members(&mut self, event: &Event) -> Vec<(Arc<str>, Target)> {
+        let wanting = self.index.matches(event).into_iter().map(|(group, target, _)| (group, target));
+        let readers = wanting.filter(|(_, target)| match target {
+            Target::Pool(_) => true,
+            Target::Leaf(link) => self.readable.get(link).into_iter().flatten().all(|filter| filter.matches(event)),
         });
         readers.collect()
     }
@@ -55,7 +55,8 @@ impl Groups {
             // The new filter is announced first, so that the part that both have is never withdrawn.
             net.interest.update_member_filter(name, &new, true, &mut net.router, &mut net.cx);
             net.interest.update_member_filter(name, &old, false, &mut net.router, &mut net.cx);
-            let (id, key) = (net.cx.new_subscription_id(), (name.clone(), consumer, number));
+            let id = net.cx.new_subscription_id();
+            let key = (name.clone(), Target::Leaf(link), number);
             self.index.remove(&key);
             self.index.insert_for_peer(id, key, &Arc::new(new.filter.clone()));
             if let Some(group) = self.local.get_mut(name) {
