@@ -376,6 +376,12 @@ impl Broker {
         [self.net.interest.remote().total(), self.net.interest.announcements().total_announced()]
     }
 
+    /// Whether a wide filter may still have to replace those that it covers. This method is internal to Enroute.
+    #[doc(hidden)]
+    pub fn postpones_withdrawals(&self) -> bool {
+        self.net.interest.local().postpones_withdrawals()
+    }
+
     /// The number of local and remote filters that an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();

@@ -160,6 +160,7 @@ impl Broker {
             Timer::LeafLeaseEnd(link) => net.interest.on_lease_over(link, &mut net.router, &mut net.cx),
             Timer::CheckStalledLeaves => net.interest.cancel_stalled_leases(&mut net.router, &mut net.cx),
             Timer::Cleanup => self.collect_garbage(),
+            Timer::WithdrawCovered => net.interest.tick_withdrawals(&mut net.router, &mut net.cx),
             Timer::RenewLease => net.interest.request_lease(&mut net.cx),
             Timer::LeaseEnd => net.interest.end_lease(&mut net.cx),
             Timer::AnnounceUp => net.interest.announce_up(&mut net.cx),

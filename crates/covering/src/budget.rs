@@ -94,6 +94,11 @@ impl WorkBudget {
         spend(&self.moves, 1);
     }
 
+    /// Charges for finding covered roots that then stay in place.
+    pub(crate) fn charge_comparisons(&self, roots: usize) {
+        spend(&self.moves, roots * CONSTRAINT_COST / 4);
+    }
+
     /// Charges for reading two tests. Returns `false` if the budget is exhausted, or if a spot check shows that `f`
     /// cannot cover `g`.
     pub(crate) fn charge_values(&self, f: &Test, g: &Test) -> bool {

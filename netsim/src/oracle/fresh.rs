@@ -24,6 +24,9 @@ impl World {
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
             return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
+        if let Err(unsettled) = self.finish_withdrawals().and(fresh.finish_withdrawals()) {
+            return self.complain(format!("covered filters are not withdrawn: {unsettled}"));
+        }
         let waiting_leaves = self.oracle.durable.homes_awaiting_sources().filter(|&home| self.net.is_leaf(home));
         let relays: BTreeSet<usize> = waiting_leaves.filter_map(|leaf| self.net.chain(leaf).last().copied()).collect();
         for host in 0..self.hosts.len() {

@@ -145,6 +145,18 @@ impl World {
         Ok(took)
     }
 
+    /// Lets a converged network run until its wide filters have replaced those that they cover.
+    pub(crate) fn finish_withdrawals(&mut self) -> Result<(), Unsettled> {
+        let deadline = self.now + DEFAULT_SETTLE_TIMEOUT;
+        while self.hosts.iter().filter_map(|host| host.core.as_ref()).any(|core| core.postpones_withdrawals()) {
+            if self.now > deadline {
+                return Err(self.busy(DEFAULT_SETTLE_TIMEOUT));
+            }
+            self.converge(QUIET_PERIOD, None)?;
+        }
+        Ok(())
+    }
+
     fn has_limited_rates(&self) -> bool {
         self.settings.capacity.is_some()
             || self.net.edges.iter().any(|edge| edge.impairments.bandwidth.or(edge.bandwidth).is_some())

@@ -36,6 +36,7 @@ mod seek;
 mod shared_filters;
 mod spoofing;
 mod warm_start;
+mod wide_filters;
 
 use enroute_broker::Config;
 use enroute_filter::{Event, Filter};

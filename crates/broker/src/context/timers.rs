@@ -47,6 +47,8 @@ pub(crate) enum Timer {
     CheckStalledLeaves,
     /// The next step of removing departed filters, or of a long change of the forests, is due.
     Cleanup,
+    /// A wide filter may have lasted long enough to replace those that it covers.
+    WithdrawCovered,
     /// This leaf requests its next lease.
     RenewLease,
     /// This leaf's lease expires.

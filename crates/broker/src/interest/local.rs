@@ -2,7 +2,7 @@
 
 use super::marking::MarkedSubscriptions;
 use super::{Interests, Subscribed};
-use crate::context::Context;
+use crate::context::{Context, Timer};
 use crate::envelope::{is_mark, without_marker};
 use crate::routing::Router;
 use crate::{AnnouncedFilter, Changes, LinkId};
@@ -12,6 +12,10 @@ use enroute_filter::{Conjunction, Event};
 use enroute_matcher::SubscriptionId;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A filter that covers very many others replaces them at its fourth tick, when it has lasted for 45 to 60 s.
+const WITHDRAWAL_TICK: Duration = Duration::from_secs(15);
 
 /// The origin of a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +45,11 @@ const LEAVES: Part = Part::Second;
 
 impl LocalInterest {
     pub(super) fn new(config: MergingConfig) -> LocalInterest {
-        let merging = (config != MergingConfig::default()).then(|| Merging::new(config));
-        LocalInterest { forests: Joined::default(), merging, marked: MarkedSubscriptions::default(), scanned: 0 }
+        let mut merging = (config != MergingConfig::default()).then(|| Merging::new(config));
+        merging.iter_mut().for_each(Merging::postpone_withdrawals);
+        let mut forests = Joined::default();
+        forests.postpone_withdrawals();
+        LocalInterest { forests, merging, marked: MarkedSubscriptions::default(), scanned: 0 }
     }
 
     /// The forest over the clients' subscriptions.
@@ -117,6 +124,11 @@ impl LocalInterest {
         self.forests.is_settled()
     }
 
+    /// Whether a wide filter waits before it replaces those that it covers.
+    pub(crate) fn postpones_withdrawals(&self) -> bool {
+        self.forests.needs_ticks() || self.merging.as_ref().is_some_and(Merging::needs_ticks)
+    }
+
     /// Adds and removes filters of a leaf. Returns the change of the joint roots.
     pub(super) fn change_leaf_filters(
         &mut self,
@@ -142,6 +154,15 @@ impl Interests {
                 self.propagate_change(Source::Clients, &RootChange::default(), &roots, router, cx);
             }
         }
+        self.schedule_settling(cx);
+    }
+
+    /// Starts to withdraw the filters that a wide one has covered for long enough.
+    pub(crate) fn tick_withdrawals(&mut self, router: &mut Router, cx: &mut Context) {
+        self.local.forests.tick();
+        self.local.merging.iter_mut().for_each(Merging::tick);
+        self.announce_remerged(router, cx);
+        self.schedule_settling(cx);
     }
 
     /// Propagates a change of the roots of the clients' forest.
@@ -153,10 +174,13 @@ impl Interests {
         self.schedule_settling(cx);
     }
 
-    /// Schedules a cleanup step if the forests have unfinished changes.
+    /// Schedules a cleanup step if the forests have unfinished changes, and a tick if they have postponed some.
     pub(crate) fn schedule_settling(&self, cx: &mut Context) {
         if !self.local.is_settled() {
             cx.schedule_cleanup();
+        }
+        if self.local.postpones_withdrawals() {
+            cx.timers.start(Timer::WithdrawCovered, cx.now + WITHDRAWAL_TICK);
         }
     }
 
@@ -208,7 +232,7 @@ impl Interests {
         self.changes.remote.push(changes);
     }
 
-    /// Announces the changes that merging has derived from sampled events.
+    /// Announces the changes that merging has derived from sampled events, or had postponed.
     pub(super) fn announce_remerged(&mut self, router: &mut Router, cx: &mut Context) {
         let Some(merging) = &mut self.local.merging else { return };
         let change = merging.apply(&RootChange::default());

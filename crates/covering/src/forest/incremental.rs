@@ -4,10 +4,12 @@
 //! blocking the broker, a change moves nodes for a few milliseconds only, and [`Forest::settle`] continues. Meanwhile
 //! the forest announces more than the true roots, never less:
 //!
-//! - A new root coexists with the roots that it covers but that have not moved yet.
+//! - A new root coexists with the roots that it covers but that have not moved yet, or whose move is
+//!   [postponed](super::postponed).
 //! - A node without owners remains until it has no children, and receives no new ones from elsewhere.
 //! - TRUE remains as long as any root is unannounced.
 
+use super::postponed::Postponed;
 use super::{Everything, Forest, Moves, RootChange, RootDifference, is_above, sorted};
 use crate::budget::WorkBudget;
 use crate::forest::nodes::NodeId;
@@ -16,11 +18,15 @@ use enroute_filter::Conjunction;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Stands for TRUE among the postponed roots. No node has this id.
+const EVERYTHING: NodeId = NodeId(u32::MAX);
+
 /// Work that remains to be done.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deferred {
     /// Roots that may cover other roots.
     pub(super) covering: BTreeSet<NodeId>,
+    pub(super) postponed: Postponed<NodeId>,
     /// Nodes that have lost their last owner.
     pub(super) unowned: BTreeSet<NodeId>,
     /// Roots with lower ids are not announced, because TRUE covers them.
@@ -42,11 +48,25 @@ impl Forest {
     }
 
     fn everything_is_settled(&self) -> bool {
-        self.everything.as_ref().is_none_or(|it| !it.owners.is_empty() && self.hides_all())
+        let is_idle = || self.hides_all() || self.deferred.postponed.is_waiting(&EVERYTHING);
+        self.everything.as_ref().is_none_or(|it| !it.owners.is_empty() && is_idle())
+    }
+
+    /// See [`Joined::postpone_withdrawals`](crate::Joined::postpone_withdrawals).
+    pub(crate) fn postpone_withdrawals(&mut self) {
+        self.deferred.postponed.is_enabled = true;
+    }
+
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.deferred.postponed.needs_ticks()
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.deferred.covering.extend(self.deferred.postponed.tick().into_iter().filter(|id| *id != EVERYTHING));
     }
 
     /// Finishes all deferred work, and returns the sorted net change, including `change`.
-    pub(super) fn settled_after(&mut self, change: RootChange) -> RootChange {
+    pub(crate) fn settled_after(&mut self, change: RootChange) -> RootChange {
         if self.is_settled() {
             return sorted(change);
         }
@@ -90,7 +110,9 @@ impl Forest {
         let nodes = &self.nodes;
         let is_covered = |root| root != id && is_above(nodes, id, root, budget);
         let mut covered = Vec::new();
-        for root in self.index.find_covered(query, narrowest, budget, is_covered) {
+        let found = self.index.find_covered(query, narrowest, budget, is_covered);
+        let Some(found) = self.deferred.postponed.admit(&id, found, budget) else { return covered };
+        for root in found {
             if !budget.may_move(nodes.conjunction(root)) {
                 self.deferred.covering.insert(id);
                 break;
@@ -121,7 +143,8 @@ impl Forest {
         let is_last = self.nodes.children(id).next().is_none();
         // If all children move in one step, none of them covers a root that existed beside this node.
         let is_first = !self.deferred.unowned.remove(&id);
-        let may_cover_roots = !(is_first && is_last) || self.deferred.covering.contains(&id);
+        let may_cover_roots =
+            !(is_first && is_last) || self.deferred.covering.contains(&id) || self.deferred.postponed.is_waiting(&id);
         let mut moves = Moves::with(budget);
         if !is_last {
             self.deferred.unowned.insert(id);
@@ -140,6 +163,7 @@ impl Forest {
                 if is_last {
                     self.index.remove(id, &self.nodes);
                     self.deferred.covering.remove(&id);
+                    self.deferred.postponed.remove(&id);
                 }
                 self.place_orphans(children, may_cover_roots, &mut moves);
                 is_last.then_some(id)
@@ -167,6 +191,7 @@ impl Forest {
             return RootChange::default();
         }
         self.everything = Some(Everything { conjunction: conjunction.clone(), owners: BTreeSet::from([owner]) });
+        self.deferred.postponed.admit(&EVERYTHING, 0..self.root_count, &WorkBudget::default());
         self.root_count += 1;
         RootChange { added: vec![Arc::new(conjunction.clone())], removed: Vec::new() }
     }
@@ -198,6 +223,7 @@ impl Forest {
             RootChange { added: Vec::new(), removed: roots }
         } else {
             self.deferred.hidden = hidden;
+            self.deferred.postponed.remove(&EVERYTHING);
             let everything = self.everything.take_if(|_| hidden == 0).map(|it| Arc::new(it.conjunction));
             RootChange { added: roots, removed: everything.into_iter().collect() }
         };

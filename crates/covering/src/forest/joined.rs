@@ -4,6 +4,7 @@
 //! module only records which root hides which root of the other forest.
 
 use crate::budget::WorkBudget;
+use crate::forest::postponed::Postponed;
 use crate::forest::summary::PredicateSummary;
 use crate::forest::{Forest, RootChange, RootDifference};
 use crate::index::predicates;
@@ -43,6 +44,8 @@ pub struct Joined {
     leaving: VecDeque<(Part, Arc<Conjunction>)>,
     /// Roots that may cover more roots of the other forest.
     pending: VecDeque<(Part, Arc<Conjunction>)>,
+    /// For each forest, the roots that cover very many of the other.
+    postponed: [Postponed<Arc<Conjunction>>; 2],
 }
 
 /// One forest, and the relations between its roots and those of the other.
@@ -90,8 +93,14 @@ impl Side {
         self.forest.find_root_above(conjunction, budget, is_shown).map(|root| Arc::new(root.clone()))
     }
 
-    fn find_covered(&self, conjunction: &Conjunction, budget: &WorkBudget) -> Vec<Arc<Conjunction>> {
-        let covered = self.forest.find_roots_below(conjunction, |root| !self.hidden.contains_key(root), budget);
+    fn find_covered(
+        &self,
+        conjunction: &Arc<Conjunction>,
+        postponed: &mut Postponed<Arc<Conjunction>>,
+        budget: &WorkBudget,
+    ) -> Vec<Arc<Conjunction>> {
+        let covered =
+            self.forest.find_roots_below(conjunction, postponed, |root| !self.hidden.contains_key(root), budget);
         covered.into_iter().map(|root| Arc::new(root.clone())).collect()
     }
 }
@@ -170,6 +179,31 @@ impl Joined {
         self.leaving.is_empty() && self.pending.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
     }
 
+    /// From now on, a new root that covers more than 1,000 others replaces them only at its fourth [`Joined::tick`].
+    /// Until then, the forests count as settled. This method and the next two are internal to Enroute.
+    #[doc(hidden)]
+    pub fn postpone_withdrawals(&mut self) {
+        for (side, postponed) in self.sides.iter_mut().zip(&mut self.postponed) {
+            side.forest.postpone_withdrawals();
+            postponed.is_enabled = true;
+        }
+    }
+
+    /// Returns whether any withdrawal is postponed.
+    #[doc(hidden)]
+    pub fn needs_ticks(&self) -> bool {
+        self.postponed.iter().any(Postponed::needs_ticks) || self.sides.iter().any(|side| side.forest.needs_ticks())
+    }
+
+    /// Turns the withdrawals that have waited long enough into deferred work.
+    #[doc(hidden)]
+    pub fn tick(&mut self) {
+        for part in [Part::First, Part::Second] {
+            self.sides[part as usize].forest.tick();
+            self.pending.extend(self.postponed[part as usize].tick().into_iter().map(|root| (part, root)));
+        }
+    }
+
     /// Announces a new root, or hides it if the other forest covers it.
     fn add(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
@@ -186,8 +220,9 @@ impl Joined {
     /// Hides the roots of the other forest that `root` covers, as far as the budget allows.
     fn hide_covered(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
-        let (covered, is_searchable) =
-            (other.find_covered(root, budget), other.forest.root_count() <= MAX_SEARCHED_ROOTS);
+        let postponed = &mut self.postponed[part as usize];
+        let covered = other.find_covered(root, postponed, budget);
+        let is_searchable = other.forest.root_count() <= MAX_SEARCHED_ROOTS && !postponed.is_waiting(root);
         for covered in covered {
             roots.remove(covered.clone());
             self.hide(part.other(), covered, root.clone());
@@ -234,6 +269,7 @@ impl Joined {
             self.add(part.other(), &covered, budget, roots);
         }
         self.sides[this].retired.remove(root);
+        self.postponed[this].remove(root);
         match self.sides[this].hidden.remove(root) {
             Some((coverer, number)) => self.sides[other].show(&coverer, number),
             None => roots.remove(root.clone()),
@@ -276,7 +312,8 @@ mod tests {
         }
 
         fn settle(&mut self) {
-            while !self.joined.is_settled() {
+            while !self.joined.is_settled() || self.joined.needs_ticks() {
+                self.joined.tick();
                 for part in [Part::First, Part::Second] {
                     let change = self.joined.forest_mut(part).settle();
                     let change = self.joined.apply(part, &change);
@@ -290,7 +327,20 @@ mod tests {
 
     /// Runs the steps. At intervals, `check` compares the result with the reference forest.
     fn run(pool: &[Conjunction], steps: &[Step], check: impl Fn(&Joined, &Forest)) {
-        let mut it = Harness::default();
+        run_with(Joined::default(), 3, pool, steps, &check);
+        let mut postponing = Joined::default();
+        postponing.postpone_withdrawals();
+        run_with(postponing, 11, pool, steps, &check);
+    }
+
+    fn run_with(
+        joined: Joined,
+        interval: usize,
+        pool: &[Conjunction],
+        steps: &[Step],
+        check: impl Fn(&Joined, &Forest),
+    ) {
+        let mut it = Harness { joined, ..Harness::default() };
         for (number, &(owner, index, is_insert)) in steps.iter().enumerate() {
             let part = [Part::First, Part::Second][owner as usize];
             let one = [(part as u64, &pool[index])];
@@ -302,7 +352,8 @@ mod tests {
                 false => it.all.remove(part as u64, &pool[index]),
             };
             it.announce(&change);
-            if number % 3 == 0 {
+            it.joined.tick();
+            if number % interval == 0 {
                 it.settle();
                 check(&it.joined, &it.all);
             }

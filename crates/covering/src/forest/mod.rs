@@ -34,6 +34,7 @@
 mod incremental;
 pub(crate) mod joined;
 pub(crate) mod nodes;
+mod postponed;
 pub(crate) mod summary;
 
 use crate::budget::WorkBudget;
@@ -44,6 +45,7 @@ use crate::relation::covers_with;
 use enroute_filter::Conjunction;
 use enroute_tables::Order;
 use incremental::Deferred;
+use postponed::Postponed;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -285,10 +287,11 @@ impl Forest {
     }
 
     /// Finds the roots that `conjunction` covers or equals and that satisfy `is_wanted`, as many as the budget allows
-    /// to move. TRUE is never among them.
-    pub(crate) fn find_roots_below(
+    /// to move. TRUE is never among them. There are none if their move is postponed.
+    fn find_roots_below(
         &self,
-        conjunction: &Conjunction,
+        conjunction: &Arc<Conjunction>,
+        postponed: &mut Postponed<Arc<Conjunction>>,
         is_wanted: impl Fn(&Conjunction) -> bool,
         budget: &WorkBudget,
     ) -> Vec<&Conjunction> {
@@ -298,7 +301,7 @@ impl Forest {
         let may_move = |root: &&Conjunction| budget.may_move(root);
         if is_everything(conjunction) {
             let wanted = self.unsorted_roots().filter(|root| !is_everything(root) && is_wanted(root));
-            return wanted.take_while(may_move).collect();
+            return postponed.admit(conjunction, wanted, budget).into_iter().flatten().take_while(may_move).collect();
         }
         let query = self.index.analyze(conjunction);
         let narrowest = self.index.narrowest(&query);
@@ -308,6 +311,7 @@ impl Forest {
             self.is_announced(id) && is_wanted(root) && (equal == Some(id) || dominates(conjunction, root, budget))
         };
         let found = self.index.find_covered(&query, narrowest.as_ref(), budget, is_below);
+        let found = postponed.admit(conjunction, found, budget).into_iter().flatten();
         found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
     }
 
@@ -374,6 +378,7 @@ impl Forest {
             self.nodes.attach(root, parent);
             // The parent covers everything that this root covers.
             self.deferred.covering.remove(&root);
+            self.deferred.postponed.remove(&root);
             moves.demoted.push(root);
         }
     }

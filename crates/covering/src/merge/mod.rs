@@ -124,10 +124,30 @@ impl Merging {
         self.hulls.as_ref()?.false_interest()
     }
 
+    /// See [`Joined::postpone_withdrawals`](crate::Joined::postpone_withdrawals). This method and the next two are
+    /// internal to Enroute.
+    #[doc(hidden)]
+    pub fn postpone_withdrawals(&mut self) {
+        self.merged.postpone_withdrawals();
+    }
+
+    /// Returns whether any withdrawal is postponed.
+    #[doc(hidden)]
+    pub fn needs_ticks(&self) -> bool {
+        self.merged.needs_ticks()
+    }
+
+    /// Lets the next [`Merging::apply`] make the withdrawals that have waited long enough.
+    #[doc(hidden)]
+    pub fn tick(&mut self) {
+        self.merged.tick();
+    }
+
     /// Updates the forest. Insertions come first, so that the children of a removed root can move below its
     /// replacement.
     fn count(&mut self, changes: Changes) -> RootChange {
         let mut difference = RootDifference::default();
+        difference.apply(self.merged.settled_after(RootChange::default()));
         let mut gone = Vec::new();
         for (conjunction, change) in changes {
             let count = self.counts.entry(conjunction.clone()).or_default();

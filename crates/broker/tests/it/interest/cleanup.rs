@@ -106,6 +106,40 @@ fn a_filter_that_covers_many_is_added_and_removed_incrementally() {
     }
 }
 
+#[test]
+fn a_filter_that_covers_over_a_thousand_replaces_them_only_if_it_lasts() {
+    const MANY: u64 = 1_100;
+    // The places are indexes into a core broker and its leaf.
+    for (many_at, wide_at, wide, merges) in [
+        (0, 0, "n >= 0", false),
+        (0, 0, "TRUE", false),
+        (0, 1, "n >= 0", false),
+        (1, 0, "TRUE", false),
+        (1, 1, "n >= 0", false),
+        (0, 0, "n >= 0", true),
+    ] {
+        let mut world = World::new();
+        world.config.merging.perfect = merges;
+        let line = world.line(2);
+        let places = [line[1], world.start_leaf("leaf")];
+        world.attach(places[1], places[0]);
+        world.advertise(line[0], "TRUE");
+        for n in 0..MANY {
+            world.subscribe(places[many_at], 2, &n.to_string(), &format!("n = {n} AND m = {n}"));
+        }
+        let held_after = |world: &mut World, seconds: u32| {
+            world.advance(SECOND * seconds);
+            world.brokers[&line[0]].interest_held_and_told()[0]
+        };
+        for (seconds, expected) in [(40, MANY + 1), (40, MANY + 1), (61, 1), (40, MANY + 1)] {
+            assert_eq!(held_after(&mut world, 1), MANY);
+            world.subscribe(places[wide_at], 3, "wide", wide);
+            assert_eq!(held_after(&mut world, seconds), expected, "{wide} at {wide_at}, the others at {many_at}");
+            world.unsubscribe(places[wide_at], 3, "wide");
+        }
+    }
+}
+
 /// A leaf and a client of its parent both subscribe to all events, beside many other filters. When one unsubscribes,
 /// the other still receives events and the announced interest stays correct.
 #[test]
