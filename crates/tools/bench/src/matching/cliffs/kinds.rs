@@ -16,17 +16,22 @@ pub(super) struct Kind {
     members: &'static str,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Role {
     /// It has an equality, a list or a literal.
     Key,
     /// It can be selective without any of those.
     Range,
+    /// It is selective only by a threshold, which the values of later numbers pass too.
+    Threshold,
+    /// It has several tests, each of which many numbers share, or which narrow each other.
+    Combination,
     /// A value passes unless the test has its number.
+    #[value(skip)]
     Exception,
 }
 
-use Role::{Exception, Key, Range};
+use Role::{Combination, Exception, Key, Range, Threshold};
 
 const WORDS: [&str; 2] = ["'$w'", ", "];
 const NUMBERS: [&str; 2] = ["$n", ", "];
@@ -36,6 +41,8 @@ const NUMBER: &str = r#""@":$n"#;
 const TEXT: &str = r#""@":"The carrier has reported $w 7 times, near the old bridge""#;
 const TAGS: &str = r#""@":["new","$w","rush"]"#;
 const ITEMS: &str = r#""@":[{"sku":"other","id":0,"qty":1},{"sku":"$w","id":$n,"qty":3}]"#;
+const METRICS: &str = r#""@":[{"name":"load","value":$n},{"name":"m$r","value":$q},{"name":"uptime","value":9e9}]"#;
+const DIGITS: &str = r#""@":"m$r","@b":$q"#;
 const PAIR: &str = r#""@":"$w","@b":"run $w now""#;
 const POINT: &str = r#""@":$y.0001,"@b":$x.0001"#;
 
@@ -99,6 +106,32 @@ pub(super) static KINDS: &[Kind] = &[
     each("length", Exception, "LENGTH(@) < $n + 9 AND NOT EXISTS @.*", 1, WORD),
 ];
 
+/// The kinds that serve only as the selective test.
+pub(super) static SELECTIVE_KINDS: &[Kind] = &[
+    each("threshold", Threshold, "@ >= $n", 1, NUMBER),
+    each("product-threshold", Threshold, "@ * @b >= $n", 1, r#""@":$n,"@b":1"#),
+    each("cast-threshold", Threshold, "CAST(@ AS DOUBLE) >= $n", 1, r#""@":"$n""#),
+    each("element-threshold", Threshold, "@[1] >= $n", 1, r#""@":[0,$n]"#),
+    each("any-threshold", Threshold, "ANY(v IN @ WHERE v >= $n)", 1, r#""@":[0,$n]"#),
+    each("metric", Threshold, "ANY(m IN @ WHERE m.name = 'load' AND m.value >= $n)", 1, METRICS),
+    each("metric-ilike", Threshold, "ANY(m IN @ WHERE m.name ILIKE 'LO%' AND m.value >= $n)", 1, METRICS),
+    each("inner-threshold", Threshold, "ANY(r IN @ WHERE ANY(v IN r WHERE v >= $n))", 1, r#""@":[[0],[1,$n]]"#),
+    each("pair", Combination, "@ = 'm$r' AND @b = $q", 1, DIGITS),
+    each("name-threshold", Combination, "@ = 'm$r' AND @b >= $q", 1, DIGITS),
+    each("any-pair", Combination, "ANY(m IN @ WHERE m.name = 'm$r' AND m.value = $q)", 1, METRICS),
+    each("metrics", Combination, "ANY(m IN @ WHERE m.name = 'm$r' AND m.value >= $q)", 1, METRICS),
+    each("two-members", Combination, "'m$r' IN @ AND $q IN @", 1, r#""@":["m$r",$q]"#),
+    each("two-words", Combination, "@ CONTAINS WORD 'row$r' AND @ CONTAINS WORD 'lot$q'", 1, r#""@":"row$r of lot$q""#),
+    each("two-blocks", Combination, "IN_CIDR(@, '2001::/16') AND IN_CIDR(@, '2001:$h::/48')", 1, r#""@":"2001:$h::7""#),
+    each(
+        "two-distances",
+        Combination,
+        "DISTANCE(@[0], @[1], 0, 90) < 19000 AND DISTANCE(@[0], @[1], $y, $x) < 1",
+        1,
+        r#""@":[$y.0001,$x.0001]"#,
+    ),
+];
+
 impl Kind {
     pub(super) fn test(&self, attribute: &str, numbers: impl Iterator<Item = usize>) -> String {
         let [item, between] = self.item;
@@ -110,8 +143,8 @@ impl Kind {
     }
 }
 
-/// Writes a number as digits for `$n`, as a word for `$w` and `$W`, as two groups of an address for `$h`, and as
-/// degrees for `$x` and `$y`.
+/// Writes a number as digits for `$n`, as a word for `$w` and `$W`, as two groups of an address for `$h`, as
+/// degrees for `$x` and `$y`, and as its quotient and remainder by 100 for `$q` and `$r`.
 fn fill(template: &str, number: usize) -> String {
     let scattered = number as u64 * 2_654_435_761;
     let digits = successors(Some(scattered), |rest| Some(rest / 26)).take(7);
@@ -123,6 +156,8 @@ fn fill(template: &str, number: usize) -> String {
             "w" => text.extend(word(b'a')),
             "W" => text.extend(word(b'A')),
             "h" => text += &format!("{:x}:{:x}", number >> 16, number & 0xFFFF),
+            "q" => text += &(number / 100).to_string(),
+            "r" => text += &(number % 100).to_string(),
             "x" => text += &(number % 179).to_string(),
             "y" => text += &(number / 179 % 80).to_string(),
             _ => text += &number.to_string(),

@@ -38,8 +38,11 @@ pub struct Options {
     /// Measures to take, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "work,index,subscriptions,set,remote")]
     measures: Vec<Measure>,
-    /// Draw shapes whose selective test has no equality, list or literal
-    #[arg(long)]
+    /// Kinds of selective test that the shapes take in turn, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "key,threshold,key,combination")]
+    selective: Vec<Role>,
+    /// The same as --selective range
+    #[arg(long, conflicts_with = "selective")]
     without_keys: bool,
     /// Number of shapes to print
     #[arg(long, default_value_t = 10)]
@@ -86,7 +89,8 @@ impl Row {
 pub fn run(options: &Options) -> Result<(), String> {
     let mut rows = Vec::new();
     for number in (options.first..).take(options.shapes) {
-        let shape = Shape::draw(options.seed, number, if options.without_keys { Role::Range } else { Role::Key });
+        let role = if options.without_keys { Role::Range } else { options.selective[number % options.selective.len()] };
+        let shape = Shape::draw(options.seed, number, role);
         let mut row = Row { number, shape, costs: Vec::new(), unwanted: 0 };
         measure(&mut row, options).map_err(|error| format!("shape {number} ({}): {error}", row.shape))?;
         rows.push(row);
@@ -215,12 +219,29 @@ mod tests {
     use super::*;
 
     fn options(shapes: usize, filters: usize, measures: Vec<Measure>) -> Options {
-        Options { seed: 1, shapes, first: 0, filters, events: 25, measures, without_keys: false, worst: 3, max: None }
+        Options {
+            seed: 1,
+            shapes,
+            first: 0,
+            filters,
+            events: 25,
+            measures,
+            selective: vec![Role::Key],
+            without_keys: false,
+            worst: 3,
+            max: None,
+        }
     }
 
     #[test]
     fn ten_times_the_filters_cause_little_more_work() {
         assert_eq!(run(&Options { max: Some(3), ..options(16, 1_000, vec![Measure::Work]) }), Ok(()));
+    }
+
+    #[test]
+    fn more_thresholds_and_combinations_cause_little_more_work() {
+        let selective = vec![Role::Threshold, Role::Combination];
+        assert_eq!(run(&Options { selective, max: Some(3), ..options(12, 1_000, vec![Measure::Work]) }), Ok(()));
     }
 
     #[test]
@@ -233,7 +254,8 @@ mod tests {
     #[test]
     fn brokers_agree_with_a_scan_and_send_nothing_unwanted() {
         let options = options(1, FEW, vec![Measure::Subscriptions, Measure::Set, Measure::Remote]);
-        for (number, role) in [Role::Key, Role::Key, Role::Key, Role::Range].into_iter().enumerate() {
+        let roles = [Role::Key, Role::Key, Role::Key, Role::Range, Role::Threshold, Role::Combination];
+        for (number, role) in roles.into_iter().enumerate() {
             let mut row = Row { number, shape: Shape::draw(1, number, role), costs: Vec::new(), unwanted: 0 };
             measure(&mut row, &options).unwrap();
             assert_eq!(row.unwanted, 0, "{}", row.shape);

@@ -1,10 +1,10 @@
 //! Draws a shape of filter, and generates its filters and events.
 //!
-//! The first test of a shape is selective: no two groups of filters have a value in common. The other tests draw from
-//! a few common values, so many events pass them. Events are made for the first filters only, which keeps their matches
-//! the same however many filters follow.
+//! The first test of a shape is selective: each group of filters has its own values, threshold or combination of values.
+//! The other tests draw from a few common values, so many events pass them. Events are made for the first filters only,
+//! which keeps their matches the same however many filters follow.
 
-use super::kinds::{KINDS, Kind, Role};
+use super::kinds::{KINDS, Kind, Role, SELECTIVE_KINDS};
 use crate::Failure;
 use crate::random::Random;
 use enroute_filter::{Event, Filter};
@@ -40,7 +40,7 @@ impl Shape {
     /// `role` is that of the selective test.
     pub(super) fn draw(seed: u64, number: usize, role: Role) -> Shape {
         let random = &mut Random::new(seed, number as u64);
-        let selective: Vec<&Kind> = KINDS.iter().filter(|kind| kind.role == role).collect();
+        let selective: Vec<&Kind> = KINDS.iter().chain(SELECTIVE_KINDS).filter(|kind| kind.role == role).collect();
         let count = random.between(2, 4);
         let long = random.below(count);
         let part = |place: usize| {
@@ -88,7 +88,8 @@ impl Shape {
         (0..count).map(|number| Ok(Filter::parse(&self.text(number))?)).collect()
     }
 
-    /// The selective test of each of the first filters passes 0.8 % of the events. Some of those fail its last test.
+    /// The selective test of each of the first filters passes 0.8 % of the events, or more if it is a threshold. Some
+    /// of those fail its last test.
     pub(super) fn event(&self, number: usize) -> Result<Event, Failure> {
         let random = &mut Random::new(!self.seed, number as u64);
         let (filter, mut members) = (random.below(FEW), BTreeMap::new());
