@@ -61,11 +61,15 @@ pub(crate) struct Slowness {
 }
 
 impl Slowness {
-    /// Returns when the next receipt of a batch has taken too long.
+    /// Returns when a batch, or its next receipt, has taken too long.
     pub(crate) async fn overdue(&self, progress: &Progress) -> Failure {
         let limit = self.limit(progress);
+        let end = Instant::now() + MAX_UPLOAD;
         while progress.last.get().elapsed() < limit {
-            sleep_until(progress.last.get() + limit).await;
+            if Instant::now() >= end {
+                return leaving("has been storing one batch", MAX_UPLOAD);
+            }
+            sleep_until(end.min(progress.last.get() + limit)).await;
         }
         leaving("has stored no record", limit)
     }
@@ -135,6 +139,24 @@ mod tests {
         tokio::join!(receipts, overdue);
         slowness.left(began, Instant::now());
         assert_eq!(slowness.limit(&progress), MAX_UPLOAD);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_with_steady_receipts_ends_before_kafka_evicts_the_member() {
+        let slowness = Slowness::default();
+        let began = Instant::now();
+        let progress = Progress::new(began, 0);
+        let receipts = async {
+            let mut ticks = tokio::time::interval(MAX_STORING / 2);
+            for _ in 0..100 {
+                progress.note_receipt(ticks.tick().await);
+            }
+        };
+        let overdue = async {
+            slowness.overdue(&progress).await;
+            assert_eq!(began.elapsed(), MAX_UPLOAD);
+        };
+        tokio::join!(receipts, overdue);
     }
 
     #[test]

@@ -100,18 +100,8 @@ pub(super) const FILTER_ENCODING: u8 = 5;
 /// Returns the addresses of the members that cannot read all filters. A member that does not answer keeps its state in
 /// `before`, so that the outage of an upgraded one refuses no filter.
 pub(super) fn older_members(membership: &StoredMembership, reports: &Reports, before: &[String]) -> Vec<String> {
-    members_without(|report| report.filter_encoding >= Some(FILTER_ENCODING), membership, reports, before)
-}
-
-/// As [`older_members`], for any feature.
-pub(super) fn members_without(
-    has_feature: fn(&Report) -> bool,
-    membership: &StoredMembership,
-    reports: &Reports,
-    before: &[String],
-) -> Vec<String> {
     let is_older = |address: &String| match reports.get(address) {
-        Some(report) => !has_feature(report),
+        Some(report) => report.filter_encoding < Some(FILTER_ENCODING),
         None => before.contains(address),
     };
     membership.nodes().map(|(_, member)| member.address.clone()).filter(is_older).collect()
