@@ -115,7 +115,11 @@ function reasonText(reason: unknown): string | undefined {
   return String(printable).slice(0, MAX_REASON_LENGTH).replace(/\p{Surrogate}/gu, "\ufffd");
 }
 
-function retryFields({ delay, deadLetter }: NackOptions, attachment: Attachment): NackFields {
+function retryFields(options: NackOptions, attachment: Attachment): NackFields {
+  if (typeof options !== "object" || "dead_letter" in options) {
+    throw new InvalidInputError("option", "these are not the options of a nack", "pass `{ delay }` or `{ deadLetter: true }`");
+  }
+  const { delay, deadLetter } = options;
   if (delay === undefined && !deadLetter) return {};
   if (delay !== undefined && deadLetter) {
     throw new InvalidInputError("option", "a nack has either `delay` or `deadLetter`", "omit one of them");

@@ -62,6 +62,8 @@ struct Scheduled {
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     tasks: BTreeSet<Scheduled>,
+    /// The number of tasks after the last sweep.
+    swept_size: usize,
 }
 
 impl Schedule {
@@ -77,6 +79,20 @@ impl Schedule {
     pub(super) fn cancel(&mut self, at: Time, task: Task, cx: &mut Context) {
         self.tasks.remove(&Scheduled { at, task });
         self.set_timer(cx);
+    }
+
+    /// Drops the distant retries that are no longer awaited, whenever the tasks have doubled. A seek or a deletion ends
+    /// an event without its retry, which may be a day away.
+    pub(super) fn sweep_retries(&mut self, now: Time, is_awaited: impl Fn(&str, Position, Time) -> bool) {
+        if self.tasks.len() > 2 * self.swept_size {
+            self.tasks.retain(|Scheduled { at, task }| match task {
+                Task::Named(name, NamedTask::Retry(event)) if *at > now + DISK_RETRY_DELAY => {
+                    is_awaited(name, *event, *at)
+                }
+                _ => true,
+            });
+            self.swept_size = self.tasks.len();
+        }
     }
 
     /// Takes the next task that is due. If there is none, it sets the timer for the later ones.
@@ -101,7 +117,19 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::streams::fixtures::network;
+    use crate::streams::fixtures::{at, network};
+
+    #[test]
+    fn retries_that_are_not_awaited_do_not_pile_up() {
+        let mut schedule = Schedule::default();
+        let cx = &mut network().cx;
+        let retry = |number| Task::Named("jobs".into(), NamedTask::Retry(at(number)));
+        for number in 0..100 {
+            schedule.add(cx.now + Duration::from_hours(24), retry(number), cx);
+            schedule.sweep_retries(cx.now, |_, event, _| event == at(0));
+        }
+        assert!(schedule.has(&retry(0)) && schedule.tasks.len() <= 2);
+    }
 
     #[test]
     fn due_tasks_run_by_time_and_those_with_a_name_last() {

@@ -48,6 +48,9 @@ impl Consumers {
             Some(backoff) => stores.schedule.add_for(net.cx.now + backoff, name, NamedTask::Retry(at), &mut net.cx),
             None => {}
         }
+        stores.schedule.sweep_retries(net.cx.now, |name, at, time| {
+            self.by_name.get(name).and_then(|consumer| consumer.get(at)).is_some_and(|open| open.retry_at == time)
+        });
         self.dispatch(name, stores, journal, net);
     }
 
