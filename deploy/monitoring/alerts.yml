@@ -39,7 +39,8 @@ groups:
 
       # The broker reports this problem only after two minutes of growth.
       - alert: EnrouteLagGrowing
-        expr: enroute_problem{kind="lag_growing"} == 1
+        # An overload that comes in batches raises the problem only after each of them.
+        expr: max_over_time(enroute_problem{kind="lag_growing"}[5m]) == 1
         for: 2m
         labels: {severity: warning}
         annotations:

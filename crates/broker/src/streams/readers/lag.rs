@@ -20,6 +20,8 @@ const MIN_GROWTH_TIME: Duration = Duration::from_secs(120);
 const MIN_GROWTH: Duration = Duration::from_secs(5);
 /// A lag or a backlog has stopped growing when its peak is this old.
 const PEAK_LIFETIME: Duration = Duration::from_secs(60);
+/// The backlog includes unwanted events, so its growth alone does not tell a short burst from an overload.
+const MAX_SHORT_BURST_TIME: Duration = Duration::from_secs(10);
 /// See rule 4.
 const MAX_BURST_TIME: Duration = Duration::from_secs(60);
 
@@ -124,7 +126,9 @@ impl Trend {
         let growth = self.peak.lag - self.low.lag;
         let publishing_time = time.saturating_sub(growth);
         let is_overloaded = match self.backlog.filter(|backlog| is_recent(backlog.reported_at, now)) {
-            Some(backlog) => backlog.grown_at.is_some_and(|at| is_recent(at, now)),
+            Some(backlog) => {
+                publishing_time > MAX_SHORT_BURST_TIME && backlog.grown_at.is_some_and(|at| is_recent(at, now))
+            }
             None => publishing_time > MAX_BURST_TIME,
         };
         is_recent(self.peak.at, now) && time >= MIN_GROWTH_TIME && growth >= MIN_GROWTH && is_overloaded

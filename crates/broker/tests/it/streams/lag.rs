@@ -116,3 +116,16 @@ fn a_catch_up_that_makes_headway_is_no_problem() {
         }
     }
 }
+
+#[test]
+fn unwanted_events_do_not_turn_a_burst_into_a_problem() {
+    let mut pair = Pair::new(Path::Live(Mode::Durable));
+    pair.build_backlog(500, 3);
+    let unwanted = Event::builder().attribute("other", 1).build().expect("an event");
+    for _ in 0..200 {
+        for _ in 0..10 {
+            pair.world.publish_as(pair.source, 9, Purpose::Event(Mode::Durable), unwanted.clone());
+        }
+        assert_eq!(pair.publish(0, 1), 0);
+    }
+}
