@@ -246,10 +246,10 @@ pub enum InputExt {
     /// project's drivers send it, and it may change.
     #[doc(hidden)]
     OlderReplica(bool),
-    /// Whether all replicas of the log can read the marks of unknown ages. A replicated broker stores none until then.
+    /// Whether all replicas of the log can read the rare kinds of entries. A replicated broker stores none until then.
     /// Only this project's drivers send it, and it may change.
     #[doc(hidden)]
-    ReplicasReadUnknownAges(bool),
+    ReplicasReadRareKinds(bool),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
     Stopping,

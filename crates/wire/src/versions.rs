@@ -53,7 +53,7 @@ pub const fn supports_ages(version: u16) -> bool {
     version >= 6
 }
 
-/// Whether the age of a durable delivery may be [marked as unknown](crate::mark_unknown_age) in this version of the
+/// Whether the age of a durable delivery may be marked as unknown in this version of the
 /// client protocol.
 pub const fn supports_unknown_ages(version: u16) -> bool {
     version >= 7

@@ -79,10 +79,10 @@ impl NodePort {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::OlderReplica(exists))).await;
     }
 
-    /// Reports whether all replicas can read the marks of unknown ages.
+    /// Reports whether all replicas can read the rare kinds of entries.
     #[doc(hidden)]
-    pub async fn send_unknown_ages_readable(&self, can: bool) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::ReplicasReadUnknownAges(can))).await;
+    pub async fn send_rare_kinds_readable(&self, can: bool) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::ReplicasReadRareKinds(can))).await;
     }
 
     /// Tells the core how many bytes of events it may accept.

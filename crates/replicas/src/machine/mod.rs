@@ -63,8 +63,8 @@ pub(crate) struct Members {
     pub(crate) format: u32,
     /// Whether one of them is known not to read the newest encoding of filters.
     pub(crate) has_older: bool,
-    /// Whether none of them is known not to read the marks of unknown ages.
-    pub(crate) read_unknown_ages: bool,
+    /// Whether all of them are known to read the rare kinds of log entries.
+    pub(crate) read_rare_kinds: bool,
     /// The most room for events that one of the other voters has, if that is known and not ample.
     pub(crate) room: Option<u64>,
 }

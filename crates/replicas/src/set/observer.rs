@@ -56,7 +56,7 @@ impl<'a> Observer<'a> {
     pub(super) async fn run(mut self) -> End {
         let Participant { supervisor, machine, .. } = self.replica;
         let mut older = Vec::new();
-        let mut without_marks = Vec::new();
+        let mut upgraded = Vec::new();
         loop {
             if let Some(end) = self.failure() {
                 return end;
@@ -67,12 +67,11 @@ impl<'a> Observer<'a> {
             let reports = supervisor.view.reports();
             let format = plan::common_format(&metrics.membership_config, &reports);
             older = plan::older_members(&metrics.membership_config, &reports, &older);
-            without_marks =
-                plan::members_without(|it| it.reads_unknown_ages, &metrics.membership_config, &reports, &without_marks);
+            upgraded = plan::readers_of_rare_kinds(&metrics.membership_config, &reports, &upgraded);
             machine.set_members(Members {
                 format,
                 has_older: !older.is_empty(),
-                read_unknown_ages: without_marks.is_empty(),
+                read_rare_kinds: upgraded.len() == metrics.membership_config.nodes().count(),
                 room: plan::most_room(&others),
             });
             if let Some(end) = self.compare_logs(&others) {

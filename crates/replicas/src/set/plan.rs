@@ -97,6 +97,17 @@ pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) ->
 /// The newest encoding of filters that this release reads.
 pub(super) const FILTER_ENCODING: u8 = 5;
 
+/// Returns the addresses of the members that are known to read the rare kinds of log entries. A member that does not
+/// answer keeps its state in `before`.
+pub(super) fn readers_of_rare_kinds(
+    membership: &StoredMembership,
+    reports: &Reports,
+    before: &[String],
+) -> Vec<String> {
+    let reads = |address: &String| reports.get(address).map_or(before.contains(address), |it| it.reads_rare_kinds);
+    membership.nodes().map(|(_, member)| member.address.clone()).filter(reads).collect()
+}
+
 /// Returns the addresses of the members that cannot read all filters. A member that does not answer keeps its state in
 /// `before`, so that the outage of an upgraded one refuses no filter.
 pub(super) fn older_members(membership: &StoredMembership, reports: &Reports, before: &[String]) -> Vec<String> {

@@ -69,9 +69,9 @@ pub(super) struct Report {
     pub(super) entry_format: Option<u32>,
     /// The newest encoding of filters that it reads. Releases before 0.1.5 state none.
     pub(super) filter_encoding: Option<u8>,
-    /// Whether it reads the marks of unknown ages in the log. Releases before 0.1.6 do not.
+    /// Whether it reads the rare kinds of log entries. Releases before 0.1.6 do not.
     #[serde(default)]
-    pub(super) reads_unknown_ages: bool,
+    pub(super) reads_rare_kinds: bool,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
     /// When the report arrived here.

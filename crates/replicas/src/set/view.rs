@@ -73,7 +73,7 @@ impl View {
             clock: (self.clock)(),
             entry_format: Some(ENTRY_FORMAT),
             filter_encoding: Some(plan::FILTER_ENCODING),
-            reads_unknown_ages: true,
+            reads_rare_kinds: true,
             ready: own.ready && !disk_stalled,
             disk_stalled,
             disk_wait,

@@ -363,6 +363,8 @@ impl Streams {
             }
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
+            // Only this broker knows the ages of its own entries.
+            Signal::UnknownAges(range) if range.source == net.cx.identity.id => {}
             Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
                 self.journal.mark_unknown_ages(range, &mut net.cx)
             }

@@ -111,8 +111,8 @@ pub(crate) struct Journal {
     log_format: u32,
     /// Whether a replica cannot read filters in encoding 5.
     has_older_replica: bool,
-    /// Whether all replicas of a replicated log can read [`LogRecord::UnknownAges`].
-    replicas_read_unknown_ages: bool,
+    /// Whether all replicas of a replicated log can read the [rare kinds](entry) of entries.
+    replicas_read_rare_kinds: bool,
     /// Whether this run has found that the downtime before it is unknown.
     has_marked_earlier_runs: bool,
     /// The reason why the log accepts no more entries.

@@ -17,8 +17,7 @@ use std::time::Duration;
 impl Backfills {
     /// Records that a backfill ends without any event of a retired source.
     pub(super) fn skip_history(&mut self, name: &Arc<str>, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
-        // A log of the first format has no roster, and takes no later kind of entry.
-        if journal.has_newest_format() {
+        if journal.takes_rare_kinds(cx) {
             self.skipped.insert(source);
             let record = LogRecord::HistorySkipped { name: name.clone(), source, is_reported: false };
             journal.append(&record, None, OnCommit::Nothing, cx);
