@@ -12,7 +12,9 @@
 //! 5. Whole writes can keep a window above its smallest size, and a longer path then looks like a full link. So late probes
 //!    also cause a **check**: the link drains, and an empty probe shows whether the base has risen. If it has not, the
 //!    link is full, and there is no further check until its rate changes.
-//! 6. The link is **slow** from the moment that events wait for a distant acknowledgement. It is fast again when it has
+//! 6. After a check, the base may include the time to send one large event, up to a limit. The line would otherwise be idle
+//!    for a round trip after each, and TCP would never find its rate.
+//! 7. The link is **slow** from the moment that events wait for a distant acknowledgement. It is fast again when it has
 //!    shown a high rate, or when one of the two brokers turns out to be the bottleneck.
 
 use crate::Moment;
@@ -50,6 +52,8 @@ const CHECK_SPACING_HORIZONS: u32 = 10;
 /// A full link is checked again after this many horizons, if its rate has changed by this factor. Losses alone can do that.
 const FULL_CHECK_SPACING_HORIZONS: u32 = 60;
 const RATE_CHANGE: f64 = 1.25;
+/// The limit of rule 6, in round trips of the empty link.
+const MAX_BASE_ROUND_TRIPS: u32 = 4;
 
 /// The size and the treatment of the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +90,7 @@ enum Check<T> {
     /// The link drains, or the empty probe is in flight.
     Running {
         rate: f64,
+        has_large_events: bool,
     },
     /// It has a rate if the link was full.
     Done {
@@ -181,10 +186,10 @@ impl<T: Moment> Window<T> {
         let Some(probe) = self.probes.pop_front() else { return false };
         self.in_flight -= probe.block;
         let round_trip = now - probe.sent_at;
-        if let Check::Running { rate } = self.check
+        if let Check::Running { rate, has_large_events } = self.check
             && probe.is_alone
         {
-            self.finish_check(rate, round_trip, now);
+            self.finish_check(rate, has_large_events, round_trip, now);
             return true;
         }
         let base = match self.base {
@@ -231,14 +236,15 @@ impl<T: Moment> Window<T> {
             if self.size == MIN_WINDOW {
                 self.base = None;
             } else if self.is_blocked {
-                self.check_if_due(probe.in_flight as f64 / round_trip.as_secs_f64(), horizon, now);
+                self.check_if_due(probe, horizon, now);
             }
             self.size = measured;
             self.late_since = None;
         }
     }
 
-    fn check_if_due(&mut self, rate: f64, horizon: Duration, now: T) {
+    fn check_if_due(&mut self, probe: &Probe<T>, horizon: Duration, now: T) {
+        let rate = probe.in_flight as f64 / (now - probe.sent_at).as_secs_f64();
         let is_due = match self.check {
             Check::Never => true,
             Check::Running { .. } => false,
@@ -248,14 +254,16 @@ impl<T: Moment> Window<T> {
             }
         };
         if is_due {
-            self.check = Check::Running { rate };
+            self.check = Check::Running { rate, has_large_events: probe.block > 2 * self.block_size() };
         }
     }
 
-    fn finish_check(&mut self, rate: f64, round_trip: Duration, now: T) {
+    fn finish_check(&mut self, rate: f64, has_large_events: bool, round_trip: Duration, now: T) {
         let is_full = self.base.is_some_and(|base| !is_above(base, round_trip));
         self.check = Check::Done { at: now, rate: is_full.then_some(rate) };
-        self.base = self.base.map(|base| base.max(round_trip));
+        // The next write crosses an empty link, and lowers the base to its own round trip.
+        let longest = if has_large_events { MAX_BASE_ROUND_TRIPS * round_trip } else { round_trip };
+        self.base = self.base.map(|base| base.max(longest));
         self.late_since = None;
     }
 
@@ -365,7 +373,7 @@ mod tests {
                 let mut path = Path { event_bytes, ..Path::new(millis(before)) };
                 // The first rise meets an idle link, and the second a full one.
                 for rise in 1..=2 {
-                    let (used, _) = path.saturate(100e6, millis(after), millis(40 * after));
+                    let (used, _) = path.saturate(100e6, millis(after), millis(50 * after));
                     assert!(used > 0.75, "{event_bytes} bytes, rise {rise} from {before} to {after} ms: {used}");
                     path.saturate(100e6, millis(before), Duration::from_secs(12));
                 }
@@ -374,12 +382,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_link_is_checked_at_most_once_and_keeps_its_base() {
-        for event_bytes in [100, 20_000, 200_000] {
+    fn large_events_fill_a_slow_link_with_few_checks() {
+        for event_bytes in [100, 12_000, 20_000, 200_000] {
             let mut path = Path { event_bytes, ..Path::new(millis(100)) };
-            path.saturate(1e6, millis(100), Duration::from_secs(50));
-            assert!(path.checks <= 1, "{event_bytes} bytes: {} checks", path.checks);
-            assert_eq!(path.window.base, Some(millis(100)), "{event_bytes} bytes");
+            let (used, queue) = path.saturate(1e6, millis(100), Duration::from_secs(50));
+            assert!(used > 0.85 && queue < millis(600), "{event_bytes} bytes: {used}, {queue:?}");
+            assert!(path.checks <= 3, "{event_bytes} bytes: {} checks", path.checks);
         }
     }
 
