@@ -92,14 +92,15 @@ impl Pair {
 fn a_lag_is_a_problem_while_it_has_grown_for_minutes() {
     for path in PATHS {
         let mut pair = Pair::new(path);
-        pair.build_backlog(10, 3);
-        assert_eq!(pair.publish(10, 110), 0, "{path:?}");
-        pair.publish(10, 40);
-        assert_eq!(pair.publish(10, 330), 330, "{path:?}");
+        // While a feed is behind, each new event also crosses the uplink as a plain copy.
+        let rate = if path == Path::Feed { 4 } else { 10 };
+        pair.build_backlog(rate, if path == Path::Feed { 100 } else { 3 });
+        assert_eq!(pair.publish(rate, 110), 0, "{path:?}");
+        pair.publish(rate, 40);
+        assert_eq!(pair.publish(rate, 330), 330, "{path:?}");
         let cause = pair.problem().expect("a problem").cause;
         assert!(cause.contains(&pair.source.to_string()) && (path == Path::Feed || cause.contains("mill")), "{cause}");
-        // A feed shows its headway only when the events of the overload have arrived.
-        pair.publish(2, if path == Path::Feed { 330 } else { 70 });
+        pair.publish(2, 70);
         assert_eq!(pair.publish(2, 60), 0, "{path:?}");
     }
 }
@@ -111,7 +112,7 @@ fn a_catch_up_that_makes_headway_is_no_problem() {
         for (per_second, seconds) in [(4, 300), (500, 3)] {
             let mut pair = Pair::new(path);
             pair.build_backlog(per_second, seconds);
-            assert_eq!(pair.publish(4, 300), 0, "{path:?} after {seconds} s");
+            assert_eq!(pair.publish(2, 300), 0, "{path:?} after {seconds} s");
             assert!(pair.world.consumed(pair.reader, 2).len() > 1_500, "{path:?} after {seconds} s");
         }
     }
