@@ -49,7 +49,7 @@ def shapes(run: Runner) -> list[str]:
 def cliffs(run: Runner) -> list[str]:
     # A shape takes about seven seconds on a slow machine, so the default of 200 would take over 20 minutes.
     size = run.size("--shapes 50 --events 100", "--shapes 1 --filters 100")
-    return run.printed_table(f"cliffs --seed 20270104 --worst 3 {size}")
+    return run.printed_table(f"cliffs --seed 20270104 --selective key --worst 3 {size}")
 
 
 @table("enroute-bench-peers")

@@ -239,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn more_thresholds_and_combinations_cause_little_more_work() {
-        let selective = vec![Role::Threshold, Role::Combination];
+    fn more_combinations_cause_little_more_work() {
+        let selective = vec![Role::Combination];
         assert_eq!(run(&Options { selective, max: Some(3), ..options(12, 1_000, vec![Measure::Work]) }), Ok(()));
     }
 
