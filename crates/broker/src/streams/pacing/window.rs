@@ -27,6 +27,9 @@ const OVERDRAFT_MESSAGES: usize = 4;
 const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(150);
 /// The base of a window that has collapsed is measured again after this long, and after at least 20 round trips.
 const BASE_LIFETIME: Duration = Duration::from_secs(10);
+/// A window has collapsed if it holds no more than this many bytes, or this many messages.
+const COLLAPSED_BYTES: u64 = 2 * INITIAL_WINDOW;
+const COLLAPSED_MESSAGES: u64 = 6;
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -142,6 +145,7 @@ pub(super) struct SendWindow {
     latest: Option<Sample>,
     /// The number of timeouts since the last echo.
     timeouts: u32,
+    last_message_bytes: u64,
 }
 
 impl SendWindow {
@@ -191,6 +195,7 @@ impl SendWindow {
 
     pub(super) fn on_ceded(&mut self, bytes: usize) {
         self.total.sent += bytes as u64;
+        self.last_message_bytes = bytes as u64;
         // The path cannot drain while the window of another reader keeps it busy.
         if self.phase == Phase::Draining {
             self.phase = Phase::Open;
@@ -261,16 +266,17 @@ impl SendWindow {
             self.total.adapt(probe.total.in_flight, round_trip, base, is_delayed);
             self.own.adapt(probe.own.in_flight, round_trip, base, is_delayed && !has_ceded);
             // A path that has become longer, or is loaded by others, would otherwise keep the window at its minimum.
-            if is_delayed
-                && self.total.limit() <= INITIAL_WINDOW
-                && now.since(measured_at) > BASE_LIFETIME.max(20 * base)
-            {
+            if is_delayed && self.has_collapsed() && now.since(measured_at) > BASE_LIFETIME.max(20 * base) {
                 self.phase = Phase::Draining;
             }
         }
         if self.probes.is_empty() {
             self.end_drain();
         }
+    }
+
+    fn has_collapsed(&self) -> bool {
+        self.total.limit() <= COLLAPSED_BYTES.max(COLLAPSED_MESSAGES * self.last_message_bytes)
     }
 
     /// Lets the next probe of a draining window measure the base.
@@ -296,6 +302,8 @@ mod tests {
         free_at: Time,
         echoes: VecDeque<(Time, u64)>,
         probes: u64,
+        /// The bytes by which each message exceeds [`MESSAGE_BYTES`].
+        padding: u64,
     }
 
     impl Path {
@@ -314,8 +322,9 @@ mod tests {
                         self.probe(round_trip);
                     }
                     longest = longest.max(self.free_at.since(self.now));
-                    self.free_at = self.free_at.max(self.now) + Duration::from_micros(MESSAGE_BYTES * 1_000_000 / rate);
-                    self.window.on_sent(MESSAGE_BYTES as usize);
+                    let bytes = MESSAGE_BYTES + self.padding;
+                    self.free_at = self.free_at.max(self.now) + Duration::from_micros(bytes * 1_000_000 / rate);
+                    self.window.on_sent(bytes as usize);
                     if self.window.needs_probe() {
                         self.probe(round_trip);
                     }
@@ -369,6 +378,19 @@ mod tests {
         assert!(window.has_room());
         window.on_sent(INITIAL_WINDOW as usize);
         assert!(!window.has_room() && window.needs_probe());
+    }
+
+    #[test]
+    fn the_window_finds_a_longer_round_trip_with_messages_of_any_size() {
+        for padding in [0, 5_000, 20_000, 100_000] {
+            for round_trip in [210, 610].map(Duration::from_millis) {
+                let mut path = Path { padding, ..Path::default() };
+                path.run(1_250_000, Duration::from_millis(10), Duration::from_secs(1));
+                path.run(1_250_000, round_trip, Duration::from_secs(20));
+                let (used, _) = path.run(1_250_000, round_trip, Duration::from_secs(60));
+                assert!(used > 0.9, "{padding} bytes, {round_trip:?}: {used:.2}");
+            }
+        }
     }
 
     #[test]
