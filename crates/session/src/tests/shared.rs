@@ -85,7 +85,8 @@ async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
 #[tokio::test(start_paused = true)]
 async fn an_impossible_retry_is_an_error_and_an_ordinary_rejection() {
     let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
-    let subscribing = client.consumer(Filter::always()).durable("all").shared().into_future();
+    let handle = tokio::join!(client.durable_handle("all"), broker.confirm()).0.unwrap();
+    let subscribing = handle.consumer(None).shared().into_future();
     let mut all = tokio::join!(subscribing, broker.reattach(Reply::InForce { brokers: 0 })).0.unwrap();
     broker.deliver_at((1, 1), 1).await;
     let error = all.next().await.unwrap().unwrap().nack_with("busy", Retry::After(2 * Retry::MAX_DELAY)).unwrap_err();
