@@ -136,7 +136,7 @@ fn render(trace: &Trace, report: &StatusReport) -> String {
     let names = Names::of(report);
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let brokers = brokers.map(|broker| broker_line(broker, &names));
-    let subscriptions = trace.subscriptions.iter().map(|subscription| subscription_line(subscription, status));
+    let subscriptions = trace.subscriptions.iter().map(|subscription| subscription_line(subscription, &report.status));
     let lines: Vec<Line<'_>> = subscriptions.chain(brokers).collect();
     let (wanting, others): (Vec<_>, Vec<_>) = lines.into_iter().partition(|(_, _, verdict)| verdict.wants);
     let mut sections = vec![summary(trace)];
@@ -264,7 +264,7 @@ mod tests {
     fn durable_subscriptions_are_counted_and_named() {
         let missing = SubscriptionTrace { client: 0, name: "large".into(), verdict: Verdict::default() };
         let trace = Trace { subscriptions: vec![missing], durable: vec!["orders".into()], ..Trace::default() };
-        let text = render(&trace, &NodeStatus::default());
+        let text = render(&trace, &NodeStatus::default().into());
         assert!(text.contains("1 subscription here") && text.contains("  durable subscription large"), "{text}");
     }
 
