@@ -123,7 +123,8 @@ pub unsafe extern "C" fn enroute_connect(
 
 /// Connects like enroute_connect(), with credentials for access rules and closed networks. `identity` is the
 /// directory of a key that enroute_identity() or `enroute key` has created, or NULL for a temporary identity.
-/// `invitation` is the line that `enroute invite` has printed for that key, or NULL.
+/// `invitation` is the line that `enroute invite` has printed for that key. With NULL, the file
+/// `identity.invitation` in that directory is used if it exists.
 ///
 /// # Safety
 /// `addresses` is a string, `identity` and `invitation` are strings or NULL, and `client` is writable.
@@ -149,6 +150,12 @@ pub unsafe extern "C" fn enroute_connect_as(
             let hint = "create one with enroute_identity() or `enroute key --data-dir DIR`";
             let missing = || Failure::invalid(format_args!("{directory} has no key")).hint(hint);
             builder = builder.keypair(keypair.ok_or_else(missing)?);
+            if invitation.is_none()
+                && let Some(line) =
+                    ::enroute_client::stored_invitation(Path::new(directory)).map_err(Failure::invalid)?
+            {
+                builder = builder.invitation(line);
+            }
         }
         if let Some(line) = invitation {
             builder = builder.invitation(line);
