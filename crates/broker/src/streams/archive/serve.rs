@@ -5,6 +5,7 @@
 
 use super::follow::{send_in_order, send_to_follower};
 use super::{Archive, Item};
+use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::Timer;
 use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, Stream, content, is_same_run};
@@ -12,6 +13,7 @@ use crate::interest::Network;
 use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::pacing::{Flow, Pacer};
 use crate::streams::shared::{event_id, unknown_age_mark};
+use crate::streams::statements::state_to_peer;
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
 
@@ -69,6 +71,11 @@ impl Archive {
         if follower.read.is_none()
             && !pacer.outbox((id, Stream::Durable)).is_some_and(|it| it.has_queued(Flow::Archive))
         {
+            // A page may need marks, and hubs without connected leaves have not exchanged their capabilities. The
+            // follower's answer precedes its fetch.
+            if !net.cx.unknown_ages.is_empty() && !net.supports(id, Capability::UnknownAges) {
+                state_to_peer(id, pacer, net);
+            }
             send_in_order(id, ArchiveMessage::Prompt { round: follower.round(net) }, pacer, net);
         }
         follower.await_answer(id, net);
