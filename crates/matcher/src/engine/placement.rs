@@ -13,6 +13,7 @@ use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
 use super::predicates::dictionary::UNKNOWN;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
+use super::quantifiers::{BODIES_PER_POPULARITY, as_quantifier};
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::statistics::{Histogram, MIN_SAMPLE};
 use super::text::NODES_PER_ROW;
@@ -297,7 +298,12 @@ impl Enindex {
     fn choose_search(&self, rated: &[RatedPredicate], other: Choice, cells: Option<&CellKey>) -> Option<Choice> {
         let searches = rated.iter().enumerate().filter(|(_, it)| it.predicate.kind == Kind::Search);
         let ratings = searches.map(|(index, it)| (index, self.sets.rate_search(it.predicate.words[2])));
-        let (index, rating) = ratings.min_by_key(|(_, it)| it.cost * (SHARERS_PER_SEARCH + it.sharers) as u64)?;
+        let (index, mut rating) = ratings.min_by_key(|(_, it)| it.cost * (SHARERS_PER_SEARCH + it.sharers) as u64)?;
+        // A body may have a threshold that few events reach. So may a range, over which it therefore has no advantage.
+        let competes_with_value = rated.get(other.index).is_some_and(RatedPredicate::names_values);
+        if competes_with_value && as_quantifier(rated[index].predicate.words[2]).is_some() {
+            rating.popularity = 1 + rating.popularity / BODIES_PER_POPULARITY;
+        }
         let met = rating.popularity + rating.sharers / SHARERS_PER_SEARCH;
         let probability = (met as f32 / self.row_count as f32).min(1.0);
         let is_better = rated.get(other.index).is_none_or(|key| {

@@ -14,9 +14,9 @@ const MAX_SEARCHED_BODIES: usize = 32;
 const BYTES_PER_BODY: usize = 32;
 /// Evaluating this many bodies on an element takes about as long as a lookup in their index.
 const FEW_BODIES: usize = 10;
-/// For candidates, an event evaluates those few one by one before it uses their index, and one more for each this many
-/// in that index. Neither way then costs much more than the better one would have.
-const BODIES_PER_EVALUATION: usize = 256;
+/// For candidates, an event evaluates those few one by one before it uses their index, and further ones until they have
+/// read this many bytes for each body in the index. Neither way then costs much more than the better one would have.
+const EVALUATED_BYTES_PER_BODY: usize = 4;
 /// The steps that are charged for each unit of an index's [work](crate::Enindex::work), and for each row that it tests.
 const STEPS_PER_WORK: usize = 2;
 const STEPS_PER_ROW: usize = 8;
@@ -93,7 +93,8 @@ impl<'a> Reader<'a> {
             && let Some(index) = unused
             && self.has_literals(stored)
         {
-            let most = FEW_BODIES + self.sets.quantifiers.indexes[&index].numbers.len() / BODIES_PER_EVALUATION;
+            let bytes = EVALUATED_BYTES_PER_BODY * self.sets.quantifiers.indexes[&index].numbers.len();
+            let most = FEW_BODIES + bytes / self.array_of(stored).len().max(1);
             if self.evaluator.quantifiers.evaluations >= most || !self.evaluate_each(&[number]) {
                 self.match_index(index);
             }

@@ -30,8 +30,8 @@ const POSTED: usize = 0;
 const ON_DEMAND: usize = 1;
 
 /// Bodies with a common literal are compared in columns and few of them pass, whereas searches with one are each
-/// evaluated. So this many bodies count as one search, against an attribute as the key and against another search.
-const BODIES_PER_POPULARITY: usize = 32;
+/// evaluated. So this many bodies count as one search, against an attribute's value and against another search.
+pub(super) const BODIES_PER_POPULARITY: usize = 32;
 const BODIES_PER_COST: usize = 16;
 
 /// Returns the number of the quantifier that a search stands for, if any.
@@ -134,7 +134,7 @@ impl Quantifiers {
         };
         let similar = ratings.map(|it| it.popularity + it.sharers).min().unwrap_or_else(on_array);
         Rating {
-            popularity: 1 + similar / BODIES_PER_POPULARITY,
+            popularity: similar.max(1),
             sharers: stored.users as usize - 1,
             cost: (1 + similar / BODIES_PER_COST) as u64,
             nodes: 1,
