@@ -13,7 +13,7 @@ use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
 use super::predicates::dictionary::UNKNOWN;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
-use super::quantifiers::{BODIES_PER_POPULARITY, as_quantifier};
+use super::quantifiers::{BODIES_PER_POPULARITY, CANDIDATES_PER_BODY, as_quantifier};
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::statistics::{Histogram, MIN_SAMPLE};
 use super::text::NODES_PER_ROW;
@@ -299,10 +299,15 @@ impl Enindex {
         let searches = rated.iter().enumerate().filter(|(_, it)| it.predicate.kind == Kind::Search);
         let ratings = searches.map(|(index, it)| (index, self.sets.rate_search(it.predicate.words[2])));
         let (index, mut rating) = ratings.min_by_key(|(_, it)| it.cost * (SHARERS_PER_SEARCH + it.sharers) as u64)?;
-        // A body may have a threshold that few events reach. So may a range, over which it therefore has no advantage.
-        let competes_with_value = rated.get(other.index).is_some_and(RatedPredicate::names_values);
-        if competes_with_value && as_quantifier(rated[index].predicate.words[2]).is_some() {
-            rating.popularity = 1 + rating.popularity / BODIES_PER_POPULARITY;
+        if as_quantifier(rated[index].predicate.words[2]).is_some()
+            && let Some(key) = rated.get(other.index)
+        {
+            let candidates = key.truth * self.slots[rated[index].predicate.slot].users as f32;
+            if (CANDIDATES_PER_BODY * (rating.popularity - 1)) as f32 > candidates {
+                return None;
+            }
+            // Siblings may have thresholds that few events reach. So may ranges, over which they have no advantage.
+            rating.popularity += rating.siblings / if key.names_values() { BODIES_PER_POPULARITY } else { 1 };
         }
         let met = rating.popularity + rating.sharers / SHARERS_PER_SEARCH;
         let probability = (met as f32 / self.row_count as f32).min(1.0);

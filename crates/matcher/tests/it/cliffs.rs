@@ -214,6 +214,13 @@ fn the_array_alerts_of_other_tenants_cost_nothing() {
 }
 
 #[test]
+fn a_body_with_a_common_value_is_not_the_key() {
+    let filter = |it| format!("n >= {it} AND ANY(i IN a WHERE i.id IN (1, {}) AND i.qty = 3)", it + 2);
+    let work = work_for(2_000, filter, r#"{"n":0,"a":[{"id":1,"qty":3}]}"#);
+    assert!(work < 150, "{work}");
+}
+
+#[test]
 fn bounds_on_one_computed_value_narrow_each_other() {
     let blocks = |it| format!("IN_CIDR(a, '2001:db8::/32') AND IN_CIDR(a, '2001:db8:{it}::/48')");
     assert_cheap(1_000, blocks, r#"{"a":"2001:db8:777::1"}"#);

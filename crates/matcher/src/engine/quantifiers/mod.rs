@@ -29,10 +29,12 @@ pub(super) const QUANTIFIER: u32 = 1 << 31;
 const POSTED: usize = 0;
 const ON_DEMAND: usize = 1;
 
-/// Bodies with a common literal are compared in columns and few of them pass, whereas searches with one are each
-/// evaluated. So this many bodies count as one search, against an attribute's value and against another search.
+/// [Siblings](Rating::siblings) are compared in columns and few of them pass, whereas searches with a common literal are
+/// each evaluated. So this many count as one search, against an attribute's value and against another search.
 pub(super) const BODIES_PER_POPULARITY: usize = 32;
 const BODIES_PER_COST: usize = 16;
+/// Other bodies with a common literal may all pass. Each then costs as much as this many candidates under another key.
+pub(super) const CANDIDATES_PER_BODY: usize = 8;
 
 /// Returns the number of the quantifier that a search stands for, if any.
 #[inline]
@@ -124,7 +126,7 @@ impl Quantifiers {
         }
     }
 
-    /// Rates a test as a key, by the number of bodies that its literals do not tell apart from it.
+    /// Rates a test as a key, by the popularity of its literals and the number of its siblings.
     pub(super) fn rate(&self, number: u32, searches: &Searches) -> Rating {
         let stored = self.get(number);
         let ratings = stored.searches.iter().map(|search| searches.rate(*search));
@@ -132,11 +134,15 @@ impl Quantifiers {
             let indexes = self.indexes.range((stored.attribute, POSTED)..=(stored.attribute, ON_DEMAND));
             indexes.map(|(_, bodies)| bodies.numbers.len()).sum()
         };
-        let similar = ratings.map(|it| it.popularity + it.sharers).min().unwrap_or_else(on_array);
+        let best = ratings.min_by_key(|it| it.popularity + it.sharers);
+        let popularity = best.map_or(1, |it| it.popularity);
+        let siblings = best.map_or_else(on_array, |it| it.sharers);
         Rating {
-            popularity: similar.max(1),
+            popularity,
             sharers: stored.users as usize - 1,
-            cost: (1 + similar / BODIES_PER_COST) as u64,
+            siblings,
+            // A body that passes costs more than a search, so the others with its literal count twice.
+            cost: (2 * popularity - 1 + siblings / BODIES_PER_COST) as u64,
             nodes: 1,
         }
     }

@@ -88,6 +88,8 @@ pub(crate) struct Rating {
     pub(crate) popularity: usize,
     /// The number of other entries that have the search itself.
     pub(crate) sharers: usize,
+    /// For a quantifier, the number of other bodies that have the same literals, and differ in a threshold or the like.
+    pub(crate) siblings: usize,
     /// The cost of its most expensive literal.
     pub(crate) cost: u64,
     /// The size of its tree.
@@ -133,7 +135,13 @@ impl Searches {
         // Between searches, only the shortest literals count as frequent by their length.
         let cost_of = |key: &u32| (self.literals.cost_as_key(*key) / WORD_COST).max(self.literals.users(*key).into());
         let cost = keys.iter().map(cost_of).max().unwrap_or(1);
-        Rating { popularity: popularity as usize, sharers: *users as usize - 1, cost, nodes: program.len() }
+        Rating {
+            popularity: popularity as usize,
+            sharers: *users as usize - 1,
+            siblings: 0,
+            cost,
+            nodes: program.len(),
+        }
     }
 
     /// Posts each alternative of a search under its cheapest literals. They are chosen once in each generation, because
