@@ -117,7 +117,8 @@ function reasonText(reason: unknown): string | undefined {
 
 function retryFields(options: NackOptions, attachment: Attachment): NackFields {
   if (typeof options !== "object" || "dead_letter" in options) {
-    throw new InvalidInputError("option", "these are not the options of a nack", "pass `{ delay }` or `{ deadLetter: true }`");
+    const hint = "pass `{ delay }` or `{ deadLetter: true }`";
+    throw new InvalidInputError("option", "these are not the options of a nack", hint);
   }
   const { delay, deadLetter } = options;
   if (delay === undefined && !deadLetter) return {};
