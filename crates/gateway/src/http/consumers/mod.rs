@@ -107,6 +107,19 @@ impl NackBody {
     }
 }
 
+/// The first nack of a message settles all its names, so a second one with another retry would be lost in silence.
+fn read_nacks(bodies: Vec<Object<NackBody>>) -> Result<Vec<Nack>, Problem> {
+    let nacks: Vec<Nack> = bodies.into_iter().map(|Object(body)| body.read()).collect::<Result<_, _>>()?;
+    let mut retries = HashMap::new();
+    match nacks.iter().find(|nack| *retries.entry(nack.number).or_insert(&nack.retry) != &nack.retry) {
+        Some(nack) => {
+            let cause = "a message has one retry; list all its failed names in one nack";
+            Err(Problem::bad("invalid_argument", cause).with("number", nack.number))
+        }
+        None => Ok(nacks),
+    }
+}
+
 impl Handle {
     /// Finds a consumer. That of another user is reported like an unknown one.
     fn of(consumers: &Consumers, caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Handle, Problem> {
@@ -215,7 +228,7 @@ pub(crate) async fn call(
         publish::authorize(&caller, &event).map_err(in_reply)?;
         replies.push((number, event));
     }
-    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| nack.read()).collect::<Result<_, _>>()?;
+    let nacks = read_nacks(body.nack.unwrap_or_default())?;
     let acks = body.ack.into_iter().flatten().map(|Count(number)| number).collect();
     let settlement = Settlement { acks, nacks, replies, after };
     // The task must stay free for other calls, so the confirmations are awaited here.

@@ -66,6 +66,8 @@ async fn a_nack_names_a_delay_or_gives_up() {
     ] {
         assert_eq!(jobs.error(json!({ "nack": [nack] })).await, error);
     }
+    let two_retries = json!({ "nack": [{ "number": 1, "delay": "1s" }, { "number": 1, "dead_letter": true }] });
+    assert_eq!(jobs.error(two_retries).await, "400 invalid_argument");
     jobs.call(json!({ "nack": [{ "number": 1, "delay": "1ms" }], "max": 0 })).await;
     assert_eq!(jobs.take(1).await[0]["redeliveries"], 1);
     jobs.call(json!({ "nack": [{ "number": 2, "reason": "invalid", "dead_letter": true }], "max": 0 })).await;
