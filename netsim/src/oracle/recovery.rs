@@ -53,6 +53,7 @@ impl Recovery {
 
 impl World {
     pub(crate) fn measure_recovery(&mut self, rules: RecoveryRules) {
+        self.end_recovery();
         self.oracle.recovery = Some(Recovery { rules, started_at: self.now, ..Recovery::default() });
     }
 
@@ -104,6 +105,13 @@ impl World {
                     "a catch-up was not shared: {copies} events crossed {name}, which needed {allowed}"
                 ));
             }
+        }
+    }
+
+    /// Checks a measurement that no `check-recovery` step has ended.
+    pub(crate) fn end_recovery(&mut self) {
+        if self.oracle.recovery.is_some() {
+            self.check_recovery();
         }
     }
 

@@ -103,6 +103,7 @@ impl Run {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
             world.settle_at(end, None);
         }
+        world.end_recovery();
         world.catch_up_wires();
         Ok((Report::of(&mut world, &scenario, seed, moments), world))
     }

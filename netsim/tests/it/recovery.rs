@@ -72,7 +72,7 @@ impl Setup {
             "client = [{{ name = 'p', broker = 'source' }}, {clients}]
             step = [
                 {{ do = 'settle' }}, {publishers} {{ do = 'wait', ms = {calm_ms} }}, {steps}
-                {{ do = 'settle', within_ms = 36_000_000 }}, {{ do = 'check-recovery' }},
+                {{ do = 'settle', within_ms = 36_000_000 }},
             ]
             [topology]
             shape = 'links'
