@@ -71,7 +71,7 @@ export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
    * Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. Invalid or
    * unsupported options give an `InvalidInputError`, and leave the event unsettled.
    */
-  nack(reason?: string, options?: NackOptions): Promise<boolean>;
+  nack(reason?: string, options?: Abortable | NackOptions): Promise<boolean>;
   /**
    * Leaves the event unprocessed without using up a delivery attempt. Call it before you close the consumer or leave
    * its loop. The event stays in flight until then, and goes to another consumer.
