@@ -188,7 +188,9 @@ impl Subscription {
         details.needs_count = *seek != Seek::End;
         match seek {
             Seek::End => {
-                (self.acked, self.waiting, self.oldest) = (AckedRanges::upto(at), 0, None);
+                self.acked = AckedRanges::upto(at);
+                self.waiting = 0;
+                self.oldest = None;
                 details.pending_gaps.clear();
                 details.skipped_sources.clear();
                 if details.backfill.take().is_some() {

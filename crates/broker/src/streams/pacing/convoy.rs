@@ -6,7 +6,7 @@
 //! 1. **Share.** A frame serves every member whose next event it is.
 //! 2. **Oldest first.** A window that opens sends the convoy's oldest event, even if only other members need it. The
 //!    bytes count against the windows of all, so those in front wait until the others have reached them.
-//! 3. **Nobody waits for a slow member.** One that has used up its overdraft is left out until its echoes arrive. The
+//! 3. **A slow member delays no other.** One that has used up its overdraft is left out until its echoes arrive. The
 //!    windows of the others meet no queue then, so they grow until they have room for their own events.
 //! 4. **A short catch-up precedes a long one.** Members that lag far more than the best one wait until that is live.
 //! 5. **Rare events pass an overload.** Some turns go to the member that has been sent the least.

@@ -315,7 +315,9 @@ mod tests {
 
         /// Returns the share of the rate that is used, and the longest time that a message is queued.
         fn run(&mut self, rate: u64, round_trip: Duration, span: Duration) -> (f64, Duration) {
-            let (end, confirmed, mut longest) = (self.now + span, self.window.total.confirmed, Duration::ZERO);
+            let end = self.now + span;
+            let confirmed = self.window.total.confirmed;
+            let mut longest = Duration::ZERO;
             while self.now < end {
                 while self.window.has_room() {
                     if self.window.needs_base() {

@@ -23,7 +23,7 @@ const STEPS_PER_ROW: usize = 8;
 /// The bytes that one step searches for the spelling of a body's values.
 const SEARCHED_BYTES_PER_STEP: usize = 16;
 
-/// What is known about the quantifiers for the current event.
+/// The results of the quantifiers for the current event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Results {
     decided: Counters,
