@@ -326,6 +326,10 @@ impl Caller {
         self.name.as_deref()
     }
 
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.address
+    }
+
     pub(crate) fn behalf(&self) -> Behalf {
         self.name().map_or(Behalf::Anybody, |name| Behalf::User(name.to_owned()))
     }

@@ -11,6 +11,7 @@ use crate::status::StatusClient;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_session::memory::Account;
+use enroute_session::rate::Rate;
 use enroute_session::{Client, ClientError, Options};
 use std::collections::HashMap;
 use std::fmt;
@@ -61,6 +62,20 @@ pub(crate) struct UserSessions {
     pub(crate) publisher: Publisher,
     /// Connected on first use, because most users are devices that never ask for the status.
     observer: OnceCell<Arc<StatusClient>>,
+    /// Publishes the events that are charged to the rate of `publisher` in advance. It is connected on first use.
+    prepaid: OnceCell<Publisher>,
+}
+
+impl UserSessions {
+    /// Returns the user's rate, if it has a limit and the broker is in this process.
+    pub(crate) fn rate(&self) -> Option<&Rate> {
+        self.publisher.client.rate().get().map(Arc::as_ref).filter(|rate| rate.limit().is_some())
+    }
+
+    /// Closing the sessions would forgive that debt.
+    fn is_over_rate(&self, now: Instant) -> bool {
+        self.rate().is_some_and(|rate| rate.check(now).is_err())
+    }
 }
 
 /// The sessions by user name, each with the time of its last use. All anonymous callers share one entry.
@@ -76,7 +91,8 @@ impl Users {
         // Certificates and issuers can name any number of users.
         if now >= self.next_cleanup {
             self.next_cleanup = now + USER_IDLE_TIMEOUT;
-            let is_held = |slot: &UserSlot| slot.get().is_some_and(|sessions| Arc::strong_count(sessions) > 1);
+            let is_held =
+                |slot: &UserSlot| slot.get().is_some_and(|it| Arc::strong_count(it) > 1 || it.is_over_rate(now));
             self.sessions.retain(|_, (slot, used)| now < *used + USER_IDLE_TIMEOUT || is_held(slot));
         }
         let (slot, used) = self.sessions.entry(name.map(str::to_owned)).or_insert_with(|| (UserSlot::default(), now));
@@ -188,9 +204,25 @@ impl App {
         let slot = self.0.users.lock().slot(caller.name(), Instant::now());
         let connect = || async {
             let publisher = Publisher::new(self.shared_client(caller, "publisher").await?, self.0.advertised.clone());
-            Ok(Arc::new(UserSessions { publisher, observer: OnceCell::new() }))
+            Ok(Arc::new(UserSessions { publisher, observer: OnceCell::new(), prepaid: OnceCell::new() }))
         };
         slot.get_or_try_init(connect).await.cloned()
+    }
+
+    /// Returns the caller's session that the broker never slows. Its events must be [prepaid](Rate::prepay).
+    pub(crate) async fn prepaid_publisher<'s>(
+        &self,
+        sessions: &'s UserSessions,
+        caller: &Caller,
+    ) -> Result<&'s Publisher, ClientError> {
+        let connect = || async {
+            let client = self.shared_client(caller, "logs").await?;
+            if let Some(rate) = client.rate().get() {
+                rate.exempt();
+            }
+            Ok(Publisher::new(client, self.0.advertised.clone()))
+        };
+        sessions.prepaid.get_or_try_init(connect).await
     }
 
     /// Returns the status client to which the caller's access rule applies.

@@ -6,12 +6,15 @@ use axum::response::{IntoResponse, Response};
 use enroute_filter::{EventError, JsonError, LimitExceeded, ParseError};
 use enroute_session::ClientError;
 use serde_json::{Map, Value};
+use std::time::Duration;
 
 /// An error response.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
     members: Map<String, Value>,
+    /// The time after which a request that was not admitted may be sent again.
+    retry_after: Option<Duration>,
 }
 
 impl Problem {
@@ -23,7 +26,7 @@ impl Problem {
             ("kind".to_owned(), kind.into().into()),
             ("detail".to_owned(), detail.into().into()),
         ]);
-        Problem { status, members }
+        Problem { status, members, retry_after: None }
     }
 
     /// Creates a 400 Bad Request.
@@ -34,6 +37,11 @@ impl Problem {
     pub(crate) fn shutting_down() -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway is shutting down")
             .hint("retry when the broker is back")
+    }
+
+    /// The error of a record that does not fit into `memory_limit`.
+    pub(crate) fn out_of_memory(detail: String) -> Problem {
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_memory", detail)
     }
 
     /// The error of a body that lacks the field `filter`.
@@ -64,7 +72,16 @@ impl Problem {
 
     /// Returns whether the same request would fail again.
     pub(crate) fn is_permanent(&self) -> bool {
-        self.status.is_client_error() && self.kind() != "body"
+        self.status.is_client_error() && self.kind() != "body" && !self.is_deferred()
+    }
+
+    /// Returns whether the request was not admitted, and is to be sent again later.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.retry_after.is_some()
+    }
+
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.kind() == "limit_memory"
     }
 
     /// Returns whether the caller lacks a right.
@@ -78,6 +95,12 @@ impl Problem {
         // `cure` is the name under which earlier releases sent the hint.
         let hint = hint.into();
         self.with("hint", hint.clone()).with("cure", hint)
+    }
+
+    /// Marks a request that was not admitted, and sets `Retry-After`.
+    #[must_use]
+    pub(crate) fn deferred_by(self, delay: Duration) -> Problem {
+        Problem { retry_after: Some(delay), ..self }
     }
 
     /// Adds a machine-readable field.
@@ -100,7 +123,8 @@ impl IntoResponse for Problem {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
-            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            let seconds = self.retry_after.map_or(1, |delay| delay.as_secs_f64().ceil() as u64);
+            headers.insert(RETRY_AFTER, seconds.into());
         }
         if self.status == StatusCode::UNAUTHORIZED {
             // Not Basic, because a browser would cache the credentials and attach them to cross-site requests.

@@ -32,6 +32,8 @@ pub(crate) struct HttpRefusals {
     pub(crate) requests: Tally,
     pub(crate) records: Tally,
     pub(crate) values: Tally,
+    /// Deferred requests have log lines of their own, so that they hide no loss.
+    deferred: LogLimiter,
     warned: LogLimiter,
 }
 
@@ -87,11 +89,28 @@ impl MqttRefusals {
 }
 
 impl HttpRefusals {
-    /// Adds a failed request, unless sending it again may succeed.
+    /// Adds a request that has failed for good, or that was not admitted.
     pub(crate) fn add_request(&self, caller: &Caller, problem: &Problem) {
+        if problem.is_deferred() {
+            return self.add_deferred_request(caller, problem);
+        }
         if problem.is_permanent() && self.requests.add(1, caller) {
             let (user, line, reason) = (caller.name(), problem.line(), shortened(problem.detail()));
             tracing::warn!(user, line, reason, total = self.requests.count(), "refused an HTTP request to publish");
+        }
+    }
+
+    /// An exporter drops its batch after a few of these.
+    fn add_deferred_request(&self, caller: &Caller, problem: &Problem) {
+        let total = self.requests.count.fetch_add(1, Ordering::Relaxed) + 1;
+        if self.deferred.should_log(caller.name().unwrap_or_default(), Instant::now()) {
+            let reason = problem.detail();
+            tracing::warn!(
+                user = caller.name(),
+                reason,
+                total,
+                "refused an HTTP request to publish, and asked for a retry"
+            );
         }
     }
 

@@ -13,6 +13,7 @@ use crate::consume::queue::SubscriptionQueue;
 use crate::in_process::PendingQueue;
 use crate::memory::Account;
 use crate::publish::offline_buffer::OfflineBuffer;
+use crate::rate::Rate;
 use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Reply, Trace};
@@ -56,6 +57,8 @@ pub(crate) struct Shared {
     /// The account of a broker in this process.
     memory: OnceLock<Arc<Account>>,
     pub(crate) confinement: OnceLock<Confinement>,
+    /// The rate that a broker in this process applies to the session.
+    rate: OnceLock<Arc<Rate>>,
 }
 
 /// Returns the warning for an event that can never leave a broker in this process.
@@ -202,8 +205,20 @@ impl Client {
         };
         let (consumers, traces, memory) = (ConsumerSessions::default(), AtomicU64::new(0), OnceLock::new());
         let confinement = OnceLock::new();
-        let shared =
-            Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces, memory, confinement });
+        let rate = OnceLock::new();
+        let shared = Arc::new(Shared {
+            requests,
+            inbox,
+            notices,
+            gaps,
+            consumers,
+            status,
+            losses,
+            traces,
+            memory,
+            confinement,
+            rate,
+        });
         (Client::from_shared(shared), SessionTask::new(brokers, options, session))
     }
 
@@ -224,6 +239,12 @@ impl Client {
     #[doc(hidden)]
     pub fn memory(&self) -> &OnceLock<Arc<Account>> {
         &self.shared.memory
+    }
+
+    /// The rate that a broker in this process applies to the session, which `enroute-node` sets. It may change.
+    #[doc(hidden)]
+    pub fn rate(&self) -> &OnceLock<Arc<Rate>> {
+        &self.shared.rate
     }
 
     /// Leaves events in the queue of a broker in this process until they are about to be read, so that its limits apply

@@ -34,6 +34,8 @@ mod mailbox;
 pub mod memory;
 mod options;
 mod publish;
+#[doc(hidden)]
+pub mod rate;
 mod status;
 pub mod topic;
 mod trace_context;

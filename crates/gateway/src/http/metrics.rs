@@ -412,7 +412,11 @@ fn refused_messages(mqtt: &Mqtt) -> Family {
 
 fn refused_input(refusals: &HttpRefusals) -> [Family; 3] {
     [
-        ("http_refused_requests", "HTTP requests to publish that were denied or invalid.", &refusals.requests),
+        (
+            "http_refused_requests",
+            "HTTP requests to publish that were denied, invalid or throttled.",
+            &refusals.requests,
+        ),
         ("http_refused_records", "Records that were skipped, or that made an HTTP request fail.", &refusals.records),
         ("http_dropped_values", "Values of HTTP records that their events could not hold.", &refusals.values),
     ]

@@ -150,7 +150,9 @@ impl Connection {
                 is_read = self.wire.transfer(reads) => if is_read.map_err(CloseReason::Lost)? {
                     self.last_read = Instant::now();
                 },
-                answer = self.incoming.acknowledgement() => self.put(answer?),
+                answer = self.incoming.progress() => if let Some(answer) = answer? {
+                    self.put(answer);
+                },
                 release = self.outgoing.written() => self.on_written(release)?,
                 Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_outcome(outcome)?,
                 publish = self.system.next(&self.service.app, &self.caller), if !is_wire_full => self.send(publish),

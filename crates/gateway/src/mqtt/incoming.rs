@@ -8,12 +8,13 @@ use super::packet::{MAX_PAYLOAD_BYTES, Malformed, Packet, Publish, PublishAckRea
 use super::service::Service;
 use super::session::Session;
 use super::stored;
-use super::unconfirmed::Unconfirmed;
+use super::unconfirmed::{Room, Unconfirmed};
 use crate::access::Caller;
 use crate::config::MqttLimits;
 use crate::payload::Converted;
 use crate::problem::Problem;
 use crate::publisher::Publisher;
+use crate::quotas::InFlight;
 use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
@@ -43,6 +44,7 @@ pub(super) struct Incoming {
     open: VecDeque<Pending>,
     /// The QoS 0 messages in progress, which a will must not overtake.
     unconfirmed: Unconfirmed,
+    in_flight: InFlight,
     /// Whether the latest QoS 0 message was retained.
     was_retained: bool,
 }
@@ -76,7 +78,7 @@ struct Pending {
     state: State,
     /// A warning for the client.
     warning: Option<String>,
-    _lease: Option<Lease>,
+    room: Room,
 }
 
 enum State {
@@ -92,12 +94,13 @@ impl Incoming {
         let MqttLimits { max_payload_size, receive_maximum, max_topic_aliases, .. } = limits;
         let limits = InputLimits { max_payload_size, receive_maximum, max_topic_aliases };
         let (converter, aliases, open, unconfirmed) = Default::default();
-        Incoming { converter, sender, limits, received, aliases, open, unconfirmed, was_retained: false }
+        let in_flight = InFlight::new(sender.service.app.memory());
+        Incoming { converter, sender, limits, received, aliases, open, unconfirmed, in_flight, was_retained: false }
     }
 
-    /// Returns whether the receive maximum is reached.
+    /// Returns whether the receive maximum is reached, or further messages have no room in the memory.
     pub(super) fn is_full(&self) -> bool {
-        self.open.len() >= usize::from(self.limits.receive_maximum)
+        self.open.len() >= usize::from(self.limits.receive_maximum) || self.in_flight.must_wait()
     }
 
     /// Authorises and publishes a message. Its lease ends when the broker has answered.
@@ -117,6 +120,7 @@ impl Incoming {
             return Err(Malformed::new(Reason::PacketTooLarge, detail));
         }
         let exactly_once = publish.packet_id.filter(|_| publish.qos == QoS::ExactlyOnce);
+        let mut bytes = 0;
         let (state, warning) = match exactly_once {
             Some(id) if self.received.contains(&id) => (State::Done, None),
             // MQTT 3.1.1 does not announce the limit, and the range of packet ids bounds the set anyway.
@@ -124,7 +128,10 @@ impl Incoming {
                 return Err(Malformed::new(Reason::ReceiveMaximumExceeded, "too many unacknowledged messages"));
             }
             _ => match self.event(publish) {
-                Ok(Converted { event, warning }) => (self.submit(publish, event, exactly_once).await?, warning),
+                Ok(Converted { event, warning }) => {
+                    bytes = event.as_bytes().len();
+                    (self.submit(publish, event, exactly_once).await?, warning)
+                }
                 Err((reason, detail)) => (State::Refused(reason, detail), None),
             },
         };
@@ -134,9 +141,13 @@ impl Incoming {
         match (publish.packet_id, state) {
             (Some(id), state) => {
                 let message = Some((publish.qos, publish.topic.to_string()));
-                self.open.push_back(Pending { id, message, state, warning, _lease: lease });
+                let room = Room::take(lease, bytes, &mut self.in_flight);
+                self.open.push_back(Pending { id, message, state, warning, room });
             }
-            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, publish, lease),
+            (None, State::Publishing(publication)) => {
+                let room = Room::take(lease, bytes, &mut self.in_flight);
+                self.unconfirmed.push(publication, publish, room, &mut self.in_flight);
+            }
             (None, State::Refused(_, detail)) => self.sender.log_refusal(&publish.topic, &detail),
             (None, State::Storing(stored)) => {
                 if let Err(error) = stored.await {
@@ -156,7 +167,7 @@ impl Incoming {
             change.remove.push(stored::key(stored::INBOUND, id));
             State::Storing(Box::pin(session.update(change)))
         });
-        self.open.push_back(Pending { id, message: None, state, warning: None, _lease: None });
+        self.open.push_back(Pending { id, message: None, state, warning: None, room: Room::InFlight(0) });
     }
 
     /// Passes an event to the broker.
@@ -228,19 +239,38 @@ impl Incoming {
     /// # Errors
     /// A transient error must close the connection, because MQTT clients retransmit only after reconnecting.
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, Malformed> {
-        let result = poll_fn(|context| {
-            // QoS 0 messages return their leases also while a request waits for the disk.
-            let _ = self.poll_unconfirmed(context);
-            self.unconfirmed.ignore_success();
-            match self.open.front_mut().map(|oldest| &mut oldest.state) {
-                None => Poll::Pending,
-                Some(State::Publishing(publication)) => publication.poll_unpin(context).map_ok(drop),
-                Some(State::Storing(stored)) => stored.poll_unpin(context),
-                Some(State::Refused(..) | State::Done) => Poll::Ready(Ok(())),
-            }
+        let result = poll_fn(|context| self.poll_oldest(context)).await;
+        self.acknowledge_oldest(result)
+    }
+
+    /// As [`Incoming::acknowledgement`], but returns `None` when the answers to QoS 0 messages have made room for more.
+    pub(super) async fn progress(&mut self) -> Result<Option<Packet>, Malformed> {
+        let had_to_wait = self.in_flight.must_wait();
+        let result = poll_fn(|context| match self.poll_oldest(context) {
+            Poll::Pending if had_to_wait && !self.in_flight.must_wait() => Poll::Ready(None),
+            polled => polled.map(Some),
         })
         .await;
-        let Pending { id, message, state, warning, .. } = self.open.pop_front().expect("the oldest request exists");
+        result.map(|result| self.acknowledge_oldest(result)).transpose()
+    }
+
+    fn poll_oldest(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        // QoS 0 messages return their room also while a request waits for the disk.
+        let _ = self.poll_unconfirmed(context);
+        if !self.in_flight.is_charged() {
+            self.unconfirmed.ignore_success();
+        }
+        match self.open.front_mut().map(|oldest| &mut oldest.state) {
+            None => Poll::Pending,
+            Some(State::Publishing(publication)) => publication.poll_unpin(context).map_ok(drop),
+            Some(State::Storing(stored)) => stored.poll_unpin(context),
+            Some(State::Refused(..) | State::Done) => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn acknowledge_oldest(&mut self, result: Result<(), ClientError>) -> Result<Packet, Malformed> {
+        let Pending { id, message, state, warning, room } = self.open.pop_front().expect("the oldest request exists");
+        room.release(&mut self.in_flight);
         let refused = match (result, state) {
             (Err(error), _) => {
                 let Some(reason) = refusal(&error) else {
@@ -282,7 +312,8 @@ impl Incoming {
     }
 
     fn poll_unconfirmed(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.unconfirmed.poll(context, |topic, error| self.sender.log_refusal(topic, &error.to_string()))
+        self.unconfirmed
+            .poll(context, &mut self.in_flight, |topic, error| self.sender.log_refusal(topic, &error.to_string()))
     }
 }
 

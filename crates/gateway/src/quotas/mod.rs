@@ -1,9 +1,11 @@
 //! Counts connections, streams and consumers against their limits, and reports the limits that are reached.
 
 mod http;
+mod in_flight;
 mod users;
 
 pub(crate) use http::{HttpQuotas, StreamKind, StreamPermit};
+pub(crate) use in_flight::InFlight;
 pub(crate) use users::UserQuotas;
 
 use enroute_protocol::Problem;

@@ -24,3 +24,4 @@ mod rules;
 mod site;
 mod socket;
 mod subscribe;
+mod throttling;

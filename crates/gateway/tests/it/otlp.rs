@@ -89,8 +89,8 @@ async fn a_forbidden_record_costs_no_other() {
 async fn a_small_resource_cannot_expand_without_limit() {
     let site = Site::start().await;
     let map = pair(&"x".repeat(200), "kvlist", json!({"values": vec![pair("n", "int", 1); 5_000]}));
-    let array = pair("list", "array", json!({"values": vec![json!({}); 20_000]}));
-    for (attribute, cause) in [(map, "dotted names"), (array, "decoded resource")] {
+    let wide = pair("map", "kvlist", json!({"values": vec![pair("n", "int", 1); 20_000]}));
+    for (attribute, cause) in [(map, "dotted names"), (wide, "decoded resource")] {
         let logs = json!({"resource": {"attributes": [attribute]}, "scopeLogs": [{"logRecords": [{}]}]});
         let answer = site.call(LOGS, JSON, json!({"resourceLogs": [logs]}).to_string()).await;
         assert!(answer.status == 200 && answer.body.contains(cause), "{answer:?}");

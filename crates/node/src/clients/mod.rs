@@ -29,6 +29,7 @@ use crate::tasks::Tasks;
 use bytes::BytesMut;
 use enroute_session::descriptors::{self, BUDGET};
 use enroute_session::memory::Account;
+use enroute_session::rate::Rate;
 use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
@@ -78,7 +79,7 @@ pub(crate) struct ClientContext {
 /// Where a client runs.
 pub(crate) enum Location {
     Remote(Box<ClientConnection>),
-    InProcess(in_process::QueueSender),
+    InProcess(in_process::QueueSender, Arc<Rate>),
 }
 
 /// Starts a session in the same process. Its requests go through a pipe that buffers this many bytes.
@@ -90,14 +91,18 @@ pub(crate) async fn connect(
 ) -> Result<Client, ClientError> {
     let account = Arc::clone(&context.account);
     let confined = (principal == Principal::Own).then(|| Arc::clone(&context.local));
+    let rate = Arc::<Rate>::default();
+    let shared_rate = Arc::clone(&rate);
     let connect = move || {
         let (near, far) = tokio::io::duplex(pipe_bytes);
         let (sender, queue) = oneshot::channel();
-        context.tasks.spawn(serve(context.clone(), principal.clone(), far, Location::InProcess(sender)));
+        let location = Location::InProcess(sender, Arc::clone(&shared_rate));
+        context.tasks.spawn(serve(context.clone(), principal.clone(), far, location));
         (near, queue)
     };
     let client = Client::start_in_process(connect, options).await?;
     client.memory().get_or_init(|| account);
+    client.rate().get_or_init(|| rate);
     if let Some(local) = confined {
         client.set_confinement(Box::new(move |event| local.strands(event).then(|| local.stranding_warning())));
     }
@@ -155,7 +160,11 @@ async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
     // Decoding the hello has verified that a common version exists.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
     let config = &context.local.config;
-    let rights = Rights::new(context.access.subscribe(), principal, invitation.as_ref().and_then(Invitation::filters));
+    let mut rights =
+        Rights::new(context.access.subscribe(), principal, invitation.as_ref().and_then(Invitation::filters));
+    if let Location::InProcess(_, rate) = &location {
+        rights.rate_limiter.share(rate);
+    }
     let limits = rights.permit.limits();
     let policy = match hello.slow_subscriber.unwrap_or(config.slow_subscriber) {
         SlowSubscriber::PushBack if !limits.push_back.unwrap_or(context.local.settings.allow_push_back) => {
@@ -234,7 +243,7 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let _tracked = context.health.track_client(entry);
     let (connection, session) = match location {
         Location::Remote(connection) => (Some(connection), None),
-        Location::InProcess(session) => (None, Some(session)),
+        Location::InProcess(session, _) => (None, Some(session)),
     };
     let (mut frames, mut writer) = frames.split();
     // The events of a session in this process are in memory already, and a gateway's carries the requests of many.

@@ -22,7 +22,7 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest share of input. Without a limit, each connection has its own, so that none waits for another.
 const MAX_INPUT_BYTES: usize = 32 << 20;
-/// The share of input is the limit divided by this.
+/// The share of input is the limit divided by this, and so is that of the events that a gateway has in flight.
 const INPUT_DIVISOR: u64 = 32;
 /// The same for the readers of each table, with their indexes.
 const READER_DIVISOR: u64 = 8;
@@ -42,6 +42,8 @@ pub struct Account {
     has_grown: tokio::sync::Notify,
     buffered: AtomicUsize,
     live: AtomicUsize,
+    /// The events of a gateway's publishers that wait for their receipts.
+    in_flight: AtomicUsize,
     leases: Leases,
     /// The broker's account, if this one holds only the input of one connection.
     parent: Option<Arc<Account>>,
@@ -61,7 +63,8 @@ impl Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
         let (resident, has_grown, buffered, live, input) = Default::default();
-        Account { limit, resident, has_grown, buffered, live, leases, parent: None, input }
+        let in_flight = AtomicUsize::new(0);
+        Account { limit, resident, has_grown, buffered, live, in_flight, leases, parent: None, input }
     }
 
     /// The account from which a new connection leases room for its input.
@@ -121,6 +124,11 @@ impl Account {
         usize::try_from(self.limit? / READER_DIVISOR).ok()
     }
 
+    /// Whether the events that a gateway has in flight exceed their share.
+    pub fn has_too_much_in_flight(&self) -> bool {
+        self.limit.is_some_and(|limit| self.in_flight.load(Ordering::Relaxed) as u64 > limit / INPUT_DIVISOR)
+    }
+
     /// The time for which a message of this size delays the next one.
     fn pause_after(&self, bytes: usize) -> Duration {
         let Some(limit) = self.limit.filter(|_| self.is_short()) else { return Duration::ZERO };
@@ -146,6 +154,11 @@ impl Charge {
     /// The same for a table.
     pub(crate) fn for_table(account: Arc<Account>) -> Charge {
         Charge { account, total: |account| &account.live, bytes: 0 }
+    }
+
+    /// The same for the events that one HTTP request or MQTT connection has in flight.
+    pub fn for_publisher(account: Arc<Account>) -> Charge {
+        Charge { account, total: |account| &account.in_flight, bytes: 0 }
     }
 
     /// The account that is charged.

@@ -4,12 +4,14 @@ use super::idempotency::{Deferred, KeyedPublication, RequestKey};
 use super::reader::Parsed;
 use super::short;
 use crate::access::Caller;
+use crate::app::App;
 use crate::http::input::TraceHeaders;
 use crate::http::json;
 use crate::http::parameters::Parameters;
 use crate::payload::Converted;
 use crate::problem::Problem;
 use crate::publisher::Publisher;
+use crate::quotas::InFlight;
 use crate::refusals::HttpRefusals;
 use crate::topics::{NO_LEVELS, lacks_levels};
 use axum::http::{HeaderMap, HeaderValue};
@@ -37,8 +39,10 @@ pub(crate) struct Batch<'c> {
     refusals: &'c HttpRefusals,
     caller: &'c Caller,
     mode: Mode,
-    /// Publications awaiting a receipt, each with the line on which its event starts.
-    open: VecDeque<(u64, Pending)>,
+    open: VecDeque<Open>,
+    in_flight: InFlight,
+    /// The first refusal among the receipts that has not been reported yet.
+    refused: Option<Problem>,
     published: Published,
     trace: TraceHeaders,
     key: Option<RequestKey>,
@@ -54,8 +58,16 @@ pub(crate) struct Batch<'c> {
 /// The treatment of a record that the caller may not publish.
 enum Forbidden {
     Fail,
-    /// The first refusal becomes the request's error if nothing is published.
+    /// The first refusal becomes the request's error if nothing is published. So does a lack of memory for a record.
     Skip(Option<Problem>),
+}
+
+/// A publication that awaits its receipt.
+struct Open {
+    /// The line on which the event starts.
+    line: u64,
+    bytes: usize,
+    publication: Pending,
 }
 
 enum Pending {
@@ -105,7 +117,7 @@ impl<'c> Batch<'c> {
     /// An idempotency key in the headers makes the events durable, whatever `mode` says.
     pub(crate) fn new(
         publisher: &'c Publisher,
-        refusals: &'c HttpRefusals,
+        app: &'c App,
         caller: &'c Caller,
         mode: Mode,
         parameters: &Parameters,
@@ -120,13 +132,14 @@ impl<'c> Batch<'c> {
             }
         };
         let published = Published { is_short: short::is_requested(parameters)?, skipped, ..Published::default() };
-        let open = VecDeque::new();
         Ok(Batch {
             publisher,
-            refusals,
+            refusals: app.refusals(),
             caller,
             mode,
-            open,
+            open: VecDeque::new(),
+            in_flight: InFlight::new(app.memory()),
+            refused: None,
             published,
             trace,
             key,
@@ -166,10 +179,20 @@ impl<'c> Batch<'c> {
 
     /// Skips a record that can never be published, or fails if the request has not asked for that.
     pub(super) async fn add_invalid(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
+        if problem.is_out_of_memory()
+            && let Forbidden::Skip(first) = &mut self.forbidden
+        {
+            first.get_or_insert_with(|| problem.clone().with("line", line));
+        }
         self.skip(line, problem)?;
         // Skipping never waits for the broker, so nothing else would let other tasks run.
         tokio::task::consume_budget().await;
         Ok(())
+    }
+
+    /// The number of records that were skipped so far.
+    pub(super) fn skipped(&self) -> u64 {
+        self.published.skipped.unwrap_or(0)
     }
 
     fn skip(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
@@ -228,7 +251,8 @@ impl<'c> Batch<'c> {
             }
             admitted => admitted.map_err(|error| self.refuse(line, error.into()))?,
         }
-        let window = (MAX_PENDING_BYTES / event.as_bytes().len().max(1)).clamp(1, MAX_PENDING_RECEIPTS);
+        let bytes = event.as_bytes().len();
+        let window = (MAX_PENDING_BYTES / bytes.max(1)).clamp(1, MAX_PENDING_RECEIPTS);
         if let Some(digest) = digest {
             self.advance_key(Some(Deferred { line, event, digest }), false);
             // Until an event is new, the next one may show that the key was used for another body.
@@ -237,9 +261,18 @@ impl<'c> Batch<'c> {
         }
         let publication = self.publisher.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| self.refuse(line, error.into()))?;
-        self.open.push_back((line, Pending::Plain(publication)));
+        self.push(Open { line, bytes, publication: Pending::Plain(publication) });
         // Polling for a receipt takes the session's lock, so it is not done for every event.
-        if self.open.len() > window { self.collect_receipts(window).await } else { Ok(()) }
+        if self.has_too_many(window) { self.collect_receipts(window).await } else { Ok(()) }
+    }
+
+    fn push(&mut self, open: Open) {
+        self.in_flight.add(open.bytes);
+        self.open.push_back(open);
+    }
+
+    fn has_too_many(&self, limit: usize) -> bool {
+        self.open.len() > limit || self.in_flight.must_wait()
     }
 
     /// Collects the receipts that have arrived, and waits only while too many are outstanding.
@@ -247,9 +280,25 @@ impl<'c> Batch<'c> {
         self.collect_receipts(MAX_PENDING_RECEIPTS).await
     }
 
+    /// Awaits more of the body. Meanwhile it collects receipts, so that an idle stream keeps no part of the share.
+    pub(super) async fn while_waiting_for<T>(&mut self, read: impl Future<Output = T>) -> T {
+        let mut read = std::pin::pin!(read);
+        if self.in_flight.is_charged() {
+            tokio::select! {
+                biased;
+                output = &mut read => return output,
+                () = self.receive(0) => {}
+            }
+        }
+        read.await
+    }
+
     fn advance_key(&mut self, next: Option<Deferred>, is_end: bool) {
+        let bytes = self.key.as_ref().map_or(0, RequestKey::deferred_bytes);
         let sent = self.key.as_mut().and_then(|key| key.advance(&self.publisher.client, next, is_end));
-        self.open.extend(sent.map(|(line, publication)| (line, Pending::Keyed(publication))));
+        if let Some((line, publication)) = sent {
+            self.push(Open { line, bytes, publication: Pending::Keyed(publication) });
+        }
     }
 
     /// Adds warnings to the response.
@@ -299,10 +348,18 @@ impl<'c> Batch<'c> {
     /// Collects the available receipts and waits until at most `limit` are outstanding. Returns the first refusal, but
     /// keeps collecting after it.
     async fn collect_receipts(&mut self, limit: usize) -> Result<(), Problem> {
-        let mut refused = None;
+        self.receive(limit).await;
+        let Some(problem) = self.refused.take() else { return Ok(()) };
+        // The deferred event follows the refused one, so it must not be published.
+        self.key = None;
+        Err(problem)
+    }
+
+    /// The same, but it only records a refusal. This method is cancel safe.
+    async fn receive(&mut self, limit: usize) {
         loop {
-            let is_too_many = self.open.len() > limit;
-            let Some(&mut (line, ref mut publication)) = self.open.front_mut() else { break };
+            let is_too_many = self.has_too_many(limit);
+            let Some(&mut Open { line, bytes, ref mut publication }) = self.open.front_mut() else { break };
             let answer = match publication.receipt().now_or_never() {
                 Some(answer) => answer,
                 None if is_too_many => publication.receipt().await,
@@ -313,14 +370,14 @@ impl<'c> Batch<'c> {
                     self.published.add(&receipt);
                     self.duplicates += u64::from(is_duplicate);
                 }
-                Err(error) => refused = refused.or(self.skip_if_forbidden(line, error.into()).err()),
+                Err(error) => {
+                    let refused = self.skip_if_forbidden(line, error.into()).err();
+                    self.refused = self.refused.take().or(refused);
+                }
             }
             self.open.pop_front();
+            self.in_flight.remove(bytes);
         }
-        let Some(problem) = refused else { return Ok(()) };
-        // The deferred event follows the refused one, so it must not be published.
-        self.key = None;
-        Err(problem)
     }
 }
 

@@ -66,6 +66,10 @@ impl RequestKey {
         self.deferred.as_ref().map(|deferred| deferred.line)
     }
 
+    pub(super) fn deferred_bytes(&self) -> usize {
+        self.deferred.as_ref().map_or(0, |deferred| deferred.event.as_bytes().len())
+    }
+
     /// Publishes the deferred event, if there is one, and defers `next`. Returns the line and the publication.
     pub(super) fn advance(
         &mut self,

@@ -62,7 +62,7 @@ async fn publish_events(
     body: Body,
 ) -> Result<Response, Problem> {
     let sessions = app.sessions(caller).await?;
-    let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode(parameters)?, parameters, headers)?;
+    let mut batch = Batch::new(&sessions.publisher, app, caller, mode(parameters)?, parameters, headers)?;
     let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
     if cloud_events::is_binary_mode(headers) {
         parameters.only(&GENERAL)?;
@@ -138,7 +138,7 @@ async fn publish_message(
         mode = Mode::Durable;
     }
     let sessions = app.sessions(caller).await?;
-    let batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?;
+    let batch = Batch::new(&sessions.publisher, app, caller, mode, parameters, headers)?;
     // By default, subscribers receive the very bytes that were posted.
     let (body, coding) = match parameters.flag("unpack")? {
         true => (unpack(app, headers, body).await?, None),
@@ -188,7 +188,7 @@ pub(super) async fn read_single(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<(Event, Vec<String>), Problem> {
-    let body = unpack(app, headers, body).await?;
+    let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
     if cloud_events::is_binary_mode(headers) {
         parameters.only(known)?;
         let Converted { event, warning } = read_binary_mode(headers, body).await?;
@@ -229,7 +229,7 @@ fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
 
 /// Publishes records until the body ends or one fails.
 async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Records) -> Result<(), Problem> {
-    while let Some(record) = records.next().await? {
+    while let Some(record) = batch.while_waiting_for(records.next()).await? {
         let Record { line, follows_read, .. } = record;
         match reader.read(record) {
             Ok(parsed) => batch.add_record(line, parsed).await?,

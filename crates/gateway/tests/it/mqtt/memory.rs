@@ -1,12 +1,12 @@
 //! The broker's account of memory, and its behaviour at `memory_limit`.
 
-use super::client::{Client, message, persistent, will, with_qos};
+use super::client::{Client, id, message, persistent, will, with_qos};
 use crate::site::{Site, Stream, soon};
 use enroute_filter::Event;
 use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
 use enroute_session::MemoryUsage;
 use enroute_session::live::TableOptions;
-use enroute_session::memory::Inlet;
+use enroute_session::memory::{Charge, Inlet};
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Packet};
@@ -181,6 +181,33 @@ async fn stalled_clients_leave_a_healthy_one_its_whole_window() {
     }
     for _ in 0..WINDOW {
         assert_eq!(healthy.message().await.payload.len(), 100_000);
+    }
+}
+
+#[tokio::test]
+async fn publishers_proceed_while_others_fill_the_share_of_events_in_flight() {
+    const COUNT: usize = 500;
+    let directory = TempDir::new("memory");
+    let site = Site::of(limited(Some(1 << 30), &directory), MQTT).await;
+    let mut others = Charge::for_publisher(site.node.memory());
+    others.set(1 << 30);
+    let payload = "x".repeat(900);
+
+    let mut client = Client::new(&site, "backlog").await;
+    for _ in 0..COUNT {
+        client.send(message("readings", &payload, QoS::AtMostOnce)).await;
+    }
+    client.ping().await;
+    for number in 1..=COUNT as u16 {
+        client.send(Publish { packet_id: Some(id(number)), ..message("readings", &payload, QoS::AtLeastOnce) }).await;
+    }
+    for _ in 0..COUNT {
+        assert!(matches!(client.next().await, Packet::PublishAck(_)));
+    }
+
+    let body = format!("{{\"text\":\"{payload}\"}}\n").repeat(COUNT);
+    for headers in ["", "idempotency-key: backlog"] {
+        assert_eq!(site.call("POST /v1/events?durable", headers, body.clone()).await.json()["published"], COUNT);
     }
 }
 

@@ -1,29 +1,40 @@
 //! The limit on the number of events that a client or leaf broker may publish per second.
 
-use std::time::Duration;
+use enroute_session::rate::Rate;
+use std::sync::Arc;
 use tokio::time::Instant;
-
-/// A client may publish the events of this much time in one burst.
-const BURST_WINDOW: Duration = Duration::from_secs(1);
 
 /// Slows down a client that exceeds its rule's rate. Its events wait in the connection, so none are lost.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
-    pub(super) per_second: Option<u32>,
+    /// A copy of the rule's limit, so that a client without one takes no lock.
+    per_second: Option<u32>,
     /// The events published since the last delay was computed.
     pub(crate) published: u32,
-    /// The time at which all events so far would have been published at the permitted rate.
-    due: Instant,
+    rate: Arc<Rate>,
 }
 
 impl RateLimiter {
     pub(super) fn new(per_second: Option<u32>) -> RateLimiter {
-        RateLimiter { per_second, published: 0, due: Instant::now() }
+        let mut rate_limiter = RateLimiter { per_second, published: 0, rate: Arc::default() };
+        rate_limiter.set_limit(per_second);
+        rate_limiter
+    }
+
+    pub(super) fn set_limit(&mut self, per_second: Option<u32>) {
+        self.per_second = per_second;
+        self.rate.set_limit(per_second, Instant::now());
+    }
+
+    /// Uses the rate that a session in this process can see, and which outlasts its connections.
+    pub(crate) fn share(&mut self, rate: &Arc<Rate>) {
+        self.rate = Arc::clone(rate);
+        self.set_limit(self.per_second);
     }
 
     /// Caps a batch size at the events of one second.
     pub(crate) fn batch(&self, limit: usize) -> usize {
-        self.per_second.map_or(limit, |per_second| limit.min(per_second as usize))
+        self.per_second.and_then(|_| self.rate.limit()).map_or(limit, |per_second| limit.min(per_second as usize))
     }
 
     /// Waits if the client is over its rate.
@@ -36,21 +47,23 @@ impl RateLimiter {
     /// The time until which reading must pause, if it must.
     pub(super) fn next_allowed(&mut self, now: Instant) -> Option<Instant> {
         let events = std::mem::take(&mut self.published);
-        let per_second = self.per_second.filter(|_| events > 0)?;
-        self.due = self.due.max(now) + Duration::from_secs(events.into()) / per_second;
-        let until = self.due.checked_sub(BURST_WINDOW)?;
-        (until > now).then_some(until)
+        if events == 0 || self.per_second.is_none() {
+            return None;
+        }
+        let pause = self.rate.charge(events.into(), now);
+        (!pause.is_zero()).then(|| now + pause)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
     fn a_client_over_its_rate_waits_for_the_excess() {
         let mut rate_limiter = RateLimiter::new(Some(100));
-        let now = rate_limiter.due;
+        let now = Instant::now();
         let mut wait = |published, after: u64| {
             let now = now + Duration::from_millis(after);
             rate_limiter.published = published;

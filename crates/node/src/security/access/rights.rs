@@ -29,7 +29,7 @@ impl Rights {
         let has_changed = self.rules.has_changed().unwrap_or(false);
         if has_changed {
             self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
-            self.rate_limiter.per_second = self.permit.limits().events_per_second;
+            self.rate_limiter.set_limit(self.permit.limits().events_per_second);
         }
         has_changed
     }

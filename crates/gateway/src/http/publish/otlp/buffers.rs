@@ -1,42 +1,74 @@
-//! Reads whole bodies, and keeps them within a share of `memory_limit`.
+//! Reads whole bodies, and keeps them within one share of the memory.
 //!
-//! A request without room is refused, and its exporter retries. Requests that waited with a part of their bodies could
-//! block each other.
+//! A sender's oldest request may fill the share, and its further ones leave half of it to the others. A request without
+//! room is refused, and its exporter retries. Requests that waited with a part of their bodies could block each other.
 
 use super::too_large;
+use crate::access::Caller;
 use crate::app::App;
 use crate::http::publish::{discard, unreadable};
 use crate::problem::Problem;
 use axum::body::{Body, Bytes};
 use axum::http::StatusCode;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// All requests together may take the limit divided by this.
 const SHARE_DIVISOR: u64 = 16;
+/// Without a limit, they may take twice `max_unpacked_size`, and at least this.
+const MIN_DEFAULT_SHARE: usize = 128 << 20;
+/// A long body is read in blocks, because a buffer that doubles leaves copies with the allocator.
+const BLOCK_BYTES: usize = 1 << 20;
 /// A sender that has vanished must not keep its room. Exporters give up long before this.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The bytes that all requests hold. Clones share them.
+/// The memory of all requests. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Buffers(Arc<AtomicUsize>);
+pub(crate) struct Buffers {
+    held: Arc<Mutex<Held>>,
+    /// Under a limit, long records take turns, because their conversion needs a multiple of their size.
+    pub(super) conversion: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Held {
+    bytes: usize,
+    /// The numbers of the requests that have asked for room, which grow with time.
+    requests: HashMap<Sender, BTreeSet<u64>>,
+    last_number: u64,
+}
+
+/// Anonymous callers are told apart by their addresses, because a gateway without users has no other callers.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Sender {
+    User(String),
+    Anonymous(Option<IpAddr>),
+}
 
 /// The bytes that one request holds. Dropping it returns them.
 pub(super) struct Reservation {
-    all: Buffers,
+    all: Arc<Mutex<Held>>,
+    sender: Sender,
+    number: Option<u64>,
     bytes: usize,
     max_bytes: usize,
     share: usize,
 }
 
 impl Buffers {
-    pub(super) async fn read(self, mut body: Body, app: &App) -> Result<(Bytes, Reservation), Problem> {
-        let share = app.memory().limit().and_then(|limit| usize::try_from(limit / SHARE_DIVISOR).ok());
-        let (share, max_bytes) = (share.unwrap_or(usize::MAX), app.quotas().max_unpacked_bytes());
-        let reservation = Reservation { all: self, bytes: 0, max_bytes, share };
+    pub(super) async fn read(
+        &self,
+        mut body: Body,
+        app: &App,
+        caller: &Caller,
+    ) -> Result<(Bytes, Reservation), Problem> {
+        let sender = caller.name().map_or(Sender::Anonymous(caller.address()), |name| Sender::User(name.to_owned()));
+        let reservation = self.reserve(sender, app.memory().limit(), app.quotas().max_unpacked_bytes());
         let stopping = app.stopping();
         let read = tokio::select! {
             read = timeout(READ_TIMEOUT, reservation.fill(&mut body)) => read,
@@ -48,11 +80,20 @@ impl Buffers {
         }
         read
     }
+
+    fn reserve(&self, sender: Sender, memory_limit: Option<u64>, max_bytes: usize) -> Reservation {
+        let share = match memory_limit {
+            Some(limit) => usize::try_from(limit / SHARE_DIVISOR).unwrap_or(usize::MAX),
+            None => max_bytes.saturating_mul(2).max(MIN_DEFAULT_SHARE),
+        };
+        Reservation { all: Arc::clone(&self.held), sender, number: None, bytes: 0, max_bytes, share }
+    }
 }
 
 impl Reservation {
     async fn fill(mut self, body: &mut Body) -> Result<(Bytes, Reservation), Problem> {
-        let mut read = Vec::new();
+        let mut blocks = Vec::new();
+        let mut last = Vec::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(unreadable).map_err(|problem| match problem.kind() {
                 // OTLP prescribes status 400 for data that cannot be decoded.
@@ -61,9 +102,16 @@ impl Reservation {
             })?;
             let data = frame.into_data().unwrap_or_default();
             self.grow(data.len())?;
-            read.extend_from_slice(&data);
+            if last.len() + data.len() > BLOCK_BYTES {
+                blocks.push(std::mem::replace(&mut last, Vec::with_capacity(BLOCK_BYTES)));
+            }
+            last.extend_from_slice(&data);
         }
-        Ok((read.into(), self))
+        if blocks.is_empty() {
+            return Ok((last.into(), self));
+        }
+        blocks.push(last);
+        Ok((blocks.concat().into(), self))
     }
 
     /// The setting `max_unpacked_size`.
@@ -78,38 +126,95 @@ impl Reservation {
             let problem = too_large(format!("the request takes more than {limit} bytes of memory"));
             return Err(problem.hint(format!("send smaller batches, or raise {setting}")));
         }
-        let add = |all: usize| all.checked_add(bytes).filter(|all| *all <= self.share);
-        if self.all.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
-            return Err(unavailable("OTLP requests have filled their share of memory_limit"));
+        if bytes == 0 {
+            return Ok(());
         }
+        let mut all = self.all.lock();
+        let number = *self.number.get_or_insert_with(|| all.add_request(&self.sender));
+        let is_oldest = all.requests.get(&self.sender).and_then(BTreeSet::first) == Some(&number);
+        let total = all.bytes.saturating_add(bytes);
+        if total > self.share {
+            return Err(unavailable("OTLP requests have filled their share of the memory"));
+        }
+        if total > self.share / 2 && !is_oldest {
+            return Err(unavailable("OTLP requests have filled half of their share, and this sender has an open one"));
+        }
+        all.bytes = total;
         self.bytes += bytes;
         Ok(())
     }
 }
 
+impl Held {
+    fn add_request(&mut self, sender: &Sender) -> u64 {
+        self.last_number += 1;
+        self.requests.entry(sender.clone()).or_default().insert(self.last_number);
+        self.last_number
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.all.0.fetch_sub(self.bytes, Ordering::Relaxed);
+        let Some(number) = self.number else { return };
+        let mut all = self.all.lock();
+        all.bytes -= self.bytes;
+        let Some(numbers) = all.requests.get_mut(&self.sender) else { return };
+        numbers.remove(&number);
+        if numbers.is_empty() {
+            all.requests.remove(&self.sender);
+        }
     }
 }
 
 fn unavailable(detail: &str) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_full", detail).hint("retry, because nothing was published")
+    let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_full", detail);
+    problem.hint("retry, because nothing was published").deferred_by(Duration::from_secs(1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Returns a request to a gateway whose share is 100 bytes.
+    fn request(all: &Buffers, user: &str) -> Reservation {
+        all.reserve(Sender::User(user.to_owned()), Some(100 * SHARE_DIVISOR), 500)
+    }
+
     #[test]
     fn only_a_request_that_could_fit_is_told_to_retry() {
         let all = Buffers::default();
-        let [mut first, mut second] =
-            [(); 2].map(|()| Reservation { all: all.clone(), bytes: 0, max_bytes: 500, share: 100 });
+        let [mut first, mut second] = ["ann", "bob"].map(|user| request(&all, user));
         first.grow(60).unwrap();
         assert!(first.grow(41).unwrap_err().is_permanent());
         assert!(!second.grow(41).unwrap_err().is_permanent());
         drop(first);
         second.grow(100).unwrap();
+    }
+
+    #[test]
+    fn the_further_requests_of_a_user_leave_half_of_the_share_free() {
+        let all = Buffers::default();
+        let [idle, mut first, mut second, mut other] = ["ann", "ann", "ann", "bob"].map(|user| request(&all, user));
+        first.grow(10).unwrap();
+        second.grow(40).unwrap();
+        assert!(!second.grow(1).unwrap_err().is_permanent());
+        other.grow(50).unwrap();
+        drop(other);
+        first.grow(50).unwrap();
+        drop(first);
+        second.grow(60).unwrap();
+        drop((idle, second));
+        let held = all.held.lock();
+        assert_eq!((held.bytes, held.requests.len()), (0, 0));
+    }
+
+    #[test]
+    fn without_a_limit_two_of_the_largest_requests_fit() {
+        let all = Buffers::default();
+        let max_bytes = 100 << 20;
+        let mut requests = [1, 2, 3]
+            .map(|host| Sender::Anonymous(Some([127, 0, 0, host].into())))
+            .map(|sender| all.reserve(sender, None, max_bytes));
+        assert_eq!(requests.each_mut().map(|request| request.grow(max_bytes).is_ok()), [true, true, false]);
     }
 }

@@ -2,98 +2,154 @@
 //!
 //! The event is read from a JSON object, so arrays, limits and large documents behave as in any other publication.
 
-use super::messages::{AnyValue, KeyValue, Kind, LogRecord, Resource, Scope};
+use super::lists::{PairReader, Pairs, Value, write_object};
+use super::messages::{Kind, LogRecord, Resource, Scope};
 use super::{MAX_RECORD_BYTES, check_size, too_large};
 use crate::http::publish::reader::Parsed;
 use crate::problem::Problem;
-use data_encoding::{BASE64, HEXLOWER};
+use data_encoding::HEXLOWER;
 use enroute_filter::{JsonEvents, JsonReader, Limit, Timestamp};
 use enroute_protocol::attribute::ENROUTE_PREFIX;
 use enroute_session::conversion;
-use serde_json::Value;
+use enroute_session::memory::Account;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const TIME: &str = "time";
 const OBSERVED_TIME: &str = "observed_time";
-/// The estimated memory of a value in its list, and of the first node of a map.
+/// The estimated memory of a value in the list of an [`Origin`].
 const VALUE_BYTES: usize = 64;
-const MAP_BYTES: usize = 640;
+/// The estimated memory for reading an object: for each of its members, and for each byte of its text.
+const READ_BYTES_PER_MEMBER: usize = 700;
+const READ_BYTES_PER_BYTE: usize = 8;
+/// A record may always take `memory_limit` divided by this, so that a busy broker drops no ordinary record.
+const RECORD_DIVISOR: u64 = 4;
 
-/// Values by their dotted names, which may repeat.
-type Fields = Vec<(String, Value)>;
+/// A value's dotted name, which may repeat, and its JSON.
+type Field<'p> = (Cow<'p, str>, Cow<'p, [u8]>);
 
 /// The values that the records of one scope share.
 pub(super) struct Origin {
-    scope: Fields,
-    resource: Fields,
+    scope: Vec<Field<'static>>,
+    resource: Vec<Field<'static>>,
 }
 
 impl Origin {
     /// Its memory is limited, because it stays while the request waits for the broker.
     pub(super) fn new(resource: Resource, scope: Scope) -> Result<Origin, Problem> {
-        let own = [("scope.name", text(scope.name)), ("scope.version", text(scope.version))];
-        let own = own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        let scope: Fields = own.chain(flat(scope.attributes)?).collect();
-        let resource = flat(resource.attributes)?;
-        let bytes = scope.iter().chain(&resource).map(|(name, value)| name.len() + memory(value)).sum();
+        let mut bytes = 0;
+        let mut keep = |pairs: Option<&Pairs>, fields: &mut Vec<Field<'static>>| {
+            flatten(pairs, &mut |(name, json)| {
+                bytes += VALUE_BYTES + name.len() + json.len();
+                if bytes <= MAX_RECORD_BYTES {
+                    fields.push((name.into_owned().into(), json.into_owned().into()));
+                }
+            })
+        };
+        let own = Pairs::of([("scope.name", text(scope.name)), ("scope.version", text(scope.version))]);
+        let mut origin = Origin { scope: Vec::new(), resource: Vec::new() };
+        keep(Some(&own), &mut origin.scope)?;
+        keep(scope.attributes.as_ref(), &mut origin.scope)?;
+        keep(resource.attributes.as_ref(), &mut origin.resource)?;
         check_size("decoded resource with its scope", bytes)?;
-        Ok(Origin { scope, resource })
+        Ok(origin)
     }
 }
 
 /// Converts the records of one request.
-pub(super) struct Converter(Box<JsonEvents>);
+pub(super) struct Converter {
+    events: Box<JsonEvents>,
+    account: Arc<Account>,
+}
+
+/// The JSON object of an event.
+struct Object {
+    json: String,
+    members: usize,
+    dropped: Dropped,
+}
 
 impl Converter {
-    pub(super) fn new() -> Converter {
+    pub(super) fn new(account: Arc<Account>) -> Converter {
         let times = [TIME, OBSERVED_TIME].into_iter().map(str::to_owned).collect();
-        Converter(Box::new(JsonEvents::new(JsonReader { times, ..JsonReader::default() })))
+        Converter { events: Box::new(JsonEvents::new(JsonReader { times, ..JsonReader::default() })), account }
     }
 
-    pub(super) fn convert(&mut self, number: u64, mut record: LogRecord, origin: &Origin) -> Result<Parsed, Problem> {
-        let body = flat(vec![KeyValue { key: "body".to_owned(), value: record.body.take() }])?;
-        let attributes = flat(std::mem::take(&mut record.attributes))?;
-        let own = own_fields(record);
-        let mut members = Members::default();
-        members.values.extend(own.iter().filter_map(|(name, value)| Some((Cow::from(*name), value.as_ref()?))));
-        members.add(&body, "body");
-        members.add(&attributes, "attributes");
-        members.add(&origin.scope, "scope");
-        members.add(&origin.resource, "resource");
-
-        // Values under string keys always serialise.
-        let json = serde_json::to_string(&members.values).unwrap_or_default();
+    pub(super) fn convert(&mut self, number: u64, record: LogRecord, origin: &Origin) -> Result<Parsed, Problem> {
+        let Object { json, members, dropped } = Object::of(record, origin)?;
         check_size("record with its resource", json.len())?;
-        let read = match self.0.read(&json) {
-            Ok(read) if read.arrays + read.left_out == 0 => read,
+        self.check_memory(members, json.len())?;
+        let may_be_flat = members <= Limit::Attributes.default_maximum();
+        let read = match may_be_flat.then(|| self.events.read(&json)) {
+            Some(Ok(read)) if read.arrays + read.left_out == 0 => read,
             // A document keeps what attributes cannot hold, such as a long stack trace.
-            Ok(_) | Err(_) => self.0.read_document(&json)?,
+            Some(Ok(_) | Err(_)) | None => self.events.read_document(&json)?,
         };
-        let repeated = members.dropped.first().map(|name| format!("dropped a further value of {name:?}"));
+        let repeated = dropped.first.map(|name| format!("dropped a further value of {name:?}"));
         let warnings = read.warnings.iter().map(ToString::to_string).chain(repeated);
         let warnings = warnings.map(|warning| format!("record {number}: {warning}")).collect();
-        Ok(Parsed { event: read.event, warnings, dropped: members.dropped.len() })
+        Ok(Parsed { event: read.event, warnings, dropped: dropped.count })
+    }
+
+    /// Refuses an object whose reading would take the process beyond `memory_limit`.
+    fn check_memory(&self, members: usize, bytes: usize) -> Result<(), Problem> {
+        let Some(limit) = self.account.limit() else { return Ok(()) };
+        let needed = (members * READ_BYTES_PER_MEMBER + bytes * READ_BYTES_PER_BYTE) as u64;
+        if needed > limit.saturating_sub(self.account.resident()).max(limit / RECORD_DIVISOR) {
+            let detail =
+                format!("the record's {members} values need about {needed} bytes, and would exceed memory_limit");
+            return Err(Problem::out_of_memory(detail).hint("log fewer values in one record, or raise memory_limit"));
+        }
+        Ok(())
+    }
+}
+
+impl Object {
+    fn of(mut record: LogRecord, origin: &Origin) -> Result<Object, Problem> {
+        let body = Pairs::of([("body", record.body.take().and_then(|body| body.kind))]);
+        let attributes = record.attributes.take();
+        let own = own_fields(record);
+        let mut members = Members::default();
+        flatten(Some(&own), &mut |(name, json)| drop(members.values.insert(name, json)))?;
+        flatten(Some(&body), &mut |field| members.add(field, "body"))?;
+        flatten(attributes.as_ref(), &mut |field| members.add(field, "attributes"))?;
+        for (fields, prefix) in [(&origin.scope, "scope"), (&origin.resource, "resource")] {
+            for (name, json) in fields {
+                members.add((Cow::Borrowed(&**name), Cow::Borrowed(&**json)), prefix);
+            }
+        }
+        let Members { values, dropped } = members;
+        let members = values.len();
+        let mut json = Vec::new();
+        write_object(values, &mut json, |value, json| json.extend_from_slice(&value));
+        // All its parts were written from strings.
+        Ok(Object { json: String::from_utf8(json).unwrap_or_default(), members, dropped })
     }
 }
 
 /// The members of an event's JSON object.
 #[derive(Default)]
-struct Members<'f> {
-    values: BTreeMap<Cow<'f, str>, &'f Value>,
-    /// The names that were taken even with their prefix.
-    dropped: Vec<&'f str>,
+struct Members<'p> {
+    values: BTreeMap<Cow<'p, str>, Cow<'p, [u8]>>,
+    dropped: Dropped,
 }
 
-impl<'f> Members<'f> {
+/// The values whose names were taken even with their prefix.
+#[derive(Default)]
+struct Dropped {
+    count: usize,
+    first: Option<String>,
+}
+
+impl<'p> Members<'p> {
     /// A name gets the prefix if it is reserved, or already has another value.
-    fn add(&mut self, fields: &'f Fields, prefix: &str) {
-        for (name, value) in fields {
-            let mut place = |name: Cow<'f, str>| *self.values.entry(name).or_insert(value) == value;
-            let is_placed = (!is_reserved(name) && place(name.into())) || place(format!("{prefix}.{name}").into());
-            if !is_placed {
-                self.dropped.push(name);
-            }
+    fn add(&mut self, (name, json): Field<'p>, prefix: &str) {
+        let mut place = |name: Cow<'p, str>| *self.values.entry(name).or_insert_with(|| json.clone()) == json;
+        let is_placed = (!is_reserved(&name) && place(name.clone())) || place(format!("{prefix}.{name}").into());
+        if !is_placed {
+            self.dropped.count += 1;
+            self.dropped.first.get_or_insert_with(|| name.into_owned());
         }
     }
 }
@@ -107,11 +163,12 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// In OTLP, zero and the empty string mean that a field is not set.
-fn own_fields(record: LogRecord) -> [(&'static str, Option<Value>); 9] {
-    let time = |nanos: u64| (nanos > 0).then(|| Timestamp(nanos.try_into().unwrap_or(i64::MAX)).to_string().into());
-    let number = |number: i64| (number != 0).then(|| number.into());
-    let id = |id: &[u8]| id.iter().any(|byte| *byte != 0).then(|| HEXLOWER.encode(id).into());
-    [
+fn own_fields(record: LogRecord) -> Pairs {
+    let time =
+        |nanos: u64| (nanos > 0).then(|| Timestamp(nanos.try_into().unwrap_or(i64::MAX)).to_string()).and_then(text);
+    let number = |number: i64| (number != 0).then_some(Kind::Int(number));
+    let id = |id: &[u8]| id.iter().any(|byte| *byte != 0).then(|| HEXLOWER.encode(id)).and_then(text);
+    Pairs::of([
         (TIME, time(record.time_unix_nano).or_else(|| time(record.observed_time_unix_nano))),
         (OBSERVED_TIME, time(record.observed_time_unix_nano)),
         ("severity_number", number(record.severity_number.into())),
@@ -121,59 +178,85 @@ fn own_fields(record: LogRecord) -> [(&'static str, Option<Value>); 9] {
         ("span_id", id(&record.span_id)),
         ("trace_flags", number((record.flags & 0xff).into())),
         ("dropped_attributes_count", number(record.dropped_attributes_count.into())),
-    ]
+    ])
 }
 
-fn text(text: String) -> Option<Value> {
-    (!text.is_empty()).then(|| text.into())
+fn text(text: String) -> Option<Kind> {
+    (!text.is_empty()).then(|| Kind::Text(text.into()))
 }
 
-fn memory(value: &Value) -> usize {
-    let content: usize = match value {
-        Value::String(text) => text.len(),
-        Value::Array(values) => values.iter().map(memory).sum(),
-        Value::Object(map) => MAP_BYTES + map.iter().map(|(name, value)| name.len() + memory(value)).sum::<usize>(),
-        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
-    };
-    VALUE_BYTES + content
-}
-
-fn flat(pairs: Vec<KeyValue>) -> Result<Fields, Problem> {
-    let (mut fields, mut budget) = (Vec::new(), MAX_RECORD_BYTES);
-    flatten(pairs, "", &mut fields, &mut budget)?;
-    Ok(fields)
+/// Passes each value to `add`. The values of a map get dotted names.
+fn flatten<'p>(pairs: Option<&'p Pairs>, add: &mut dyn FnMut(Field<'p>)) -> Result<(), Problem> {
+    let mut budget = MAX_RECORD_BYTES;
+    flatten_under("", Pairs::read(pairs), &mut budget, add)
 }
 
 /// `budget` is the number of bytes left for names, each of which repeats its prefix.
-fn flatten(pairs: Vec<KeyValue>, prefix: &str, fields: &mut Fields, budget: &mut usize) -> Result<(), Problem> {
-    for KeyValue { key: mut name, value } in pairs {
-        let left = budget.checked_sub(prefix.len() + name.len());
+fn flatten_under<'p>(
+    prefix: &str,
+    pairs: PairReader<'p>,
+    budget: &mut usize,
+    add: &mut dyn FnMut(Field<'p>),
+) -> Result<(), Problem> {
+    for (key, value) in pairs {
+        let left = budget.checked_sub(prefix.len() + key.len());
         *budget = left.ok_or_else(|| too_large(format!("the dotted names have more than {MAX_RECORD_BYTES} bytes")))?;
-        name.insert_str(0, prefix);
-        match value.and_then(|value| value.kind) {
-            // A longer name cannot be an attribute, and must not be copied for every member.
-            Some(Kind::Map(map)) if name.len() < Limit::AttributeName.default_maximum() => {
-                flatten(map.values, &(name + "."), fields, budget)?;
+        let name = if prefix.is_empty() { Cow::Borrowed(key) } else { Cow::Owned([prefix, key].concat()) };
+        match value {
+            Value::Absent => {}
+            Value::Json(json) => add((name, json.into())),
+            Value::Map(map) if name.len() < Limit::AttributeName.default_maximum() => {
+                flatten_under(&format!("{name}."), map, budget, add)?;
             }
-            None => {}
-            kind => fields.push((name, to_json(AnyValue { kind }))),
+            // A longer name cannot be an attribute, and must not be copied for every member.
+            Value::Map(map) => {
+                let mut json = Vec::new();
+                map.write_object(&mut json);
+                add((name, json.into()));
+            }
         }
     }
     Ok(())
 }
 
-fn to_json(value: AnyValue) -> Value {
-    let Some(kind) = value.kind else { return Value::Null };
-    match kind {
-        Kind::Text(text) => String::from_utf8_lossy(&text).into(),
-        Kind::Bool(value) => value.into(),
-        Kind::Int(value) => value.into(),
-        Kind::Double(value) if value.is_nan() => "NaN".into(),
-        Kind::Double(f64::INFINITY) => "Infinity".into(),
-        Kind::Double(f64::NEG_INFINITY) => "-Infinity".into(),
-        Kind::Double(value) => value.into(),
-        Kind::Array(array) => array.values.into_iter().map(to_json).collect(),
-        Kind::Map(map) => map.values.into_iter().map(|it| (it.key, it.value.map_or(Value::Null, to_json))).collect(),
-        Kind::Binary(bytes) => BASE64.encode(&bytes).into(),
+#[cfg(test)]
+mod tests {
+    use super::super::Encoding;
+    use super::*;
+    use serde_json::json;
+
+    fn record(body: serde_json::Value) -> LogRecord {
+        Encoding::Json.decode("record", json!({"body": body}).to_string().into()).unwrap()
+    }
+
+    fn origin() -> Origin {
+        Origin::new(Resource::default(), Scope::default()).unwrap()
+    }
+
+    #[test]
+    fn a_map_in_an_array_has_sorted_keys_and_their_last_values() {
+        let inner = json!({"kvlistValue": {"values": [{"key": "\"", "value": {"arrayValue": {"values": null}}}]}});
+        let pairs = json!([
+            {"key": "z", "value": {"intValue": 1}}, {"key": "none"}, {"key": "map", "value": inner},
+            {"key": "z", "value": {"doubleValue": 2}}, {"key": "empty", "value": {"kvlistValue": {}}},
+        ]);
+        let body = json!({"arrayValue": {"values": [{"kvlistValue": {"values": pairs}}, {}]}});
+        let object = Object::of(record(body), &origin()).unwrap();
+        assert_eq!(object.json, r#"{"body":[{"empty":{},"map":{"\"":[]},"none":null,"z":2.0},null]}"#);
+    }
+
+    #[test]
+    fn only_a_record_that_would_exceed_the_limit_is_refused() {
+        let refuses = |limit: Option<u64>, resident: u64, values: usize| {
+            let account = Account::new(limit.map(|mib| mib << 20));
+            account.set_resident(resident << 20);
+            let pair = |number: usize| json!({"key": format!("{number:x}"), "value": {"boolValue": true}});
+            let body = json!({"kvlistValue": {"values": Vec::from_iter((0..values).map(pair))}});
+            Converter::new(account.into()).convert(1, record(body), &origin()).is_err_and(|it| it.is_out_of_memory())
+        };
+        assert!(refuses(Some(32), 25, 20_000));
+        assert!(!refuses(Some(32), 10, 20_000));
+        assert!(!refuses(Some(32), 32, 10_000));
+        assert!(!refuses(None, 1_000, 20_000));
     }
 }

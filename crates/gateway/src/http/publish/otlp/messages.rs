@@ -1,6 +1,7 @@
 //! The messages of OTLP's logs, with the fields that the gateway uses.
 
 use super::json;
+use super::lists::{Elements, Pairs};
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use serde::{Deserialize, Serialize};
@@ -8,9 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Message, Deserialize)]
 #[serde(default)]
 pub(super) struct Resource {
-    #[prost(message, repeated, tag = "1")]
-    #[serde(deserialize_with = "json::nullable")]
-    pub(super) attributes: Vec<KeyValue>,
+    #[prost(oneof = "Pairs", tags = "1")]
+    pub(super) attributes: Option<Pairs>,
 }
 
 /// `InstrumentationScope`.
@@ -23,9 +23,8 @@ pub(super) struct Scope {
     #[prost(string, tag = "2")]
     #[serde(deserialize_with = "json::nullable")]
     pub(super) version: String,
-    #[prost(message, repeated, tag = "3")]
-    #[serde(deserialize_with = "json::nullable")]
-    pub(super) attributes: Vec<KeyValue>,
+    #[prost(oneof = "Pairs", tags = "3")]
+    pub(super) attributes: Option<Pairs>,
 }
 
 #[derive(Message, Deserialize)]
@@ -42,9 +41,8 @@ pub(super) struct LogRecord {
     pub(super) severity_text: String,
     #[prost(message, optional, tag = "5")]
     pub(super) body: Option<AnyValue>,
-    #[prost(message, repeated, tag = "6")]
-    #[serde(deserialize_with = "json::nullable")]
-    pub(super) attributes: Vec<KeyValue>,
+    #[prost(oneof = "Pairs", tags = "6")]
+    pub(super) attributes: Option<Pairs>,
     #[prost(uint32, tag = "7")]
     #[serde(deserialize_with = "json::integer")]
     pub(super) dropped_attributes_count: u32,
@@ -104,17 +102,15 @@ pub(super) enum Kind {
 #[derive(Message, Deserialize)]
 #[serde(default)]
 pub(super) struct ArrayValue {
-    #[prost(message, repeated, tag = "1")]
-    #[serde(deserialize_with = "json::nullable")]
-    pub(super) values: Vec<AnyValue>,
+    #[prost(oneof = "Elements", tags = "1")]
+    pub(super) values: Option<Elements>,
 }
 
 #[derive(Message, Deserialize)]
 #[serde(default)]
 pub(super) struct KeyValueList {
-    #[prost(message, repeated, tag = "1")]
-    #[serde(deserialize_with = "json::nullable")]
-    pub(super) values: Vec<KeyValue>,
+    #[prost(oneof = "Pairs", tags = "1")]
+    pub(super) values: Option<Pairs>,
 }
 
 /// `ExportLogsServiceResponse`.

@@ -2,11 +2,15 @@
 //!
 //! A resource may follow its records, so a body is read whole. Its envelope is checked before anything is published.
 //! The records are then decoded one at a time, which bounds their memory, and lets an invalid one be skipped.
+//!
+//! An exporter gives up a request that is slowed, and sends all of it again. A request is therefore either refused for
+//! its user's rate before anything is published, or charged as a whole and published at full speed.
 
 mod buffers;
 mod envelope;
 mod event;
 mod json;
+mod lists;
 mod messages;
 
 pub(crate) use buffers::Buffers;
@@ -14,7 +18,7 @@ pub(crate) use buffers::Buffers;
 use super::batch::{Batch, Published};
 use super::{admission, discard, short, unpack};
 use crate::access::Caller;
-use crate::app::App;
+use crate::app::{App, UserSessions};
 use crate::http::header_text;
 use crate::http::input::Object;
 use crate::http::parameters::Parameters;
@@ -26,6 +30,7 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use enroute_session::rate::{Prepayment, Rate};
 use enroute_session::{Mode, TraceContext};
 use envelope::Group;
 use event::{Converter, Origin};
@@ -34,12 +39,17 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 pub(crate) const PATH: &str = "/v1/logs";
 /// The maximum size of a record, both as it arrives and as a document. Its event then fits into the log.
 const MAX_RECORD_BYTES: usize = 1_000_000;
 /// Splitting a longer body would delay the other tasks of its thread.
 const LONG_BODY_BYTES: usize = 256 << 10;
+/// Under `memory_limit`, longer records are converted one at a time.
+const LONG_RECORD_BYTES: usize = 64 << 10;
 
 /// The encoding of a request and of its response.
 #[derive(Clone, Copy)]
@@ -94,52 +104,101 @@ pub(crate) async fn export(
 ) -> Result<Response, Problem> {
     // The trace of an export is not that of its records.
     headers.remove(TraceContext::TRACEPARENT);
-    let answer = publish(&app, buffers, &caller, &parameters, &headers, body).await;
+    let answer = publish(&app, &buffers, &caller, &parameters, &headers, body).await;
     answer.inspect_err(|problem| app.refusals().add_request(&caller, problem))
 }
 
 async fn publish(
     app: &App,
-    buffers: Buffers,
+    buffers: &Buffers,
     caller: &Caller,
     parameters: &Parameters,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let encoding = match parameters.only(&[]).and_then(|()| Encoding::of(headers)) {
-        Ok(encoding) => encoding,
+    let (encoding, sessions) = match check_head(app, caller, parameters, headers).await {
+        Ok(checked) => checked,
         Err(problem) => {
             discard(body).await;
             return Err(problem);
         }
     };
     let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
-    let (body, mut reservation) = buffers.read(body, app).await?;
+    let (body, mut reservation) = buffers.read(body, app, caller).await?;
     let is_long = body.len() > LONG_BODY_BYTES;
     let body = without_blocking_if(is_long, || envelope::with_valid_text(encoding, body, &mut reservation))?;
     let groups = without_blocking_if(is_long, || envelope::split(encoding, &body, &mut reservation))?;
-    let sessions = app.sessions(caller).await?;
+    let rate = sessions.rate();
+    let publisher = match rate {
+        Some(_) => app.prepaid_publisher(&sessions, caller).await?,
+        None => &sessions.publisher,
+    };
     let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
-    let mut batch = Batch::new(&sessions.publisher, app.refusals(), caller, mode, parameters, headers)?.of_records();
+    let mut batch = Batch::new(publisher, app, caller, mode, parameters, headers)?.of_records();
     if groups.is_empty() && envelope::has_json_members(encoding, &body) {
         // The specification forbids refusing unknown fields, but permits a warning.
         let warning = "nothing was published, because the body has no `resourceLogs` with `scopeLogs` and \
                        `logRecords`; send other JSON to /v1/events";
         return Ok(success(encoding, 0, &[warning.into()]));
     }
-    let added = add_all(&mut batch, encoding, groups).await;
-    batch.finish_with(added, |it: &Published| success(encoding, it.skipped.unwrap_or(0), &it.warnings)).await
+    let count = groups.iter().map(|group| group.records.len() as u64).sum();
+    let prepay = |rate| Rate::prepay(rate, count, Instant::now()).map_err(over_rate);
+    let mut prepayment = rate.map(prepay).transpose()?;
+    let added = add_all(&mut batch, encoding, groups, app, buffers, &mut prepayment).await;
+    let respond = |published: &Published| {
+        let skipped = published.skipped.unwrap_or(0);
+        if let Some(prepayment) = &mut prepayment {
+            prepayment.set_used(count - skipped);
+        }
+        success(encoding, skipped, &published.warnings)
+    };
+    batch.finish_with(added, respond).await
 }
 
-async fn add_all(batch: &mut Batch<'_>, encoding: Encoding, groups: Vec<Group>) -> Result<(), Problem> {
-    let (mut converter, mut number) = (Converter::new(), 0);
+/// Makes the checks that need no body, so that a user who is over its rate takes no room.
+async fn check_head(
+    app: &App,
+    caller: &Caller,
+    parameters: &Parameters,
+    headers: &HeaderMap,
+) -> Result<(Encoding, Arc<UserSessions>), Problem> {
+    parameters.only(&[])?;
+    let encoding = Encoding::of(headers)?;
+    let sessions = app.sessions(caller).await?;
+    if let Some(rate) = sessions.rate() {
+        rate.check(Instant::now()).map_err(over_rate)?;
+    }
+    Ok((encoding, sessions))
+}
+
+async fn add_all(
+    batch: &mut Batch<'_>,
+    encoding: Encoding,
+    groups: Vec<Group>,
+    app: &App,
+    buffers: &Buffers,
+    prepayment: &mut Option<Prepayment<'_>>,
+) -> Result<(), Problem> {
+    let has_limit = app.memory().limit().is_some();
+    let mut converter = Converter::new(app.memory());
+    let mut number = 0;
     for Group { resource, scope, records } in groups {
+        let origin_bytes = resource.len() + scope.len();
         let resource = encoding.decode("resource", resource);
         let origin = resource.and_then(|resource| Origin::new(resource, encoding.decode("scope", scope)?));
         for record in records {
             number += 1;
+            // The request may end at any point, if its sender disconnects.
+            if let Some(prepayment) = prepayment {
+                prepayment.set_used(number - batch.skipped());
+            }
+            let takes_turn = has_limit && origin_bytes + record.len() > LONG_RECORD_BYTES;
+            let turn = if takes_turn { Some(buffers.conversion.lock().await) } else { None };
             let origin = origin.as_ref().map_err(Problem::clone);
-            match origin.and_then(|origin| converter.convert(number, encoding.decode("record", record)?, origin)) {
+            let parsed =
+                origin.and_then(|origin| converter.convert(number, encoding.decode("record", record)?, origin));
+            drop(turn);
+            match parsed {
                 Ok(parsed) => batch.add_record(number, parsed).await?,
                 Err(problem) => batch.add_invalid(number, problem).await?,
             }
@@ -168,6 +227,12 @@ fn check_size(what: &str, bytes: usize) -> Result<(), Problem> {
         return Err(too_large(format!("the {what} has {bytes} bytes, and the limit is {MAX_RECORD_BYTES}")));
     }
     Ok(())
+}
+
+fn over_rate(delay: Duration) -> Problem {
+    let detail = "the user has exceeded the events_per_second of its access rule";
+    let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "limit_rate", detail);
+    problem.hint("retry after the time in Retry-After, because nothing was published").deferred_by(delay)
 }
 
 fn invalid(what: &str, error: impl Display) -> Problem {
