@@ -168,6 +168,7 @@ impl Broker {
 
     /// Sets the extension of the configuration. Call it before the first input.
     pub fn configure(&mut self, config: ConfigExt) {
+        self.net.cx.reader_memory.configure(config.reader_bytes);
         self.net.cx.config_ext = config;
         if self.net.cx.ids.last_event == 0 {
             self.net.cx.begin_sequence();

@@ -3,6 +3,7 @@
 //! All consequences of a change that crosses layers are listed here, in their order.
 
 mod leaves;
+mod readers;
 
 use crate::broker::Broker;
 use crate::capabilities::Capabilities;
@@ -83,6 +84,7 @@ impl Broker {
         if !self.net.router.is_settled()
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
+            || self.net.cx.reader_memory.has_released()
             || self.streams.durables.has_backfills()
             || self.sessions.may_have_work(&self.streams, &self.net.cx)
         {
@@ -259,6 +261,7 @@ impl Broker {
         let Broker { net, local, streams, retained, .. } = self;
         match input {
             InputExt::Dismissed(clients) => streams.durables.dismiss(&clients, &mut streams.journal, net),
+            InputExt::Taken(tokens) => self.on_taken(tokens),
             InputExt::Leaving => self.on_leaving(),
             InputExt::Idle => {
                 net.cx.is_offered_idle_time = true;
@@ -333,6 +336,7 @@ impl Broker {
         while self.streams.take_loopback(&mut self.local, &mut self.net)
             || self.streams.run_backfills(&mut self.net)
             || self.sessions.run(&mut Layers { streams: &mut self.streams, local: &mut self.local, net: &mut self.net })
+            || self.free_released_events()
         {
             self.settle();
         }

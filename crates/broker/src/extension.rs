@@ -2,7 +2,7 @@
 //! therefore frozen. A driver passes them to [`process_ext`](crate::Broker::process_ext) and
 //! [`configure`](crate::Broker::configure).
 
-use crate::{Bound, BrokerId, ClientId, CommandExt, LinkId, LinkState, Placement, Position, RequestId};
+use crate::{Bound, BrokerId, ClientId, CommandExt, DeliveryToken, LinkId, LinkState, Placement, Position, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +61,10 @@ pub struct ConfigExt {
     /// The estimated memory that idempotency keys may take. Only this project's drivers set it, and it may change.
     #[doc(hidden)]
     pub key_bytes: Option<usize>,
+    /// The memory that readers may hold ahead of their receivers, or `usize::MAX` if it is only counted. The driver must
+    /// then answer each [`Token`](crate::output::Output::Token). Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub reader_bytes: Option<usize>,
     /// The placement that the driver adds to this broker's link state. Only this project's drivers set it, and it may
     /// change.
     #[doc(hidden)]
@@ -84,6 +88,8 @@ pub struct StoredMemory {
     pub passing: usize,
     /// The cache of the latest durable events. The log has them too, and they are not part of the total.
     pub durable_cache: usize,
+    /// The events that readers hold ahead of their receivers. A log has them too, and they are not part of the total.
+    pub readers: usize,
     /// Idempotency keys. They have a share of their own, and are not part of the total.
     pub keys: usize,
 }
@@ -285,6 +291,10 @@ pub enum InputExt {
     /// hold have not failed. Only this project's drivers send it, and it may change.
     #[doc(hidden)]
     Dismissed(Vec<ClientId>),
+    /// Clients have taken the deliveries of these tokens, or the driver has discarded them. Only this project's drivers
+    /// send it, and it may change.
+    #[doc(hidden)]
+    Taken(Vec<DeliveryToken>),
 }
 
 /// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and

@@ -119,6 +119,8 @@ mod subscribers;
 mod trace;
 
 pub use broker::Broker;
+#[doc(hidden)]
+pub use common::DeliveryToken;
 pub use common::{Bound, CleanupBudget, is_revocation};
 pub use compat::{Output, OutputExt, Room, is_parcel};
 pub use config::{Config, Identity};

@@ -5,8 +5,8 @@ pub use crate::common::Checkpoint;
 
 use crate::common::PeerFilter;
 use crate::{
-    After, ClientId, CloseReason, Delivery, EventFrame, EventId, Gap, Handles, LinkId, MatchedSubscriptions, Message,
-    Notice, Position, Reply, ReplyExt, RequestId,
+    After, ClientId, CloseReason, Delivery, DeliveryToken, EventFrame, EventId, Gap, Handles, LinkId,
+    MatchedSubscriptions, Message, Notice, Position, Reply, ReplyExt, RequestId,
 };
 #[cfg(doc)]
 use crate::{Input, InputExt};
@@ -90,6 +90,10 @@ pub enum Output {
         /// deliveries that may not have happened.
         tries: u8,
     },
+    /// Keep this token with the [`Output::DeliverDurably`] that follows directly, and return it in [`InputExt::Taken`].
+    /// Only a driver that has set [`ConfigExt::reader_bytes`](crate::ConfigExt::reader_bytes) gets this.
+    #[doc(hidden)]
+    Token(DeliveryToken),
     /// Deliver a reply to a client's request. The driver may drop it only if the client's queue is very long.
     Answer {
         /// The client.

@@ -11,6 +11,7 @@ mod expense;
 mod match_pool;
 mod peer_tests;
 mod publications;
+mod reader_memory;
 
 pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
 pub(crate) use batch_match::{Batch, MatchCache, Matcher, PREFETCH_BATCH};
@@ -24,3 +25,5 @@ pub(crate) use expense::Expense;
 pub(crate) use match_pool::MatchPool;
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;
+pub use reader_memory::DeliveryToken;
+pub(crate) use reader_memory::{Charge, HeldEvent, ReaderId, ReaderMemory, Room};

@@ -52,7 +52,7 @@ impl OutputAdapter {
                 self.handles.push_back(handles);
                 out.push(Output::Deliver { client, delivery: Delivery { id, event, subscriptions: Arc::default() } });
             }
-            Current::FanOut { .. } | Current::FanOutWithAge { .. } => {
+            Current::FanOut { .. } | Current::FanOutWithAge { .. } | Current::Token(_) => {
                 unreachable!("a driver that asks for this output calls `process`")
             }
             Current::Fetch { read, after, bytes, filter: _ } => out.push(Output::Fetch { read, after, bytes }),

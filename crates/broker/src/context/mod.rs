@@ -8,11 +8,12 @@ mod timers;
 mod wall_clock;
 
 use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
+use crate::common::{ReaderId, ReaderMemory, Room};
 use crate::envelope::{Origin, Stream, UnknownAges, random_base};
 use crate::output::{Output, put};
 use crate::{
-    BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
-    Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
+    BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, Delivery, EventId, Identity, LinkId,
+    Notice, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
@@ -53,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) reached_memory_limit: Option<u64>,
     /// Whether the driver sends [`InputExt::Idle`](crate::InputExt::Idle).
     pub(crate) is_offered_idle_time: bool,
+    pub(crate) reader_memory: ReaderMemory,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
     pub(crate) statements: Statements,
@@ -97,6 +99,7 @@ impl Context {
             suspended: Duration::ZERO,
             reached_memory_limit: None,
             is_offered_idle_time: false,
+            reader_memory: ReaderMemory::default(),
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
             statements: Statements::default(),
@@ -192,6 +195,13 @@ impl Context {
         let may_repeat = self.config_ext.run.is_some_and(|run| run.is_clock_behind || run.is_restored || has_jumped);
         self.ids.base = if may_repeat { random_base(self.run_id()) } else { 0 };
         self.ids.last_event = self.ids.base;
+    }
+
+    /// Counts a delivery that has to be the next output, and returns the room that its reader has left.
+    pub(crate) fn count_delivery(&mut self, reader: ReaderId, delivery: &mut Delivery) -> Room {
+        let Some((token, room)) = self.reader_memory.count(reader, delivery) else { return Room::Open };
+        self.out.push(Output::Token(token));
+        room
     }
 
     /// Asks the driver to close a link.

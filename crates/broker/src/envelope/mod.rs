@@ -41,7 +41,9 @@ pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,
     uses_reserved_attribute, without_marker,
 };
-pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake};
+pub(crate) use numbers::{
+    LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake, response_limit, with_response_limit,
+};
 pub(crate) use position::PositionKind;
 pub(crate) use profile::{Credentials, InvitationTerms, LastRefusal, Profile, PublishBound, Stamped};
 pub use reply::is_about_request;

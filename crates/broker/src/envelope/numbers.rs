@@ -2,6 +2,7 @@
 
 use super::reserved::{
     BARRIER_INCARNATION, INTAKE_CLIENT, LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARENT, PARTIAL_STREAM_BIT,
+    RESPONSE_LIMIT_SHIFT,
 };
 use crate::{BrokerId, ClientId, Position};
 
@@ -17,6 +18,18 @@ pub(crate) fn barrier(number: u64) -> Position {
 
 pub(crate) fn is_barrier(at: Position) -> bool {
     at.incarnation == BARRIER_INCARNATION
+}
+
+/// The number of a replay's fetch whose response should not run further ahead of its credit than this size, which is
+/// rounded down to a power of two.
+pub(crate) fn with_response_limit(number: u64, bytes: u64) -> u64 {
+    u64::from(bytes.max(2).ilog2()) << RESPONSE_LIMIT_SHIFT | number
+}
+
+/// The inverse of [`with_response_limit`].
+pub(crate) fn response_limit(number: u64) -> Option<u64> {
+    let logarithm = (number >> RESPONSE_LIMIT_SHIFT) as u32;
+    1_u64.checked_shl(logarithm).filter(|_| logarithm > 0)
 }
 
 /// Whether the owner of remote filters is a core broker, and not the [`PARENT`] of a leaf.

@@ -30,6 +30,7 @@
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or [no position](super::position) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
+//! | numbers of a replay's fetch with bits from [`RESPONSE_LIMIT_SHIFT`] | a limit on the size of the response |
 //! | incarnations with [`BOOKMARK_BIT`] | a position in a hub's archive |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
 //! | feed numbers with [`BRIEF_FEED_BIT`] | the request omits positions |
@@ -175,6 +176,8 @@ pub(super) const BOOKMARK_BIT: u64 = 1 << 49;
 pub(super) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.
 pub(super) const LIVE_RELAY_BIT: u64 = 1 << 62;
+/// The number of a replay's fetch may have the logarithm of a size from this bit on. Releases before 0.1.6 ignore it.
+pub(super) const RESPONSE_LIMIT_SHIFT: u32 = 56;
 /// Marks a feed whose request omits the dispensable positions.
 pub(super) const BRIEF_FEED_BIT: u64 = 1 << 62;
 /// The age of a position that a leaf's later requests may omit. Other positions have none.

@@ -437,7 +437,12 @@ impl Sessions {
             Response::Deliver(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery }) => {
                 cx.counters.delivered += 1;
                 let at = Position { incarnation: handle.1, number: sequence };
-                let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: Arc::default() };
+                let (event, token) = match self.home.take_in_transit(circuit, id) {
+                    Some(held) => held.pass_to_driver(),
+                    None => (event.as_bytes().clone(), None),
+                };
+                cx.out.extend(token.map(Output::Token));
+                let delivery = Delivery { id, event, subscriptions: Arc::default() };
                 let tries = if is_redelivery { REDELIVERY } else { 0 };
                 cx.out.push(Output::DeliverDurably { client, at, delivery, durable: is_durable, age, tries });
             }

@@ -4,12 +4,14 @@
 //! would not survive a crash anyway, and until its filters have propagated.
 
 use super::{Layers, RECONNECT_GRACE, SessionTimer, Sessions};
+use crate::common::{HeldEvent, ReaderId, Room};
+use crate::context::Context;
 use crate::envelope::session::{
     Access, Change, CircuitId, DROPS_SECOND_COPIES, Edit, Opening, Request, Response, Then,
 };
 use crate::interest::Requester;
-use crate::streams::{Journal, Session, Step, check_memory};
-use crate::{BrokerId, Position, Refusal, RejectionKind, SessionCommand};
+use crate::streams::{Journal, Session, Step, Streams, check_memory};
+use crate::{BrokerId, EventId, Position, Refusal, RejectionKind, SessionCommand};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -62,6 +64,9 @@ struct Attachment {
     /// The sizes of the deliveries that its application has not taken, and their sum.
     untaken: VecDeque<usize>,
     untaken_bytes: usize,
+    /// The room of a holder at this broker in the memory of all readers, and the events on their way to it.
+    room: Room,
+    in_transit: VecDeque<HeldEvent>,
     /// The unacknowledged deliveries to a holder of a shared session.
     unacknowledged: BTreeSet<u64>,
 }
@@ -90,9 +95,24 @@ pub(super) fn new_filters(change: &Change) -> Option<Arc<Filter>> {
 }
 
 impl Attachment {
+    fn new(circuit: CircuitId, access: Access, may_expire: bool) -> Attachment {
+        Attachment {
+            circuit,
+            access,
+            is_open: false,
+            may_expire,
+            untaken: VecDeque::new(),
+            untaken_bytes: 0,
+            room: Room::Open,
+            in_transit: VecDeque::new(),
+            unacknowledged: BTreeSet::new(),
+        }
+    }
+
     fn has_room(&self) -> bool {
         let window = if is_shared(self.access) { SessionCommand::SHARED_WINDOW } else { SessionCommand::WINDOW };
         self.is_open
+            && self.room == Room::Open
             && !is_housekeeping(self.access)
             && self.unacknowledged.len() < MAX_SHARED_UNACKNOWLEDGED
             && self.untaken.len() < window as usize
@@ -114,6 +134,11 @@ impl Home {
     pub(super) fn has_commits(&self, journal: &Journal) -> bool {
         let is_over = |at: Position| at <= journal.last_stored() || journal.log_failure().is_some();
         self.commits.first_key_value().is_some_and(|((at, _), _)| is_over(*at))
+    }
+
+    /// The counted copy of the next event for a holder, if this broker is its home and has a limit.
+    pub(super) fn take_in_transit(&mut self, circuit: CircuitId, id: EventId) -> Option<HeldEvent> {
+        self.attachment(circuit)?.1.in_transit.pop_front().filter(|held| held.id() == Some(id))
     }
 
     fn attachment(&mut self, circuit: CircuitId) -> Option<(Arc<str>, &mut Attachment)> {
@@ -210,10 +235,7 @@ impl Sessions {
         if access == Access::End {
             self.home.names.remove(&circuit);
         } else if let Some(occupied) = self.home.occupied.get_mut(&name) {
-            let (untaken, unacknowledged) = Default::default();
-            let holder =
-                Attachment { circuit, access, is_open: false, may_expire, untaken, untaken_bytes: 0, unacknowledged };
-            occupied.holders.push_back(holder);
+            occupied.holders.push_back(Attachment::new(circuit, access, may_expire));
         }
         if let Some(step) = step {
             self.apply(&name, step, edit.change, None, lower);
@@ -545,8 +567,24 @@ impl Sessions {
                 holder.unacknowledged.insert(delivery.sequence);
             }
             let circuit = holder.circuit;
+            let cx = &mut lower.net.cx;
+            if circuit.opener == cx.identity.id
+                && let Some((held, room)) =
+                    cx.reader_memory.hold(ReaderId::Session(circuit.number), delivery.id, delivery.event.as_bytes())
+            {
+                holder.room = room;
+                holder.in_transit.push_back(held);
+            }
             holders.rotate_left(index + 1);
             self.respond(circuit, Response::Deliver(delivery), lower.net);
+        }
+    }
+
+    /// Continues the deliveries to a holder at this broker that has waited for memory.
+    pub(crate) fn reopen_holder(&mut self, number: Position, streams: &mut Streams, cx: &Context) {
+        if let Some((name, holder)) = self.home.attachment(CircuitId { opener: cx.identity.id, number }) {
+            holder.room = Room::Open;
+            streams.durables.sessions.wake_session(&name);
         }
     }
 }

@@ -126,6 +126,10 @@ impl Streams {
         self.replays.acknowledge_replay(key, upto, base!(self), net)
     }
 
+    pub(crate) fn reopen_replay(&mut self, key: &Key, net: &mut Network) {
+        self.replays.reopen(key, base!(self), net);
+    }
+
     pub(crate) fn has_replay(&self, key: &Key) -> bool {
         self.replays.has_replay(key)
     }

@@ -156,7 +156,9 @@ impl Streams {
     }
 
     pub(crate) fn stored_memory(&self, net: &Network) -> crate::StoredMemory {
-        self.durables.stored_memory(&self.journal, self.sources.durable_cache_bytes(&net.cx))
+        let mut memory = self.durables.stored_memory(&self.journal, self.sources.durable_cache_bytes(&net.cx));
+        memory.readers += net.cx.reader_memory.used();
+        memory
     }
 
     pub(crate) fn is_behind_with_matches(&self, net: &Network) -> bool {

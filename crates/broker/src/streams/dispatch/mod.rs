@@ -115,7 +115,7 @@ impl Streams {
         self.sources.check_invariants()?;
         self.readers.check_invariants()?;
         self.roster.check_invariants(&net.cx)?;
-        self.replays.check_invariants()?;
+        self.replays.check_invariants(&net.cx)?;
         self.auditor.check_invariants()?;
         self.leaf_streams.check_invariants(net)?;
         self.retrieval.check_invariants(&self.replays)?;

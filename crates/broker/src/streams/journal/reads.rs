@@ -1,6 +1,7 @@
 //! The table of pending reads from the log. Those of backlogs also find the messages in [bundles](super::bundles).
 
-use super::{Journal, ReadResult, before};
+use super::{Journal, READ_BYTES, ReadResult, before};
+use crate::common::Charge;
 use crate::context::Context;
 use crate::output::Output;
 use crate::{After, BrokerId, Fetched, Position};
@@ -34,12 +35,14 @@ pub(super) struct Reads {
     last: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Read {
     owner: ReadOwner,
     after: After,
     bytes: usize,
     place: Place,
+    /// The room for its result. Readers that start together thus get ever smaller reads.
+    _charge: Option<Charge>,
 }
 
 /// The place where a read finds its first entry.
@@ -53,7 +56,11 @@ impl Journal {
     /// Starts a read from the log, and returns its number.
     pub(crate) fn start_read(&mut self, owner: ReadOwner, after: After, bytes: usize, cx: &mut Context) -> u64 {
         self.reads.last += 1;
-        self.fetch(self.reads.last, Read { owner, after, bytes, place: self.place_to_read(owner, after) }, cx);
+        // Only retention has larger reads, one at a time.
+        let is_charged = cx.reader_memory.is_limited() && bytes <= READ_BYTES;
+        let _charge = is_charged.then(|| cx.reader_memory.charge(bytes));
+        let place = self.place_to_read(owner, after);
+        self.fetch(self.reads.last, Read { owner, after, bytes, place, _charge }, cx);
         self.reads.last
     }
 

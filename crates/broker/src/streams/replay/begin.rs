@@ -4,7 +4,7 @@ use super::{
     AsksLeaves, Key, Namespace, Progress, Relay, Replay, ReplayOptions, ReplayRequest, Replays, Selection, Starts,
     Target,
 };
-use crate::common::{PeerFilter, Window};
+use crate::common::{PeerFilter, Room, Window};
 use crate::envelope::{PositionKind, Trail, from_bookmark, is_bookmark, is_same_run};
 use crate::interest::{Network, Requester};
 use crate::streams::base::Base;
@@ -127,6 +127,7 @@ impl Replays {
             sources,
             trails,
             window: Window::default(),
+            room: Room::Open,
             delivered: 0,
             is_caught_up: matches!(target, Target::Archive | Target::Audit(_)),
             downtime: Duration::ZERO,

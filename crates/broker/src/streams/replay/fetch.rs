@@ -7,10 +7,11 @@ use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{
     Age, FeedGap, FeedItem, FetchResponse, FetchStatus, PositionKind, Request, Signal, Stream, barrier,
+    with_response_limit,
 };
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
-use crate::streams::fetch::{Fetch, Step};
+use crate::streams::fetch::{Fetch, MAX_RESPONSE_SIZE, Step};
 use crate::streams::gaps::Cause;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Cursor;
@@ -101,7 +102,7 @@ impl Replays {
         let can_fetch = base.readers.is_reachable(source, base.sources, net)
             && !base.readers.cursors().get(&origin).is_some_and(Cursor::awaits_verdict)
             && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
-        let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
+        let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.can_read()) else {
             return;
         };
         let window = replay.window_length(net.cx.now);
@@ -109,7 +110,11 @@ impl Replays {
         let needs_barrier = proxy != source && replay.needs_barriers();
         let idle = |it: &&mut Progress| !it.is_live && matches!(it.fetching, Fetching::Idle);
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
-        let number = base.readers.next_fetch_number();
+        let mut number = base.readers.next_fetch_number();
+        let portion = net.cx.reader_memory.portion() as u64;
+        if proxy != net.cx.identity.id && portion < MAX_RESPONSE_SIZE {
+            number = with_response_limit(number, portion);
+        }
         (progress.fetching, progress.downtime) = (Fetching::Open(Fetch::with_filter(number)), Duration::ZERO);
         progress.active_at = net.cx.now;
         self.fetches.insert(number, (key.clone(), source));
@@ -204,7 +209,7 @@ impl Replays {
             replay.reading.as_ref().is_some_and(|it| self.archive.covers(source) && !it.named.contains(&source))
                 && replay.sources.get(&source).is_some_and(|it| !it.is_reported);
         let is_relay = matches!(replay.target, Target::Relay(..)) && !is_implied;
-        let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
+        let keeps_up = replay.can_read() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
         let is_brief = replay.target.is_brief();
         let is_dispensable = part.status == FetchStatus::CaughtUp
             && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::BriefFeeds))
@@ -300,6 +305,8 @@ impl Replays {
                 self.send_position(&key, id);
             }
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
+        } else if self.is_full(&key) {
+            self.cut_fetch(number, base, net);
         } else if let Some(credit) = credit {
             let origin = (source, Stream::Durable);
             credit.grant(base.readers.proxy_or_source(origin), origin, base.pacer, net);

@@ -1,12 +1,17 @@
 //! The invariants of the replays.
 
+use super::key::reader_id;
 use super::{Key, Replay, Replays};
+use crate::common::Room;
+use crate::context::Context;
 use crate::streams::invariants::{Checked, ensure};
 
 impl Replays {
-    pub(crate) fn check_invariants(&self) -> Checked {
+    pub(crate) fn check_invariants(&self, cx: &Context) -> Checked {
         for (key, replay) in &self.replays {
             self.check_replay(key, replay)?;
+            let continues = replay.room == Room::Open || cx.reader_memory.will_reopen(&reader_id(key));
+            ensure!(continues, "{key:?} waits for memory for ever");
         }
         for (number, (key, source)) in &self.fetches {
             let progress = self.replays.get(key).and_then(|replay| replay.sources.get(source));

@@ -1,11 +1,16 @@
 //! The keys of replays.
 
+use crate::common::ReaderId;
 use crate::context::{Receiver, Subsystem};
 use crate::{BrokerId, ClientId, Position};
 use std::sync::Arc;
 
 /// The name of a replay, after the namespace in which it is unique.
 pub(crate) type Key = (Namespace, Arc<str>);
+
+pub(super) fn reader_id((namespace, name): &Key) -> ReaderId {
+    ReaderId::Replay(namespace.0, name.clone())
+}
 
 /// The replays of one client, leaf or subsystem. Replays are served in the order of these numbers, which have no other
 /// meaning. Drivers count their clients from 0, so they never reach the fixed ones.
@@ -36,6 +41,11 @@ impl Namespace {
     /// The namespace of a leaf's feed, its relays and its audit.
     pub(crate) fn of_leaf(leaf: BrokerId) -> Namespace {
         Namespace(leaf.0)
+    }
+
+    /// The inverse of [`reader_id`].
+    pub(crate) fn of_reader(number: u64) -> Namespace {
+        Namespace(number)
     }
 
     /// The position with which the receiver acknowledges the delivery with this number.

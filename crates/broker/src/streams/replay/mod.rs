@@ -25,6 +25,7 @@ mod relay;
 mod relaying;
 mod resume;
 mod roll_call;
+mod room;
 mod standby;
 mod starts;
 mod status;
@@ -47,7 +48,7 @@ use super::roster::{concerns, state_bound};
 use super::shared::{event_id, gap_of, unknown_age_mark};
 use super::signals::Margin;
 use crate::capabilities::Capability;
-use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Window};
+use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Room, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, EventRange, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
@@ -183,6 +184,8 @@ pub(super) struct Replay {
     /// The last event that the client has received from each run. A restored source can lead the replay back.
     trails: BTreeMap<BrokerId, Trail>,
     window: Window,
+    /// Its room in the memory of all readers.
+    room: Room,
     /// The number of messages delivered so far.
     delivered: u64,
     is_caught_up: bool,
@@ -373,6 +376,7 @@ impl Replays {
         }
         let event = event.as_bytes().clone();
         let Some(receiver) = replay.target.receiver() else {
+            let event = replay.hold_for_leaf(key, id, event, &mut net.cx);
             if let Some((leaf, feed)) = replay.target.leaf()
                 && let Some(message) = unknown_age_mark(leaf, id, &mut replay.unknown_ages, net)
             {
@@ -405,7 +409,10 @@ impl Replays {
         let age = replay.options.counted(age);
         match receiver {
             Receiver::Client(client) => {
-                let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
+                let mut delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
+                if durable {
+                    replay.room = net.cx.count_delivery(key::reader_id(key), &mut delivery);
+                }
                 net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable, age, tries: 0 });
             }
             Receiver::Internal(to) => {
@@ -585,7 +592,7 @@ impl Replays {
                 replay.sources.entry(id.origin).and_modify(|progress| progress.is_live = false);
                 continue;
             }
-            let has_room = !is_durable || replay.window.has_room();
+            let has_room = !is_durable || replay.can_receive();
             if is_durable {
                 let progress = replay.sources.entry(id.origin).or_insert(Progress::by_time());
                 if !progress.is_live {

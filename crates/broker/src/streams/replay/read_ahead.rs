@@ -4,7 +4,7 @@
 //! are kept here, so they do not cross the core again after each outage.
 
 use super::{Key, Replays, Target};
-use crate::common::is_expired;
+use crate::common::{Charge, is_expired};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, PositionKind};
 use crate::interest::Network;
@@ -39,12 +39,7 @@ struct Item {
     arrived_at: Time,
     /// The number of the feed's last message after this step.
     number: u64,
-}
-
-impl Item {
-    fn bytes(&self) -> usize {
-        size_of::<Item>() + self.event.as_ref().map_or(0, |(event, _)| event.as_bytes().len())
-    }
+    charge: Charge,
 }
 
 impl ReadAhead {
@@ -52,7 +47,7 @@ impl ReadAhead {
     pub(super) fn acknowledge(&mut self, leaf: BrokerId, number: u64) {
         let Some(Fetched { items, .. }) = self.by_leaf.get_mut(&leaf) else { return };
         while let Some(item) = items.pop_front_if(|item| item.number <= number) {
-            self.bytes -= item.bytes();
+            self.bytes -= item.charge.bytes();
         }
     }
 
@@ -63,7 +58,7 @@ impl ReadAhead {
     fn take(&mut self, leaf: BrokerId, cx: &mut Context) -> Option<Fetched> {
         let fetched = self.by_leaf.remove(&leaf)?;
         cx.timers.set(Timer::DropReadAhead(leaf), None);
-        self.bytes -= fetched.items.iter().map(Item::bytes).sum::<usize>();
+        self.bytes -= fetched.items.iter().map(|item| item.charge.bytes()).sum::<usize>();
         Some(fetched)
     }
 }
@@ -81,12 +76,14 @@ impl Replays {
         let Some(replay) = self.replays.get(key) else { return };
         let Target::Feed(leaf, _) = replay.target else { return };
         // Without a position, the start of a response depends on the time of its request.
-        if previous.is_unset() || self.read_ahead.bytes >= MAX_BYTES {
+        if previous.is_unset() || self.read_ahead.bytes >= MAX_BYTES || !cx.reader_memory.has_spare() {
             return;
         }
         let event = event.map(|(event, age)| (event.unshared(), age));
-        let item = Item { previous, id, event, arrived_at: cx.now, number: replay.delivered };
-        self.read_ahead.bytes += item.bytes();
+        let bytes = size_of::<Item>() + event.as_ref().map_or(0, |(event, _)| event.as_bytes().len());
+        let charge = cx.reader_memory.charge(bytes);
+        let item = Item { previous, id, event, arrived_at: cx.now, number: replay.delivered, charge };
+        self.read_ahead.bytes += bytes;
         let new = || Fetched { filter: replay.filter.clone(), items: VecDeque::new() };
         self.read_ahead.by_leaf.entry(leaf).or_insert_with(new).items.push_back(item);
         cx.timers.start(Timer::DropReadAhead(leaf), cx.now + cx.config.stream_age);

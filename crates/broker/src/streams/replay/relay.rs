@@ -10,6 +10,7 @@
 
 use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
+use crate::common::Charge;
 use crate::context::Context;
 use crate::envelope::{
     Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, is_bookmark,
@@ -79,6 +80,8 @@ pub(crate) enum RelayState {
     Requested,
     Running,
     CaughtUp,
+    /// The leaf has cancelled the relay, and requests another when its client has room in memory again.
+    Paused,
     /// There is no path, or the answer is late.
     Overdue,
     /// The core broker has no room for the relay.
@@ -89,7 +92,7 @@ pub(crate) enum RelayState {
 
 #[derive(Debug, Default)]
 struct Held {
-    events: Vec<(EventId, Event)>,
+    events: Vec<(EventId, Event, Charge)>,
     bytes: usize,
     dropped: u64,
 }
@@ -130,7 +133,7 @@ impl Relay {
 
     /// Whether a backlog may be on its way.
     pub(crate) fn is_behind(&self) -> bool {
-        matches!(self.state, RelayState::Requested | RelayState::Running)
+        matches!(self.state, RelayState::Requested | RelayState::Running | RelayState::Paused)
     }
 
     pub(crate) fn position(&self, source: BrokerId) -> Position {
@@ -309,7 +312,7 @@ impl Replays {
         let Some(window) = self.replays.get(&key).map(|replay| replay.window_length(now)) else {
             return;
         };
-        let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
+        let Some(relay) = self.relay(&key).filter(|it| is_own && it.state != RelayState::Paused) else { return };
         if !relay.messages.is_next(number) {
             return self.request_relay(&key, net);
         }
@@ -334,6 +337,23 @@ impl Replays {
             }
         }
         self.acknowledge_relay(&key, net);
+        if self.is_full(&key) {
+            self.pause_relay(&key, net);
+        }
+    }
+
+    /// Withholding acknowledgements would stop the core broker only after a whole window.
+    fn pause_relay(&mut self, key: &Key, net: &mut Network) {
+        if let Some(relay) = self.relay(key) {
+            relay.state = RelayState::Paused;
+            send_cancellation(relay.number, net);
+        }
+    }
+
+    pub(super) fn resume_relay(&mut self, key: &Key, net: &mut Network) {
+        if self.relay(key).is_some_and(|relay| relay.state == RelayState::Paused) {
+            self.request_relay(key, net);
+        }
     }
 
     /// Handles the next item of a relay, whose replay has a time window of this length.
@@ -404,7 +424,7 @@ impl Replays {
         if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.messages.received() == 0) {
             let state = if from == core_of(net) { RelayState::Refused } else { RelayState::Unsupported };
             self.give_up_relay(&key, state, net);
-        } else {
+        } else if self.relay(&key).is_none_or(|it| it.state != RelayState::Paused) {
             self.request_relay(&key, net);
         }
     }
@@ -434,6 +454,7 @@ impl Replays {
                 }
             }
             RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Unsupported => {}
+            RelayState::Paused => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             RelayState::Running if !replay.window.has_room() => {}
             _ if !has_path && !expects_path => {
@@ -484,13 +505,13 @@ impl Replays {
     fn release_held(&mut self, key: &Key, net: &mut Network) {
         let Some(Relay { state, held, .. }) = self.relay(key) else { return };
         let released = if *state == RelayState::Overdue {
-            held.events.extract_if(.., |(id, _)| is_from_site(*id, net)).collect()
+            held.events.extract_if(.., |(id, ..)| is_from_site(*id, net)).collect()
         } else {
             let Held { events, dropped, .. } = std::mem::take(held);
             self.count_dropped(key, dropped, &mut net.cx);
             events
         };
-        for (id, event) in &released {
+        for (id, event, _) in &released {
             self.deliver_early(key, *id, event, net);
         }
     }
@@ -499,19 +520,24 @@ impl Replays {
     /// replays that match it.
     pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
         let (keys, has_path) = (self.index.matches(event), net.interest.has_path_to_core());
+        let max_held_bytes = MAX_HELD_BYTES.min(net.cx.reader_memory.arrival_limit());
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
                 RelayState::Refused | RelayState::Unsupported => self.deliver_early(key, id, event, net),
-                RelayState::Running | RelayState::CaughtUp if has_path || !is_from_site(id, net) => {}
-                RelayState::Running | RelayState::CaughtUp => self.deliver_early(key, id, event, net),
+                RelayState::Running | RelayState::CaughtUp | RelayState::Paused => {
+                    if !has_path && is_from_site(id, net) {
+                        self.deliver_early(key, id, event, net);
+                    }
+                }
                 RelayState::Overdue if is_from_site(id, net) => self.deliver_early(key, id, event, net),
-                RelayState::Requested | RelayState::Overdue if relay.held.bytes >= MAX_HELD_BYTES => {
+                RelayState::Requested | RelayState::Overdue if relay.held.bytes >= max_held_bytes => {
                     relay.held.dropped += 1
                 }
                 RelayState::Requested | RelayState::Overdue => {
-                    relay.held.bytes += event.as_bytes().len() + size_of::<(EventId, Event)>();
-                    relay.held.events.push((id, event.unshared()));
+                    let bytes = event.as_bytes().len() + size_of::<(EventId, Event)>();
+                    relay.held.bytes += bytes;
+                    relay.held.events.push((id, event.unshared(), net.cx.reader_memory.charge(bytes)));
                 }
             }
         }

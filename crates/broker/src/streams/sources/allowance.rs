@@ -1,8 +1,9 @@
 //! The limits on how far a response may run ahead of its reader.
 
 use super::MAX_UNACKNOWLEDGED_BYTES;
-use crate::Config;
+use crate::envelope::response_limit;
 use crate::streams::fetch::MAX_RESPONSE_SIZE;
+use crate::{Config, Position};
 
 /// The progress of one response. All values are sums of [`size_of_event`](crate::streams::fetch::size_of_event).
 #[derive(Clone, Debug)]
@@ -14,11 +15,18 @@ pub(super) struct Allowance {
     /// Those for which the reader has granted credit.
     credited: u64,
     max_uncredited: u64,
+    max_queued: u64,
 }
 
 impl Default for Allowance {
     fn default() -> Allowance {
-        Allowance { used: 0, departed: 0, credited: 0, max_uncredited: MAX_RESPONSE_SIZE }
+        Allowance {
+            used: 0,
+            departed: 0,
+            credited: 0,
+            max_uncredited: MAX_RESPONSE_SIZE,
+            max_queued: MAX_RESPONSE_SIZE,
+        }
     }
 }
 
@@ -28,6 +36,24 @@ impl Allowance {
     pub(super) fn of_cursor(config: &Config) -> Allowance {
         let bytes = (config.stream_bytes / 4).min(MAX_UNACKNOWLEDGED_BYTES) as u64;
         Allowance { max_uncredited: bytes.max(MAX_RESPONSE_SIZE), ..Allowance::default() }
+    }
+
+    /// A replay's broker asks for a smaller response while its readers are short of memory.
+    pub(super) fn of_replay(fetch_id: Position) -> Allowance {
+        let max_uncredited = response_limit(fetch_id.number).map_or(MAX_RESPONSE_SIZE, |it| it.min(MAX_RESPONSE_SIZE));
+        Allowance { max_uncredited, ..Allowance::default() }
+    }
+
+    /// Limits the events that may wait at this broker to a reader's portion of its memory.
+    pub(super) fn limit_queue(&mut self, portion: usize) {
+        self.max_queued = MAX_RESPONSE_SIZE.min(portion as u64);
+    }
+
+    /// The size at which the response stops, if a shortage of memory at either broker has reduced that.
+    pub(super) fn reduced_size(&self) -> Option<usize> {
+        Some(self.max_queued.min(self.max_uncredited))
+            .filter(|size| *size < MAX_RESPONSE_SIZE)
+            .map(|size| size as usize)
     }
 
     pub(super) fn uncredited(&self) -> u64 {
@@ -40,7 +66,7 @@ impl Allowance {
 
     /// Whether the response has to wait for credit, or for its events to leave the outbox.
     pub(super) fn is_full(&self) -> bool {
-        !self.has_credit() || self.used - self.departed >= MAX_RESPONSE_SIZE
+        !self.has_credit() || self.used - self.departed >= self.max_queued
     }
 
     pub(super) fn on_drained(&mut self) {

@@ -11,7 +11,8 @@ use super::positions::Probe;
 use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
-use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, ReaderId, is_expired};
+use crate::context::Context;
 use crate::envelope::{
     Age, EventRange, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream,
     StreamMessage, is_barrier,
@@ -23,6 +24,7 @@ use crate::streams::pacing::{Flow, Outgoing, resume_soon};
 use crate::streams::shared::{FOREVER, event_id, unknown_age_mark};
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{After, BrokerId, Position, Time};
+use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,6 +89,7 @@ impl Response {
         at: Position,
     ) -> Response {
         let filter = filter.map(|filter| Arc::new(PeerFilter::new(filter)));
+        let allowance = if filter.is_some() { Allowance::of_replay(fetch_id) } else { Allowance::default() };
         Response {
             to,
             origin,
@@ -94,7 +97,7 @@ impl Response {
             filter,
             previous: at,
             at,
-            allowance: Allowance::default(),
+            allowance,
             downtime: Duration::ZERO,
             unknown_ages: None,
             probe: None,
@@ -122,6 +125,22 @@ impl Response {
 
     pub(super) fn is_full(&self) -> bool {
         self.allowance.is_full()
+    }
+
+    /// Lets a replay's response queue as much as a reader may hold now.
+    pub(super) fn fit_memory(&mut self, cx: &Context) {
+        if self.filter.is_some() {
+            self.allowance.limit_queue(cx.reader_memory.portion());
+        }
+    }
+
+    /// The bytes of an event for a message. Those of another broker's replay count as a reader's until they are sent.
+    fn hold(&self, at: Position, event: &Event, cx: &mut Context) -> Bytes {
+        if self.filter.is_none() || self.to == cx.identity.id {
+            return event.as_bytes().clone();
+        }
+        let held = cx.reader_memory.hold(ReaderId::Responses, event_id(self.origin.0, at), event.as_bytes());
+        held.map_or_else(|| event.as_bytes().clone(), |(held, _)| Bytes::from_owner(held))
     }
 
     pub(super) fn request(&self) -> Request {
@@ -249,6 +268,7 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
+        response.fit_memory(&net.cx);
         let since = (response.at.is_unset()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(outlets.journal, &net.cx);
@@ -388,7 +408,7 @@ impl Sources {
             }
             self.announce_downtime(response, age.downtime, outlets, net);
             response.announce_unknown_age(at, outlets, net);
-            let event = event.as_bytes().clone();
+            let event = response.hold(at, event, &mut net.cx);
             response.allowance.used += size_of_event(event.len());
             response.previous = at;
             let part = FetchResponse {
@@ -406,6 +426,7 @@ impl Sources {
 
     /// Sends the matching events in memory from index `start`, up to the size limit of a response.
     fn respond_from_memory(&mut self, mut response: Response, start: usize, outlets: &mut Outlets, net: &mut Network) {
+        response.fit_memory(&net.cx);
         let (source, visible_head) = (&self.streams[response.origin], self.visible_head(&response, net));
         let last = source.events.partition_point(|kept| kept.at <= visible_head);
         let end = last.min(start + MAX_SCANNED_EVENTS);
@@ -591,6 +612,7 @@ impl Sources {
 
     /// Continues a response with a page, and then from memory if that reaches back far enough.
     fn continue_response(&mut self, mut response: Response, page: &Page, outlets: &mut Outlets, net: &mut Network) {
+        response.fit_memory(&net.cx);
         let is_needed = |lost: &LostStart| !outlets.journal.has_nothing_published(response.at, lost.until);
         if let Some(LostStart { until, least_age: age }) = page.lost.filter(is_needed) {
             // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
@@ -607,6 +629,10 @@ impl Sources {
         let (source, is_upwards) = (&self.streams[response.origin], responds_to_proxy(&response, net));
         let (head, visible_head) = (source.head(), self.visible_head(&response, net));
         for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= visible_head) {
+            // The rest of the page costs less to read again than to hold, but only while memory is short.
+            if response.is_full() && response.allowance.reduced_size().is_some() {
+                return self.pause_or_end(response, FetchStatus::HasMore, outlets, net);
+            }
             if self.stops_at_log_gap(&mut response, *at, outlets, net) {
                 return;
             }

@@ -201,6 +201,7 @@ impl Sources {
         if response.to != net.cx.identity.id {
             self.note_reader(response.origin, response.at, journal, net);
         }
+        let bytes = response.allowance.reduced_size().map_or(bytes, |size| size.min(bytes));
         self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, &mut net.cx), response);
     }
 

@@ -22,6 +22,7 @@ mod multicast;
 mod producers;
 mod profiles;
 mod pruning;
+mod reader_memory;
 mod reliable;
 mod replay;
 mod replay_gaps;

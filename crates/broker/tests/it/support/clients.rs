@@ -127,6 +127,12 @@ impl World {
         durable.iter().map(|(_, delivery)| int(&decode(&delivery.event), "x")).collect()
     }
 
+    /// Tells a broker with `reader_bytes` that a client has taken its deliveries so far.
+    pub(crate) fn take_deliveries(&mut self, broker: BrokerId, client: u64) {
+        let tokens = std::mem::take(&mut self.inboxes.entry((broker, ClientId(client))).or_default().untaken);
+        self.input_ext(broker, InputExt::Taken(tokens));
+    }
+
     /// Whether any subscriber matches an event with this value of `x`.
     pub(crate) fn interested(&mut self, broker: BrokerId, x: i64) -> Interested {
         let now = self.now;

@@ -66,6 +66,8 @@ pub(crate) struct Inbox {
     pub(crate) completions: Vec<(BrokerId, usize)>,
     /// The deliveries that need an acknowledgement, with their positions.
     pub(crate) durable: Vec<(Position, Delivery)>,
+    /// The tokens of those that the client has not taken.
+    pub(crate) untaken: Vec<DeliveryToken>,
     /// The number of earlier attempts for each entry of `durable`.
     pub(crate) tries: Vec<u8>,
     /// The age of each entry of `durable`.
@@ -114,6 +116,9 @@ pub(crate) struct World {
     dials: u64,
     pub(super) last_request: u64,
     pub(crate) inboxes: BTreeMap<(BrokerId, ClientId), Inbox>,
+    /// The token of the next delivery.
+    token: Option<DeliveryToken>,
+    pub(crate) peak_reader_bytes: BTreeMap<BrokerId, usize>,
     pub(crate) notices: Vec<(BrokerId, Notice)>,
     pub(crate) in_use: BTreeSet<BrokerId>,
     /// Every event copy that crossed a link: from, to, event.
@@ -459,6 +464,10 @@ impl World {
         if self.inputs <= CHECKED_INPUTS {
             assert_eq!(self.brokers[&id].check_invariants(), Ok(()), "at {}", self.names[&id]);
         }
+        if self.config_ext.reader_bytes.is_some() {
+            let peak = self.peak_reader_bytes.entry(id).or_default();
+            *peak = self.brokers[&id].stored_memory().readers.max(*peak);
+        }
         for output in out {
             self.output(id, output);
         }
@@ -484,8 +493,10 @@ impl World {
             Output::Reply { client, request, reply } => {
                 self.inboxes.entry((id, client)).or_default().replies.insert(request.0, reply);
             }
+            Output::Token(token) => self.token = Some(token),
             Output::DeliverDurably { client, at, delivery, tries, age, .. } => {
                 let inbox = self.inboxes.entry((id, client)).or_default();
+                inbox.untaken.extend(self.token.take());
                 inbox.durable.push((at, delivery));
                 inbox.tries.push(tries);
                 inbox.ages.push(age);

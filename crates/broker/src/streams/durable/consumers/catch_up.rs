@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::streams::durable::schedule::{DISK_RETRY_DELAY, Schedule, Task};
 use crate::streams::durable::subscriptions::SubscriptionStore;
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Entry, Journal, READ_BYTES, ReadOwner, Subscription};
+use crate::streams::journal::{Entry, Journal, ReadOwner, Subscription};
 use crate::{After, Position, Time};
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, VecDeque};
@@ -118,19 +118,21 @@ impl CatchUp {
     /// Reads on between two slices. With many consumers, one read has few events for each, and delivering those of
     /// several reads together saves system calls and acknowledgements.
     pub(super) fn end_slice(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
-        if self.current.is_none() && self.queues.has_room_before(|name| self.slices.is_waiting(name)) {
+        if self.current.is_none() && self.queues.has_room_before(|name| self.slices.is_waiting(name), &cx.reader_memory)
+        {
             self.start_read(schedule, journal, cx);
         }
     }
 
     fn start_read(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
         if self.current.is_none()
-            && let Some(after) = self.queues.next_start()
+            && let Some(after) = self.queues.next_start(&cx.reader_memory)
         {
-            let number = journal.start_read(ReadOwner::Consumers, After::Position(after), READ_BYTES, cx);
+            let bytes = self.queues.read_size(after, &cx.reader_memory);
+            let number = journal.start_read(ReadOwner::Consumers, After::Position(after), bytes, cx);
             let overdue_at = cx.now + DISK_RETRY_DELAY;
             self.starts.insert(number, after);
-            self.queues.begin_read(number, after);
+            self.queues.begin_read(number, after, &cx.reader_memory);
             self.current = Some(Read { number, after, overdue_at });
             schedule.add(overdue_at, Task::ReadOverdue, cx);
         }
@@ -164,9 +166,14 @@ impl CatchUp {
     }
 
     /// Distributes the next entries of a read, and returns the subscriptions whose wait is over.
-    pub(super) fn distribute(&mut self, read: u64, subscriptions: &mut SubscriptionStore) -> Option<Vec<Arc<str>>> {
+    pub(super) fn distribute(
+        &mut self,
+        read: u64,
+        subscriptions: &mut SubscriptionStore,
+        cx: &Context,
+    ) -> Option<Vec<Arc<str>>> {
         let entries = self.found.get_mut(&read)?;
-        Some(self.queues.distribute(read, entries, |event| subscriptions.matches(event)))
+        Some(self.queues.distribute(read, entries, |event| subscriptions.matches(event), &cx.reader_memory))
     }
 
     /// Schedules the next step of a read or chooses the next read, after all consumers have taken what they can.

@@ -6,7 +6,7 @@
 use super::read_ahead::Next;
 use super::set::{KEY_HANDOVER_DELAY, OpenEvent};
 use super::{Consumers, Reread};
-use crate::common::{PeerFilter, is_expired};
+use crate::common::{PeerFilter, ReaderId, Room, is_expired};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size of a read that fetches an open event again.
-const REREAD_BYTES: usize = 16 << 10;
+const REREAD_BYTES: usize = 64 << 10;
 /// The most separate ranges that acknowledgements from an earlier incarnation may create.
 const MAX_EARLY_RANGES: usize = 131_072;
 
@@ -68,6 +68,21 @@ impl Consumers {
         }
     }
 
+    /// Continues the deliveries to a consumer that has waited for memory.
+    pub(crate) fn reopen(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if let Some(consumer) = self.by_name.get_mut(name) {
+            consumer.set_room(client, Room::Open);
+            self.dispatch(name, stores, journal, net);
+        }
+    }
+
     pub(crate) fn awaits_slice(&self) -> bool {
         self.catch_up.slices.has_waiting()
     }
@@ -106,12 +121,14 @@ impl Consumers {
             self.dead_letter(name, at, Incoming { id, age, event: &event }, stores, journal, net);
         } else {
             let subscriptions = std::iter::once(name).chain(&*matched).cloned().collect();
-            if let Some(consumer) = self.by_name.get_mut(name) {
-                consumer.mark_in_flight(at, client, net.cx.now);
-            }
             journal.inherit_unknown_age(id, at, &mut net.cx);
             net.cx.counters.delivered += 1;
-            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
+            let mut delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
+            let room = net.cx.count_delivery(ReaderId::Consumer(client, name.clone()), &mut delivery);
+            if let Some(consumer) = self.by_name.get_mut(name) {
+                consumer.mark_in_flight(at, client, net.cx.now);
+                consumer.set_room(client, room);
+            }
             net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
         }
         true
@@ -148,8 +165,8 @@ impl Consumers {
             _ if !self.catch_up.slices.take_step(name, stores.schedule, cx) => return false,
             _ => self.catch_up.next(name, &subscription.filter, consumer.offset),
         };
-        let entry = match next {
-            Next::Entry(entry) => entry,
+        let queued = match next {
+            Next::Entry(queued) => queued,
             Next::SkipTo(offset) => {
                 consumer.offset = offset;
                 return true;
@@ -159,6 +176,7 @@ impl Consumers {
                 return false;
             }
         };
+        let entry = &queued.entry;
         consumer.offset = entry.at;
         if subscription.acked.has(entry.at) {
             return true;
@@ -168,7 +186,7 @@ impl Consumers {
                 consumer.note_gap(entry.at, gap);
                 report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
             }
-        } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
+        } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, entry)
             && let Some(event) = entry.event.clone()
         {
             match is_expired(&event, age + journal.age_with_downtime(entry.at, entry.stored, cx)) {
@@ -231,7 +249,8 @@ impl Consumers {
     /// Reads an open event again, unless such a read is under way.
     fn reread(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.pending_read.is_none()) else { return };
-        let read = journal.start_read(ReadOwner::Consumers, After::Position(before(at)), REREAD_BYTES, cx);
+        let bytes = REREAD_BYTES.min(cx.reader_memory.portion());
+        let read = journal.start_read(ReadOwner::Consumers, After::Position(before(at)), bytes, cx);
         self.rereads.insert(read, Reread { name: name.clone(), needed: at });
         consumer.pending_read = Some(read);
     }
@@ -271,7 +290,7 @@ impl Consumers {
 
     /// Passes the next entries of a shared read to the consumers.
     pub(crate) fn distribute_read(&mut self, read: u64, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
-        let Some(served) = self.catch_up.distribute(read, stores.subscriptions) else { return };
+        let Some(served) = self.catch_up.distribute(read, stores.subscriptions, &net.cx) else { return };
         for name in served {
             self.dispatch(&name, stores, journal, net);
         }

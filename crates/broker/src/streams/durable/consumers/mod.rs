@@ -87,7 +87,7 @@ impl Consumers {
         }
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
         self.consumed.entry(client).or_default().insert(name.clone());
-        let new = || ConsumerSet::new(is_shared, subscription.cursor());
+        let new = || ConsumerSet::new(is_shared, subscription.cursor(), net.cx.reader_memory.charge(0));
         let consumer = self.by_name.entry(name.clone()).or_insert_with(new);
         consumer.add(client, limits, net.cx.now);
         self.fence(client, name, journal, &mut net.cx);

@@ -5,9 +5,11 @@
 //!    later and have room. A slow consumer therefore holds up no other, and reads again when its queue is empty.
 //! 3. The queue that is furthest behind goes first, so that it reaches the others and shares their reads from then on.
 //!    Some reads go to the consumer that has waited longest instead, so that none starves.
+//! 4. The entries count towards the [memory of all readers](ReaderMemory). A queue leaves a read when it holds a portion
+//!    of that, and one without a consumer takes only spare memory.
 
 use crate::Position;
-use crate::common::PeerFilter;
+use crate::common::{Charge, PeerFilter, ReaderMemory};
 use crate::streams::journal::{Entry, LogRecord, MAX_TESTED_FILTERS, READ_BYTES, size_of_names};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
@@ -39,7 +41,7 @@ pub(super) struct ReadAhead {
 struct Queue {
     filter: Arc<PeerFilter>,
     /// The gaps and matching events after the consumer's offset, up to `upto`.
-    entries: VecDeque<Arc<Entry>>,
+    entries: VecDeque<Arc<Queued>>,
     upto: Position,
     bytes: usize,
     /// Whether a consumer has asked for an entry.
@@ -50,10 +52,17 @@ struct Queue {
     read: Option<u64>,
 }
 
+/// An entry, which all its queues share.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) entry: Entry,
+    charge: Charge,
+}
+
 /// The next step of a consumer.
 #[derive(Debug)]
 pub(super) enum Next {
-    Entry(Arc<Entry>),
+    Entry(Arc<Queued>),
     /// The log has nothing for it up to this position.
     SkipTo(Position),
     Wait,
@@ -62,6 +71,10 @@ pub(super) enum Next {
 fn size_of_entry(entry: &Entry) -> usize {
     let names = entry.record.as_queued().map_or(0, |message| size_of_names(&message.matched));
     size_of::<Entry>() + names + entry.event.as_ref().map_or(0, |event| event.as_bytes().len())
+}
+
+fn max_queue_bytes(memory: &ReaderMemory) -> usize {
+    MAX_QUEUE_BYTES.min(memory.portion())
 }
 
 impl ReadAhead {
@@ -96,10 +109,10 @@ impl ReadAhead {
         let turn = self.turn;
         let queue = self.queue(name, filter, offset);
         queue.is_claimed = true;
-        while let Some(entry) = queue.entries.pop_front() {
-            queue.bytes -= size_of_entry(&entry);
-            if entry.at > offset {
-                return Next::Entry(entry);
+        while let Some(queued) = queue.entries.pop_front() {
+            queue.bytes -= queued.charge.bytes();
+            if queued.entry.at > offset {
+                return Next::Entry(queued);
             }
         }
         if queue.upto > offset {
@@ -111,40 +124,57 @@ impl ReadAhead {
     }
 
     /// The position after which the next read starts, if any consumer waits for one.
-    pub(super) fn next_start(&self) -> Option<Position> {
+    pub(super) fn next_start(&self, memory: &ReaderMemory) -> Option<Position> {
         let is_fair_turn = (self.turn + 1).is_multiple_of(FAIR_TURN);
         let rank = |queue: &Queue| Some((is_fair_turn.then_some(queue.waiting_since?), queue.upto));
         let idle = || self.queues.values().filter(|queue| queue.read.is_none());
         let (_, after) = idle().filter_map(rank).min()?;
         // The backlogs of absent consumers may begin a little earlier, and would otherwise need another scan.
         let (near, has_room) =
-            (Position { number: after.number.saturating_sub(MAX_LEAD), ..after }..after, self.room_test());
+            (Position { number: after.number.saturating_sub(MAX_LEAD), ..after }..after, self.room_test(memory));
         let earlier = idle().filter(|queue| !is_fair_turn && !queue.is_claimed && has_room(queue));
         earlier.map(|queue| queue.upto).filter(|upto| near.contains(upto)).min().or(Some(after))
     }
 
     /// Returns the test of whether a queue may take part in the next read.
-    fn room_test(&self) -> impl Fn(&Queue) -> bool + use<> {
+    fn room_test(&self, memory: &ReaderMemory) -> impl Fn(&Queue) -> bool + use<> {
         let unclaimed: usize = self.queues.values().filter(|it| !it.is_claimed).map(|it| it.bytes).sum();
-        move |queue| queue.bytes < MAX_QUEUE_BYTES && (queue.is_claimed || unclaimed < MAX_UNCLAIMED_BYTES)
+        let has_spare = unclaimed < MAX_UNCLAIMED_BYTES && memory.has_spare();
+        let max_bytes = max_queue_bytes(memory);
+        move |queue| queue.bytes < max_bytes && (queue.is_claimed || has_spare)
+    }
+
+    /// Returns the test of whether a queue takes part in a read that starts after a position.
+    fn read_test(&self, after: Position, memory: &ReaderMemory) -> impl Fn(&Queue) -> bool + use<> {
+        let has_room = self.room_test(memory);
+        let reach = after..=Position { number: after.number.saturating_add(MAX_LEAD), ..after };
+        move |queue| has_room(queue) && reach.contains(&queue.upto)
+    }
+
+    /// The size of that read, which need not be more than its queues can hold.
+    pub(super) fn read_size(&self, after: Position, memory: &ReaderMemory) -> usize {
+        let takes_part = self.read_test(after, memory);
+        let portion = max_queue_bytes(memory);
+        let queues = self.queues.values().filter(|queue| takes_part(queue)).take(READ_BYTES / portion);
+        portion * queues.count().max(1)
     }
 
     /// Whether another read may start before some consumers have had their turn. A full queue would miss it.
-    pub(super) fn has_room_before(&self, awaits_turn: impl Fn(&str) -> bool) -> bool {
+    pub(super) fn has_room_before(&self, awaits_turn: impl Fn(&str) -> bool, memory: &ReaderMemory) -> bool {
+        let max_bytes = max_queue_bytes(memory);
         let mut total = 0;
         self.queues.iter().filter(|(name, _)| awaits_turn(name)).all(|(_, queue)| {
             total += queue.bytes;
-            queue.bytes < MAX_QUEUE_BYTES / 2 && total < MAX_LEAD_BYTES
+            queue.bytes < max_bytes / 2 && total < MAX_LEAD_BYTES
         })
     }
 
     /// Chooses the queues that take part in a read.
-    pub(super) fn begin_read(&mut self, read: u64, after: Position) {
+    pub(super) fn begin_read(&mut self, read: u64, after: Position, memory: &ReaderMemory) {
         self.turn += 1;
-        let has_room = self.room_test();
-        let reach = after..=Position { number: after.number.saturating_add(MAX_LEAD), ..after };
+        let takes_part = self.read_test(after, memory);
         for queue in self.queues.values_mut() {
-            if has_room(queue) && reach.contains(&queue.upto) {
+            if takes_part(queue) {
                 queue.read.get_or_insert(read);
             }
         }
@@ -186,7 +216,9 @@ impl ReadAhead {
         read: u64,
         entries: &mut VecDeque<Entry>,
         mut matching: impl FnMut(&Event) -> Vec<Arc<str>>,
+        memory: &ReaderMemory,
     ) -> Vec<Arc<str>> {
+        let portion = memory.portion();
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
         let (mut end, mut additions, mut places) = (None, 0, Vec::new());
         while additions < MAX_ADDITIONS
@@ -204,23 +236,31 @@ impl ReadAhead {
                 None if matches!(entry.record, LogRecord::GapForAll(_)) => places.extend(0..queues.len()),
                 None => {}
             }
-            places.retain(|place| queues[*place].upto < entry.at);
+            places.retain(|place| queues[*place].upto < entry.at && queues[*place].read.is_some());
             if places.is_empty() {
                 continue;
             }
             additions += places.len();
             // A queue of rare events must not keep all read buffers alive.
-            let entry = Arc::new(Entry { event: entry.event.as_ref().map(Event::unshared), ..entry });
+            let entry = Entry { event: entry.event.as_ref().map(Event::unshared), ..entry };
+            let queued = Arc::new(Queued { charge: memory.charge(size_of_entry(&entry)), entry });
             for place in places.drain(..) {
-                queues[place].bytes += size_of_entry(&entry);
-                queues[place].entries.push_back(entry.clone());
+                let queue = &mut queues[place];
+                queue.bytes += queued.charge.bytes();
+                queue.entries.push_back(queued.clone());
+                if queue.bytes >= portion {
+                    queue.upto = queued.entry.at;
+                    queue.read = None;
+                }
             }
         }
         let mut served = Vec::new();
         for (name, queue) in names.into_iter().zip(queues) {
+            let has_left = queue.read.is_none();
+            let end = end.filter(|end| !has_left && queue.upto < *end);
+            queue.upto = end.unwrap_or(queue.upto);
             queue.read.take_if(|_| entries.is_empty());
-            if let Some(end) = end.filter(|end| queue.upto < *end) {
-                queue.upto = end;
+            if has_left || end.is_some() {
                 served.extend(queue.waiting_since.take().map(|_| name.clone()));
             }
         }
@@ -236,20 +276,24 @@ mod tests {
 
     /// Takes all entries of a consumer, and returns its new offset.
     fn drain(ahead: &mut ReadAhead, name: &str, mut offset: u64) -> u64 {
-        while let Next::Entry(entry) = ahead.next(&name.into(), &Arc::new(Filter::always()), at(offset)) {
+        while let Next::Entry(queued) = ahead.next(&name.into(), &Arc::new(Filter::always()), at(offset)) {
             offset += 1;
-            assert_eq!(entry.at, at(offset));
+            assert_eq!(queued.entry.at, at(offset));
         }
         offset
     }
 
     /// Performs the next read, and returns its start.
     fn read(ahead: &mut ReadAhead, length: u64) -> u64 {
-        let (after, event) = (ahead.next_start().expect("a consumer waits").number, Some(event(0)));
+        read_within(ahead, length, &ReaderMemory::default())
+    }
+
+    fn read_within(ahead: &mut ReadAhead, length: u64, memory: &ReaderMemory) -> u64 {
+        let (after, event) = (ahead.next_start(memory).expect("a consumer waits").number, Some(event(0)));
         let entry = Entry { at: at(0), stored: Time(0), record: LogRecord::Published { publisher: None }, event };
         let entries = &mut (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
-        ahead.begin_read(1, at(after));
-        ahead.distribute(1, entries, |_| Vec::new());
+        ahead.begin_read(1, at(after), memory);
+        ahead.distribute(1, entries, |_| Vec::new(), memory);
         after
     }
 
@@ -277,12 +321,27 @@ mod tests {
     }
 
     #[test]
+    fn while_memory_is_full_an_empty_queue_gets_the_start_of_a_read() {
+        let mut memory = ReaderMemory::default();
+        memory.configure(Some(1 << 20));
+        let others = memory.charge(1 << 20);
+        let mut ahead = ReadAhead::default();
+        drain(&mut ahead, "a", 0);
+        read_within(&mut ahead, 5_000, &memory);
+        let queued = memory.used() - others.bytes();
+        assert!((memory.portion()..memory.portion() + 1_000).contains(&queued), "{queued}");
+        let offset = drain(&mut ahead, "a", 0);
+        assert_eq!(memory.used(), others.bytes());
+        assert_eq!(read_within(&mut ahead, 1, &memory), offset);
+    }
+
+    #[test]
     fn reads_run_ahead_of_a_turn_until_its_queue_fills() {
         let mut ahead = ReadAhead::default();
         let has_room = [10, 10_000].map(|length| {
             drain(&mut ahead, "a", 0);
             read(&mut ahead, length);
-            [true, false].map(|awaits_turn| ahead.has_room_before(|_| awaits_turn))
+            [true, false].map(|awaits_turn| ahead.has_room_before(|_| awaits_turn, &ReaderMemory::default()))
         });
         assert_eq!(has_room, [[true, true], [false, true]]);
     }
@@ -293,6 +352,6 @@ mod tests {
         assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [0; 4]);
         read(&mut ahead, 5_000);
         assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [MAX_ADDITIONS as u64 / 4; 4]);
-        assert_eq!(ahead.next_start(), None, "the rest is not read again");
+        assert_eq!(ahead.next_start(&ReaderMemory::default()), None, "the rest is not read again");
     }
 }

@@ -4,7 +4,7 @@
 //! queued after an earlier event with the same ordering key. Only the first open event of a key is ever ready or in
 //! flight, so a key may move to another consumer at any time without changing its order.
 
-use crate::common::Window;
+use crate::common::{Charge, Room, Window};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
 use crate::{ClientId, EventId, Gap, Portion, Position, Retry, Time};
@@ -41,7 +41,8 @@ pub(super) struct ConsumerSet {
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
     pub(super) gaps: Vec<StoredGap>,
     open: BTreeMap<Position, OpenEvent>,
-    cached_bytes: usize,
+    /// The memory of the open events that are cached.
+    cache: Charge,
     /// Ready events that any member may get.
     ready: BTreeSet<Position>,
     /// The open events of each key, by the key's hash.
@@ -66,6 +67,8 @@ struct Member {
     client: ClientId,
     portion: Portion,
     window: Window,
+    /// Its room in the memory of all readers.
+    room: Room,
     /// Ready events whose keys belong to this member.
     ready: BTreeSet<Position>,
     /// Events that timed out here since the member stalled. They still occupy its capacity.
@@ -141,10 +144,6 @@ impl OpenEvent {
     fn cached_bytes(&self) -> usize {
         self.event.as_ref().map_or(0, |event| event.as_bytes().len()) + size_of_names(&self.matched)
     }
-
-    fn uncache(&mut self) {
-        (self.event, self.matched) = Default::default();
-    }
 }
 
 /// Counts acknowledgements by the minute.
@@ -167,8 +166,10 @@ impl AckRate {
 }
 
 impl Member {
-    fn has_room(&self) -> bool {
+    /// Whether it can take another event, which `is_live` if it has needed no read.
+    fn has_room(&self, is_live: bool) -> bool {
         self.fence.is_none()
+            && self.room <= if is_live { Room::ArrivalsOnly } else { Room::Open }
             && self.window.has_room()
             && self.window.len() + self.overdue.len() < usize::from(self.portion.at_once.max(1))
     }
@@ -188,14 +189,14 @@ pub(crate) struct Counts {
 
 impl ConsumerSet {
     /// Starts reading after `offset`.
-    pub(super) fn new(is_shared: bool, offset: Position) -> ConsumerSet {
-        ConsumerSet { is_shared, offset, ..ConsumerSet::default() }
+    pub(super) fn new(is_shared: bool, offset: Position, cache: Charge) -> ConsumerSet {
+        ConsumerSet { is_shared, offset, cache, ..ConsumerSet::default() }
     }
 
     pub(super) fn check_invariants(&self) -> Checked {
         ensure!(self.is_shared || self.members.len() <= 1, "an exclusive consumer is not the only one");
         let bytes: usize = self.open.values().map(OpenEvent::cached_bytes).sum();
-        ensure!(self.cached_bytes == bytes, "the size of the cached events is miscounted");
+        ensure!(self.cache.bytes() == bytes, "the size of the cached events is miscounted");
         let holder = |at: Position| self.open.get(&at).map(|open| open.holder);
         for &at in self.ready.iter().chain(self.members.iter().flat_map(|member| &member.ready)) {
             ensure!(holder(at) == Some(None), "a ready event is closed or in flight");
@@ -236,6 +237,7 @@ impl ConsumerSet {
             client,
             portion,
             window: Window::default(),
+            room: Room::Open,
             ready: BTreeSet::new(),
             overdue: BTreeSet::new(),
             since: now,
@@ -257,6 +259,12 @@ impl ConsumerSet {
     /// Ends the hold on a member if its fence is stored, and returns whether it did.
     pub(super) fn admit(&mut self, client: ClientId, stored: Position) -> bool {
         self.member(client).and_then(|member| member.fence.take_if(|fence| *fence <= stored)).is_some()
+    }
+
+    pub(super) fn set_room(&mut self, client: ClientId, room: Room) {
+        if let Some(member) = self.member(client) {
+            member.room = room;
+        }
     }
 
     /// Removes a member, whose events become ready again. If it `crashed`, its oldest event may have been the cause.
@@ -286,7 +294,9 @@ impl ConsumerSet {
     /// every consumer hangs does not stop the subscription.
     fn with_room(&self) -> impl Iterator<Item = &Member> {
         let are_all_stalled = self.members.iter().all(|member| member.is_stalled);
-        self.members.iter().filter(move |member| member.has_room() && (are_all_stalled || !member.is_stalled))
+        self.members
+            .iter()
+            .filter(move |member| member.has_room(self.is_live) && (are_all_stalled || !member.is_stalled))
     }
 
     fn make_ready(&mut self, at: Position) {
@@ -317,7 +327,7 @@ impl ConsumerSet {
 
     /// Whether events wait for the full owner of their key while another member has room.
     pub(super) fn has_blocked_keys(&self) -> bool {
-        let is_blocking = |member: &Member| !member.ready.is_empty() && !member.has_room();
+        let is_blocking = |member: &Member| !member.ready.is_empty() && !member.has_room(self.is_live);
         self.members.iter().any(is_blocking) && self.with_room().next().is_some()
     }
 
@@ -325,7 +335,7 @@ impl ConsumerSet {
     pub(super) fn hand_over_keys(&mut self, now: Time) {
         self.is_handover_due = false;
         for member in &mut self.members {
-            member.is_slow = !member.has_room() && member.since + KEY_HANDOVER_DELAY <= now;
+            member.is_slow = !member.has_room(self.is_live) && member.since + KEY_HANDOVER_DELAY <= now;
         }
         self.assign_keys();
     }
@@ -358,17 +368,30 @@ impl ConsumerSet {
             queue.len() == 1
         });
         if self.is_shared {
-            if self.cached_bytes >= MAX_CACHED_BYTES && key.is_some() {
-                open.uncache();
-            }
             // It may stay for long, and must not keep a whole read buffer alive.
             open.event = open.event.map(|event| event.unshared());
         }
         open.key = key;
-        self.cached_bytes += open.cached_bytes();
+        self.cache.add(open.cached_bytes());
         self.open.insert(at, open);
         if is_first {
             self.make_ready(at);
+        }
+        // Only an event with a key can be opened and then have to wait.
+        if key.is_some() && self.is_cache_full() && self.next_delivery().is_none() {
+            self.uncache(at);
+        }
+    }
+
+    fn is_cache_full(&self) -> bool {
+        self.cache.bytes() >= MAX_CACHED_BYTES.min(self.cache.portion())
+    }
+
+    fn uncache(&mut self, at: Position) {
+        if let Some(open) = self.open.get_mut(&at) {
+            self.cache.subtract(open.cached_bytes());
+            open.event = None;
+            open.matched = Matched::default();
         }
     }
 
@@ -385,11 +408,11 @@ impl ConsumerSet {
 
     /// Caches the event of an entry if it is open, and if it is `needed` or there is room.
     pub(super) fn cache(&mut self, entry: &Entry, needed: Position) {
-        let has_room = entry.at == needed || self.cached_bytes < MAX_CACHED_BYTES;
+        let has_room = entry.at == needed || !self.is_cache_full();
         if let Some(open) = self.open.get_mut(&entry.at).filter(|open| has_room && open.event.is_none()) {
             open.event = entry.event.as_ref().map(Event::unshared);
             open.matched = entry.record.matched();
-            self.cached_bytes += open.cached_bytes();
+            self.cache.add(open.cached_bytes());
         }
     }
 
@@ -399,9 +422,8 @@ impl ConsumerSet {
         let Some(open) = self.open.get_mut(&at) else { return };
         let bytes = open.cached_bytes();
         (open.holder, open.tries) = (Some(client), open.tries.saturating_add(1));
-        if !self.is_shared || self.cached_bytes > MAX_CACHED_BYTES {
-            open.uncache();
-            self.cached_bytes -= bytes;
+        if !self.is_shared || self.is_cache_full() {
+            self.uncache(at);
         }
         let Some(member) = self.member(client) else { return };
         if member.window.is_empty() && !member.is_stalled {
@@ -428,7 +450,7 @@ impl ConsumerSet {
         }
         let Some(open) = self.open.remove(&at) else { return false };
         self.postpone(at);
-        self.cached_bytes -= open.cached_bytes();
+        self.cache.subtract(open.cached_bytes());
         if let Some(holder) = open.holder.and_then(|holder| self.member(holder)) {
             holder.window.remove(at);
         }
@@ -589,7 +611,7 @@ mod tests {
 
     #[test]
     fn the_number_of_open_events_is_limited() {
-        let mut consumer = ConsumerSet::new(true, at(0));
+        let mut consumer = ConsumerSet::new(true, at(0), Charge::default());
         for client in 0..20 {
             consumer.add(ClientId(client), Portion { at_once: u16::MAX, within: None }, NOW);
         }
@@ -609,7 +631,8 @@ mod tests {
 
     #[test]
     fn a_member_has_one_timeout_check_however_often_it_attaches() {
-        let (mut consumer, client, second) = (ConsumerSet::new(true, at(0)), ClientId(1), Duration::from_secs(1));
+        let (mut consumer, client, second) =
+            (ConsumerSet::new(true, at(0), Charge::default()), ClientId(1), Duration::from_secs(1));
         consumer.add(client, Portion { at_once: 1, within: Some(second) }, NOW);
         let next = consumer.check_ack_timeout(client, NOW);
         assert_eq!((next, consumer.check_ack_timeout(client, NOW)), (Some(NOW + second), None));

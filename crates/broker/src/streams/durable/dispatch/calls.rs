@@ -35,6 +35,16 @@ impl Durables {
         self.consumers.run_slice(stores!(self), journal, net);
     }
 
+    pub(crate) fn reopen_consumer(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        self.consumers.reopen(client, name, stores!(self), journal, net);
+    }
+
     pub(crate) fn on_consumer_ack(
         &mut self,
         client: ClientId,

@@ -58,11 +58,14 @@ impl Durables {
         if scan.is_at_end() {
             return self.finish_scan(scan.task, Outcome::Complete, lower, net);
         }
+        let for_client = READ_BYTES.min(net.cx.reader_memory.portion());
         let (owner, bytes) = match scan.task {
             ScanTask::Sweep(_) => (ReadOwner::BacklogScan, SWEEP_READ_BYTES),
             ScanTask::Carry(_) => (ReadOwner::Scan, SWEEP_READ_BYTES),
-            ScanTask::Count(_) | ScanTask::Peek(_) => (ReadOwner::BacklogScan, READ_BYTES),
-            ScanTask::Locate(_) | ScanTask::Redeliver(_) | ScanTask::Adopt(_) => (ReadOwner::Scan, READ_BYTES),
+            ScanTask::Count(_) => (ReadOwner::BacklogScan, READ_BYTES),
+            ScanTask::Adopt(_) => (ReadOwner::Scan, READ_BYTES),
+            ScanTask::Peek(_) => (ReadOwner::BacklogScan, for_client),
+            ScanTask::Locate(_) | ScanTask::Redeliver(_) => (ReadOwner::Scan, for_client),
         };
         self.scans.read(scan, owner, bytes, lower.journal, &mut net.cx);
     }

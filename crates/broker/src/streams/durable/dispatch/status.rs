@@ -181,6 +181,7 @@ impl Durables {
             tables: ledger.states.bytes(),
             passing: self.sessions.passing_memory(),
             durable_cache,
+            readers: self.sessions.cached_copies(journal),
             keys: journal.key_memory(),
         }
     }

@@ -144,7 +144,7 @@ impl SessionStore {
         }
         self.requeue(name, Vec::new(), positions.clone(), journal, net);
         if journal.has_log() {
-            self.queues.trim_cache();
+            self.queues.trim_cache(&net.cx);
         }
         for (at, body) in positions.into_iter().zip(bodies) {
             self.queues.cache(at, body);

@@ -177,8 +177,8 @@ impl Queues {
     }
 
     /// Shrinks the cache to its limit. The log has all its events.
-    pub(super) fn trim_cache(&mut self) {
-        while self.cached_bytes > CACHE_BYTES
+    pub(super) fn trim_cache(&mut self, cx: &Context) {
+        while self.cached_bytes > CACHE_BYTES.min(cx.reader_memory.share() / 2)
             && let Some((_, body)) = self.cache.pop_first()
         {
             self.cached_bytes -= body.size();
@@ -281,7 +281,7 @@ impl SessionStore {
         }
         let has_room = at.is_some() || self.queues.cached_bytes + body.size() <= MEMORY_BYTES;
         if at.is_some() {
-            self.queues.trim_cache();
+            self.queues.trim_cache(cx);
         }
         let at = at.unwrap_or_else(|| cx.next_event_id().into());
         if let Some(loss) = self.push_to_queues(names, at, has_room, journal) {
@@ -325,6 +325,11 @@ impl SessionStore {
     /// The size of the queued events that no log has.
     pub(crate) fn only_copies(&self, journal: &Journal) -> usize {
         if journal.is_logging() { 0 } else { self.queues.cached_bytes }
+    }
+
+    /// The size of the queued events that are in memory although the log has them.
+    pub(crate) fn cached_copies(&self, journal: &Journal) -> usize {
+        self.queues.cached_bytes - self.only_copies(journal)
     }
 
     /// Passes a retained message to the connected sessions that have subscribed to it between two times.
@@ -559,7 +564,8 @@ impl SessionStore {
     }
 
     pub(super) fn read_queued(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
-        let read = journal.start_read(ReadOwner::Session, After::Position(before(at)), READ_BYTES, cx);
+        let bytes = READ_BYTES.min(cx.reader_memory.portion());
+        let read = journal.start_read(ReadOwner::Session, After::Position(before(at)), bytes, cx);
         self.reads.insert(read, SessionRead { session: name.clone(), needed: at });
     }
 
@@ -583,7 +589,7 @@ impl SessionStore {
     ) {
         let lost = found.lost.map(|(lost, _)| lost);
         if journal.is_logging() {
-            self.queues.trim_cache();
+            self.queues.trim_cache(cx);
         }
         let queues = &mut self.queues;
         for entry in &found.entries {

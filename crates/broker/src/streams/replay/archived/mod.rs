@@ -195,10 +195,12 @@ impl Replays {
             None => self.replays.keys().cloned().collect(),
         };
         for key in &keys {
-            let Some(Replay { reading: Some(reading), window, .. }) = self.replays.get_mut(key) else { continue };
+            let Some(replay) = self.replays.get_mut(key) else { continue };
+            let has_room = replay.can_receive();
+            let Some(reading) = &mut replay.reading else { continue };
             if reading.phase == Phase::Live {
                 reading.at = Some(self.archive.last());
-                match window.has_room() {
+                match has_room {
                     true => self.visit(key, &item, base, net),
                     false => reading.phase = Phase::Behind,
                 }

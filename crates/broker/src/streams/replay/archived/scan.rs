@@ -31,7 +31,7 @@ impl Replays {
     /// Scans further, if the replay is behind and has room.
     pub(in crate::streams::replay) fn scan_archive(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         self.begin_scan(key, base, net);
-        let Some(replay) = self.replays.get_mut(key).filter(|it| it.window.has_room()) else { return };
+        let Some(replay) = self.replays.get_mut(key).filter(|it| it.can_read()) else { return };
         let start = before(net.cx.uptime(), replay.reach(net.cx.now));
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
         reading.at = reading.at.or_else(|| self.archive.position_at(start));
@@ -39,7 +39,7 @@ impl Replays {
             let read = base.journal.start_read(
                 ReadOwner::ArchiveScan,
                 reading.at.map_or(After::Ran(start), After::Position),
-                READ_BYTES,
+                READ_BYTES.min(net.cx.reader_memory.portion()),
                 &mut net.cx,
             );
             reading.phase = Phase::Reading(read);
@@ -89,7 +89,7 @@ impl Replays {
     /// Visits the entries up to a position while the replay has room, and returns whether it has visited all.
     fn visit_all(&mut self, key: &Key, items: Vec<Item>, end: Position, base: &mut Base, net: &mut Network) -> bool {
         for item in items {
-            if !self.replays.get(key).is_some_and(|replay| replay.window.has_room()) {
+            if !self.replays.get(key).is_some_and(|replay| replay.can_read()) {
                 return false;
             }
             self.visit(key, &item, base, net);

@@ -1,0 +1,52 @@
+//! The two limits on how far a replay runs ahead: its window of unacknowledged deliveries, and its room in the
+//! [memory of all readers](crate::common::ReaderMemory).
+
+use super::key::reader_id;
+use super::{Key, Replay, Replays};
+use crate::EventId;
+use crate::common::Room;
+use crate::context::Context;
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::streams::base::Base;
+use bytes::Bytes;
+
+impl Replay {
+    /// Whether it may ask for further events.
+    pub(super) fn can_read(&self) -> bool {
+        self.window.has_room() && self.room == Room::Open
+    }
+
+    /// Whether it may take a new event.
+    pub(super) fn can_receive(&self) -> bool {
+        self.window.has_room() && self.room != Room::Full
+    }
+
+    /// Counts an event of a feed or relay until it leaves the outbox.
+    pub(super) fn hold_for_leaf(&mut self, key: &Key, id: EventId, event: Bytes, cx: &mut Context) -> Bytes {
+        let Some((held, room)) = cx.reader_memory.hold(reader_id(key), id, &event) else { return event };
+        self.room = room;
+        Bytes::from_owner(held)
+    }
+}
+
+impl Replays {
+    pub(super) fn is_full(&self, key: &Key) -> bool {
+        self.replays.get(key).is_some_and(|replay| replay.room == Room::Full)
+    }
+
+    /// Ends a fetch whose further events have no room. The replay fetches them again when it has some.
+    pub(super) fn cut_fetch(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
+        if let Some((_, source)) = self.close_fetch(fetch_id, &mut net.cx) {
+            base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
+        }
+    }
+
+    /// Continues a replay that has waited for memory.
+    pub(crate) fn reopen(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        replay.room = Room::Open;
+        self.resume_relay(key, net);
+        self.resume_replay(key, base, net);
+    }
+}
