@@ -16,6 +16,7 @@ const HIGH_MEMORY_SHARE = 0.8;
 const MEMORY_OWNERS = {
   input_bytes: "input",
   client_queue_bytes: "client queues",
+  reader_bytes: "readers",
   connection_bytes: "connections",
   link_queue_bytes: "link queues",
   retained_bytes: "retained",

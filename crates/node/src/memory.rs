@@ -100,6 +100,7 @@ impl Memory {
         (usage.client_queue_bytes, usage.link_queue_bytes) = (client_queues as u64, link_queues as u64);
         (usage.retained_bytes, usage.session_bytes) = (stored.retained as u64, stored.sessions as u64);
         (usage.filter_set_bytes, usage.table_bytes) = (stored.filter_sets as u64, stored.tables as u64);
+        usage.reader_bytes = stored.readers as u64;
         usage.durable_cache_bytes = stored.durable_cache as u64;
         usage.idempotency_key_bytes = stored.keys as u64;
         usage.live_query_bytes = self.account.live_query_bytes() as u64;

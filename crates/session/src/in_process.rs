@@ -8,6 +8,7 @@ use crate::connection::reader::dispatch_durable;
 use crate::connection::request_queue::RequestQueue;
 use crate::consume::inbox::{Arrival, Inbox};
 use crate::consumer::PublishTime;
+use crate::memory::Untaken;
 use crate::{ClientError, Delivery};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
@@ -100,7 +101,16 @@ impl DirectInbox {
             // The event may be a small part of a large read buffer, unless it comes from a stored session.
             delivery.event = Bytes::copy_from_slice(&delivery.event);
         }
-        dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox)
+        dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox, None)
+    }
+
+    /// As [`DirectInbox::push_durable`], for an event that the broker counts and that has a buffer of its own. Only a
+    /// session with a narrow window keeps `untaken` until the application takes the event.
+    ///
+    /// # Errors
+    /// As [`DirectInbox::push_durable`].
+    pub fn push_counted(&self, frame: ServerFrame, untaken: Untaken) -> Result<(), ClientError> {
+        dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox, self.is_narrow().then_some(untaken))
     }
 }
 

@@ -19,6 +19,7 @@ mod operator;
 mod otlp;
 mod page;
 mod publish;
+mod readers;
 mod reload;
 mod rules;
 mod site;

@@ -82,6 +82,8 @@ pub(crate) struct Shares {
     divided: u64,
     pub(crate) client_queues: usize,
     pub(crate) link_queues: usize,
+    /// The durable events that readers hold ahead of their receivers. Beyond it, the log holds the rest.
+    pub(crate) readers: usize,
     /// The events that wait for the holders of stored sessions without being stored.
     pub(crate) passing: usize,
     /// The latest durable events, which the log has too. Small events take nearly twice their size.
@@ -112,6 +114,7 @@ impl Shares {
             divided,
             client_queues: part(divided, 8).max(changed(config.client_queue_bytes, defaults.client_queue_bytes)),
             link_queues: part(divided, 8).max(changed(config.link_queue_bytes, defaults.link_queue_bytes)),
+            readers: part(divided, 8),
             passing: part(divided, 16),
             durable_cache: part(divided, 32).min(Config::default().stream_bytes),
             stored: part(divided, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),

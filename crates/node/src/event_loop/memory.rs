@@ -3,6 +3,7 @@
 use super::{EventLoop, WAKE_INTERVAL};
 use crate::channels::event_loop::CoreMemory;
 use crate::queues::event_queue::share_among;
+use enroute_broker::InputExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,7 +38,18 @@ impl EventLoop {
         self.broker.set_reached_memory_limit(is_full.then_some(shares.limit));
     }
 
+    /// Lets the core read further for the clients that have taken its deliveries.
+    pub(super) fn report_taken_batch(&mut self) {
+        if self.taken.has_batch() {
+            self.handle_ext(InputExt::Taken(self.taken.take()));
+        }
+    }
+
     pub(super) fn core_memory(&mut self) -> CoreMemory {
+        let taken = self.taken.take();
+        if !taken.is_empty() {
+            self.handle_ext(InputExt::Taken(taken));
+        }
         self.review_stored_state();
         let link_queues = self.links.values().map(|link| link.events.backlog().queued().1).sum();
         CoreMemory { stored: self.broker.stored_memory(), link_queues }

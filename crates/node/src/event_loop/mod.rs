@@ -22,6 +22,7 @@ use crate::problems::Problems;
 use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
 use crate::queues::outbox::Budget;
+use crate::queues::taken::TakenDeliveries;
 use crate::run_clock::RunClock;
 use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
@@ -99,6 +100,7 @@ pub(crate) struct EventLoop {
     closing: BTreeMap<LinkId, Arc<Link>>,
     clients: BTreeMap<ClientId, Arc<ClientEntry>>,
     fan_out: FanOut,
+    taken: Arc<TakenDeliveries>,
     watches: BTreeMap<WatchId, watch::Sender<Interested>>,
     /// Callers of `joined`, each with the number of other brokers that it waits for.
     joining: Vec<(usize, oneshot::Sender<()>)>,
@@ -186,12 +188,14 @@ impl EventLoop {
             context.memory.shares.map(|shares| shares.durable_cache).into_iter().chain(leaf_cache).min();
         config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
         config.key_bytes = context.memory.shares.map(|shares| shares.keys);
+        config.reader_bytes = Some(context.memory.shares.map_or(usize::MAX, |shares| shares.readers));
         config.placement = context.local.placement.clone();
         broker.configure(config);
         broker.use_fan_out();
         let mut event_loop = EventLoop {
             signer,
             mac_keys,
+            taken: Arc::new(TakenDeliveries::new(context.memory.shares.is_some())),
             context,
             broker,
             file_writer,
@@ -259,10 +263,12 @@ impl EventLoop {
                     self.handle(Input::Timer);
                 }
                 _ = poll_fn(|context| poll_turn(&mut self.interrupted, awaits_disk, context)) => {}
+                () = self.taken.batch() => {}
                 // The other tasks run first, and may bring more input.
                 () = tokio::task::yield_now(), if self.broker.has_idle_work() => self.do_idle_work(),
             }
             self.resume_next();
+            self.report_taken_batch();
             if self.idle_work_delay >= MAX_IDLE_WORK_DELAY {
                 self.do_idle_work();
             }

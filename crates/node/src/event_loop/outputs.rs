@@ -9,6 +9,7 @@ use enroute_broker::output::Output;
 use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::SharedEvent;
+use enroute_session::memory::Untaken;
 use enroute_wire::{CLIENT_VERSIONS, ServerFrame, ServerFrameExt, can_encode};
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ impl EventLoop {
         // Consecutive receipts are merged before they are queued.
         let mut held: Option<(ClientId, Receipts)> = None;
         let mut now = None;
+        let mut untaken = None;
         for output in &mut outputs {
             // The common outputs are read in place, because moving one takes as long as queueing it.
             match output {
@@ -52,7 +54,10 @@ impl EventLoop {
                 output => {
                     self.push_receipts(held.take());
                     // The placeholder is cleared without being read.
-                    self.dispatch(std::mem::replace(output, Output::IdentityInUse));
+                    match std::mem::replace(output, Output::IdentityInUse) {
+                        Output::Token(token) => untaken = Some(self.taken.guard(token)),
+                        output => self.dispatch(output, untaken.take()),
+                    }
                 }
             }
         }
@@ -116,9 +121,9 @@ impl EventLoop {
         }
     }
 
-    /// Dispatches an output that [`EventLoop::dispatch_all`] does not read in place.
+    /// Dispatches an output that [`EventLoop::dispatch_all`] does not read in place. `untaken` belongs to a delivery.
     #[inline(never)]
-    fn dispatch(&mut self, output: Output) {
+    fn dispatch(&mut self, output: Output, untaken: Option<Untaken>) {
         match output {
             Output::Send { link, message } => {
                 let mut message = self.signer.sign_if_own(message);
@@ -144,7 +149,7 @@ impl EventLoop {
                 let frame = ServerFrame::DurableDelivery { at, delivery, durable, age, tries };
                 match is_droppable {
                     true => self.deliver(client, |outbox| outbox.deliver_replayed(frame)),
-                    false => self.deliver_durably(client, frame),
+                    false => self.enqueue(client, |outbox| outbox.send_with(frame, untaken)),
                 }
             }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
@@ -194,13 +199,6 @@ impl EventLoop {
             }
             Output::Warning(warning) => tracing::warn!("{warning}"),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),
-        }
-    }
-
-    fn deliver_durably(&mut self, client: ClientId, frame: ServerFrame) {
-        let Some((entry, needs_wake_up)) = self.fan_out.settle(client) else { return };
-        if entry.outbox.send_with(frame, |name| self.broker.has_replay(client, name)) || needs_wake_up {
-            self.to_wake.push(Endpoint::Client(client));
         }
     }
 

@@ -8,3 +8,4 @@ mod frame_queue;
 pub(crate) mod long_filters;
 pub(crate) mod outbox;
 pub(crate) mod shared_queue;
+pub(crate) mod taken;

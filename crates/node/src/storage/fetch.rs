@@ -2,8 +2,12 @@
 
 use super::summaries::Selection;
 use super::{entry_of, from_log, to_log};
+use bytes::Bytes;
 use enroute_broker::{After, Fetched, Position, ReadFilter, Time};
 use enroute_log::{Error, Log, ReadResult, SelectiveReader, Selector};
+
+/// The log reads whole writes of up to twice this size, so the result of a smaller read is cut.
+const SMALL_READ_BYTES: usize = 64 << 10;
 
 /// A read that the core has asked for; see [`Output::Fetch`](enroute_broker::output::Output::Fetch).
 #[derive(Debug)]
@@ -39,8 +43,30 @@ impl Fetch {
         let selection = self.filter.as_ref().map(Selection::new);
         let selector = selection.as_ref().map(|it| it as &dyn Selector);
         let ReadResult { entries, end, lost } = reader.read(after, self.bytes, selector)?;
-        Ok(Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) })
+        let mut fetched =
+            Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) };
+        if self.bytes < SMALL_READ_BYTES {
+            cut(&mut fetched, self.bytes);
+        }
+        Ok(fetched)
     }
+}
+
+/// Keeps the first entries up to a size, and frees the buffers of their writes. The results for hundreds of readers can
+/// wait for the core together.
+fn cut(fetched: &mut Fetched, mut room: usize) {
+    let mut kept = 0;
+    for entry in &mut fetched.entries {
+        entry.bytes = Bytes::copy_from_slice(&entry.bytes);
+        kept += 1;
+        room = room.saturating_sub(entry.bytes.len());
+        if room == 0 {
+            break;
+        }
+    }
+    fetched.end &= kept == fetched.entries.len();
+    fetched.entries.truncate(kept);
+    fetched.entries.shrink_to_fit();
 }
 
 /// Makes the result of a read that ran beside commits true for a core that knows the log up to `stored`. The log
@@ -74,6 +100,17 @@ mod tests {
     fn a_read_that_a_commit_has_overtaken_does_not_claim_the_end() {
         assert_eq!([aligned(&[4, 5], 5), aligned(&[4, 5], 6)], [Some((2, true)), Some((2, false))]);
         assert_eq!([aligned(&[], 5), aligned(&[], 6)], [Some((0, true)), None]);
+    }
+
+    #[test]
+    fn a_cut_result_has_an_entry_and_claims_the_end_only_if_it_is_whole() {
+        let entry = LogEntry { at: Position::default(), ran: Default::default(), bytes: vec![0; 10].into() };
+        let results = [0, 15, 30].map(|room| {
+            let mut fetched = Fetched { entries: vec![entry.clone(); 3], end: true, lost: None };
+            cut(&mut fetched, room);
+            (fetched.entries.len(), fetched.end)
+        });
+        assert_eq!(results, [(1, false), (2, false), (3, true)]);
     }
 
     #[test]

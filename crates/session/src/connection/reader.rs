@@ -9,6 +9,7 @@ use crate::consume::attached::Received;
 use crate::consume::inbox::{Arrival, Inbox};
 use crate::consumer::PublishTime;
 use crate::in_process::{BrokerQueue, SharedDelivery, into_delivery};
+use crate::memory::Untaken;
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
@@ -68,15 +69,16 @@ pub(crate) fn dispatch_durable(
     broker: BrokerId,
     limits: &Limits,
     inbox: &Inbox,
+    untaken: Option<Untaken>,
 ) -> Result<(), ClientError> {
     let ServerFrame::DurableDelivery { at, delivery, durable, age, tries } = frame else {
         return Err(ClientError::protocol("not a durable delivery"));
     };
     let delivery = validate(delivery, limits)?;
     if delivery.subscriptions.is_empty() {
-        inbox.sessions.deliver(at, delivery, durable, age, tries);
+        inbox.sessions.deliver(at, delivery, durable, age, tries, untaken);
     } else {
-        inbox.durable.push(Received::new(broker, at, delivery, durable, age, tries));
+        inbox.durable.push(Received { _untaken: untaken, ..Received::new(broker, at, delivery, durable, age, tries) });
     }
     Ok(())
 }
@@ -242,7 +244,7 @@ impl Reader<'_> {
                 ServerFrame::Lost { events } => self.session.on_lost(events),
                 ServerFrame::Gap(gap) => self.session.on_gap(gap),
                 frame @ ServerFrame::DurableDelivery { .. } => {
-                    dispatch_durable(frame, self.broker, self.limits, &self.session.inbox)?;
+                    dispatch_durable(frame, self.broker, self.limits, &self.session.inbox, None)?;
                 }
                 ServerFrame::Answer { to, event } if event.is_empty() => self.session.inbox.replies.end(to),
                 ServerFrame::Answer { to, event } => {

@@ -6,6 +6,7 @@ use crate::client::expect_stored;
 use crate::consumer::PublishTime;
 use crate::filter_set::explain_older_broker;
 use crate::mailbox::Mailbox;
+use crate::memory::Untaken;
 use crate::{Client, ClientError, Delivery, Response, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Nack, NameHash, Position, Retry, SetCommand};
@@ -63,6 +64,7 @@ pub(crate) struct Received {
     pub(crate) has_age: bool,
     /// The bookmark that has arrived before it.
     pub(crate) bookmark: Option<Box<Bookmark>>,
+    pub(crate) _untaken: Option<Untaken>,
 }
 
 /// A replay's positions in the archives of the hubs.
@@ -91,6 +93,7 @@ impl Received {
             is_durable,
             is_past: false,
             bookmark: None,
+            _untaken: None,
             published: PublishTime::ago(measured_part.unwrap_or(age)),
             has_age: measured_part.is_none() && (is_durable || !age.is_zero()),
         }

@@ -2,6 +2,7 @@
 
 use crate::client::unexpected;
 use crate::connection::request::Request;
+use crate::memory::Untaken;
 use crate::{Client, ClientError, Response};
 use enroute_filter::Event;
 use enroute_protocol::session_delivery::{REDELIVERY, WITHHELD};
@@ -60,13 +61,20 @@ struct Slot {
 
 #[derive(Debug, Default)]
 struct SlotState {
-    /// Each message, and whether the access rule withholds it.
-    messages: VecDeque<(SessionMessage, bool)>,
+    messages: VecDeque<Waiting>,
     taken_over: Option<bool>,
     ended: Option<ClientError>,
     /// The number and size of the messages that were taken since the last credit.
     taken: u32,
     taken_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    message: SessionMessage,
+    /// Whether the access rule withholds it.
+    is_withheld: bool,
+    _untaken: Option<Untaken>,
 }
 
 impl Slot {
@@ -103,12 +111,21 @@ impl SessionRouter {
     }
 
     /// Routes a delivery. [`enroute_protocol::session_delivery`] describes `at` and `flags`.
-    pub(crate) fn deliver(&self, at: Position, delivery: crate::Delivery, is_durable: bool, age: Duration, flags: u8) {
+    pub(crate) fn deliver(
+        &self,
+        at: Position,
+        delivery: crate::Delivery,
+        is_durable: bool,
+        age: Duration,
+        flags: u8,
+        untaken: Option<Untaken>,
+    ) {
         let Some(slot) = self.slot(at.incarnation) else { return };
         let (sequence, is_redelivery) = (Some(at.number).filter(|number| *number > 0), flags & REDELIVERY != 0);
         let message =
             SessionMessage { sequence, id: delivery.id, event: delivery.event, age, is_durable, is_redelivery };
-        slot.change(|state| state.messages.push_back((message, flags & WITHHELD != 0)));
+        let waiting = Waiting { message, is_withheld: flags & WITHHELD != 0, _untaken: untaken };
+        slot.change(|state| state.messages.push_back(waiting));
     }
 
     pub(crate) fn on_notice(&self, notice: SessionNotice) {
@@ -272,7 +289,7 @@ impl StoredSession {
             if let Some(interruption) = state.interruption() {
                 return Some(interruption);
             }
-            let (message, is_withheld) = state.messages.pop_front()?;
+            let Waiting { message, is_withheld, .. } = state.messages.pop_front()?;
             if is_withheld && self.is_shared {
                 drop(state);
                 let reason = "the shared session has events that this client's access rule does not permit";

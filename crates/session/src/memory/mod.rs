@@ -34,6 +34,10 @@ const FILL_TIME: Duration = Duration::from_millis(12_800);
 /// The limit divided by this always counts as free, so that publishers never stop.
 const MIN_FREE_DIVISOR: u64 = 32;
 
+/// Stays with a delivery until the application takes it. A broker in this process reads further when it is dropped.
+#[doc(hidden)]
+pub type Untaken = Box<dyn std::fmt::Debug + Send + Sync>;
+
 /// See the [module documentation](self).
 #[derive(Debug)]
 pub struct Account {

@@ -40,6 +40,8 @@ pub struct MemoryUsage {
     pub input_bytes: u64,
     /// Events that wait for clients.
     pub client_queue_bytes: u64,
+    /// Durable events that replays, consumers and sessions have read and their receivers have not taken.
+    pub reader_bytes: u64,
     /// The buffers and the unacknowledged messages of MQTT connections.
     pub connection_bytes: u64,
     /// Events that wait for other brokers.
@@ -68,6 +70,7 @@ impl MemoryUsage {
         [
             ("input", self.input_bytes),
             ("client_queues", self.client_queue_bytes),
+            ("readers", self.reader_bytes),
             ("connections", self.connection_bytes),
             ("link_queues", self.link_queue_bytes),
             ("retained", self.retained_bytes),

@@ -99,6 +99,8 @@ impl Definition {
         settings: &Settings,
     ) -> Result<(Consumer, Subscribed), Problem> {
         let mut builder = if let Some(name) = &self.durable {
+            // The log then keeps the events that the client has not asked for yet.
+            client.narrow_window();
             durable::authorize_change(caller, name)?;
             let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
             let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));

@@ -5,9 +5,11 @@
 //! and shortens those above it. A queue within an equal share of the limit is always below the ceiling.
 
 use super::replays::LastCopy;
-use super::{MAX_BLOCK_TIME, Outbox, State, durable_size};
+use super::replies::QueuedFrame;
+use super::{MAX_BLOCK_TIME, Outbox, State, frame_size};
 use enroute_session::SlowSubscriber;
 use enroute_session::memory::{STALL_TIMEOUT, WINDOW_BYTES};
+use enroute_wire::ServerFrame;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::Instant;
@@ -144,9 +146,12 @@ impl Outbox {
         left
     }
 
-    /// The memory of all queued events.
+    /// The memory of the queued events, without those that the core counts as a reader's.
     pub(crate) fn memory(&self) -> usize {
-        self.holding().memory + self.state.lock().undroppable_bytes()
+        let droppable = self.holding().memory;
+        let state = self.state.lock();
+        let uncounted = state.undroppable().filter(|queued| queued.untaken.is_none());
+        droppable + uncounted.filter_map(durable_size).sum::<usize>()
     }
 
     /// Frees the memory of a client that has taken nothing since a call [`STALL_TIMEOUT`] ago. Otherwise it would keep
@@ -190,6 +195,15 @@ impl Outbox {
 
 impl State {
     fn undroppable_bytes(&self) -> usize {
-        self.replies.frames().chain(self.replays.held()).filter_map(durable_size).sum()
+        self.undroppable().filter_map(durable_size).sum()
     }
+
+    fn undroppable(&self) -> impl Iterator<Item = &QueuedFrame> {
+        self.replies.frames().chain(self.replays.held())
+    }
+}
+
+/// The size of a frame, if it is a durable delivery.
+fn durable_size(queued: &QueuedFrame) -> Option<usize> {
+    if let ServerFrame::DurableDelivery { delivery, .. } = &queued.frame { Some(frame_size(delivery)) } else { None }
 }

@@ -1,6 +1,6 @@
 //! Puts a few deliveries straight into the inbox of a session in this process, which costs less than waking its task.
 
-use super::replies::ReplyQueue;
+use super::replies::{QueuedFrame, ReplyQueue};
 use super::{Receipts, State};
 use crate::queues::backlog::Backlog;
 use crate::queues::frame_queue::CHUNK_BYTES;
@@ -36,23 +36,27 @@ pub(super) fn try_deliver(state: &mut State) -> bool {
     is_passed
 }
 
-/// Precedes a take by the session's task. It finds the room in the inbox, and passes on the next deliveries of stored
-/// sessions, so that all their recipients share one copy of each event.
+/// Precedes a take by the session's task. It finds the room in the inbox, and passes on the next shareable
+/// deliveries, so that all their recipients share one copy of each event.
 pub(super) fn prepare_take(state: &mut State, task: &Waker) {
     let Some((inbox, _)) = &state.inbox else { return };
     // The deliveries that have credit precede a goodbye.
     state.room = if state.deliveries.finished { usize::MAX } else { inbox.room(Some(task)) };
-    pass_durable(state, ReplyQueue::is_at_session_delivery);
+    pass_durable(state, ReplyQueue::is_at_shareable_delivery);
 }
 
 /// Passes on the oldest replies while they are durable deliveries and `is_next` holds. Returns false after an error.
 fn pass_durable(state: &mut State, is_next: fn(&ReplyQueue) -> bool) -> bool {
     let Some((inbox, _)) = &state.inbox else { return false };
     while is_next(&state.replies)
-        && let Some(frame) = state.replies.pop_delivery()
+        && let Some(QueuedFrame { frame, untaken, .. }) = state.replies.pop_delivery()
     {
         state.delivered += 1;
-        if let Err(error) = inbox.push_durable(frame) {
+        let pushed = match untaken {
+            Some(untaken) => inbox.push_counted(frame, untaken),
+            None => inbox.push_durable(frame),
+        };
+        if let Err(error) = pushed {
             // Acknowledging a later event would also acknowledge this one.
             state.replies = Default::default();
             state.deliveries.finish();
@@ -66,7 +70,7 @@ fn pass_durable(state: &mut State, is_next: fn(&ReplyQueue) -> bool) -> bool {
 /// Whether the session's task waits, and would have nothing to do but pass on a few deliveries.
 fn is_possible(state: &State) -> bool {
     let Backlog { shared, dropped, finished, .. } = &state.deliveries;
-    let is_short_delivery = |frame: &ServerFrame| match frame {
+    let is_short_delivery = |queued: &QueuedFrame| match &queued.frame {
         ServerFrame::DurableDelivery { delivery, .. } => delivery.event.len() <= MAX_COPIED_BYTES,
         _ => false,
     };

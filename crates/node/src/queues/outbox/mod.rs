@@ -22,6 +22,7 @@ use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
+use enroute_session::memory::Untaken;
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
     encode_age, encode_delivery, encode_handle_delivery, filter_for, handle_delivery_size, refusal_for, supports_ages,
@@ -30,7 +31,7 @@ use enroute_wire::{
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use replays::{Removed, ReplayQueues};
 pub(crate) use replies::Receipts;
-use replies::ReplyQueue;
+use replies::{QueuedFrame, ReplyQueue};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -165,7 +166,7 @@ impl Outbox {
             return false;
         }
         let reply = if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
-        self.state.lock().push_reply(ServerFrame::Reply { request, reply }, None)
+        self.state.lock().push_reply(ServerFrame::Reply { request, reply })
     }
 
     /// As [`Outbox::reply`], for publications. Consecutive receipts are merged into one frame.
@@ -180,11 +181,11 @@ impl Outbox {
 
     /// Queues a frame that must not be dropped. Returns whether to wake the writer.
     pub(crate) fn send(&self, frame: ServerFrame) -> bool {
-        self.send_with(frame, |_| false)
+        self.send_with(frame, None)
     }
 
-    /// As [`Outbox::send`]. The durable deliveries of a replay wait for room in a narrow window.
-    pub(crate) fn send_with(&self, mut frame: ServerFrame, is_replay: impl FnOnce(&Arc<str>) -> bool) -> bool {
+    /// As [`Outbox::send`]. A delivery keeps `untaken` until the client takes it.
+    pub(crate) fn send_with(&self, mut frame: ServerFrame, untaken: Option<Untaken>) -> bool {
         let mut state = self.state.lock();
         // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
         if let (Some(permit), ServerFrame::Status { request, json }) = (&state.permit, &frame)
@@ -210,24 +211,15 @@ impl Outbox {
         }
         let replaced = state.replays.forget_replaced(&frame);
         state.release_replayed(replaced);
-        if let ServerFrame::DurableDelivery { delivery, .. } = &frame
-            && state.is_narrow()
-            && !state.deliveries.finished
-            && delivery.subscriptions.first().is_some_and(is_replay)
-        {
-            let (size, state) = (frame_size(delivery), &mut *state);
-            let is_first = state.replies.len() == 0;
-            let waiting = state.replays.try_send(frame, size, true, &mut state.replies);
-            return waiting.map(|frame| state.replays.hold_delivery(frame)).is_none() && is_first;
-        }
-        state.replays.hold(frame).is_some_and(|frame| state.push_reply(frame, None))
+        let queued = QueuedFrame { untaken, ..frame.into() };
+        state.replays.hold(queued).is_some_and(|queued| state.push_reply(queued))
     }
 
     /// Queues a replay's bookmark behind the deliveries that it covers. Returns whether to wake the writer.
     pub(crate) fn push_bookmark(&self, replay: &str, frame: ServerFrame) -> bool {
         let mut state = self.state.lock();
         enroute_wire::supports_extensions(self.version)
-            && state.replays.hold_for(replay, frame).is_some_and(|frame| state.push_reply(frame, None))
+            && state.replays.hold_for(replay, frame).is_some_and(|frame| state.push_reply(frame))
     }
 
     fn finish_as_forbidden(&self) {
@@ -305,7 +297,7 @@ impl Outbox {
             state.deliveries.dropped += 1;
             return false;
         }
-        state.push_reply(ServerFrame::Answer { to, event }, None)
+        state.push_reply(ServerFrame::Answer { to, event })
     }
 
     /// Wakes the client's writer.
@@ -330,7 +322,7 @@ impl Outbox {
     /// Queues a large reply, and holds the permit until the reply leaves the queue. The permits thus bound the number
     /// of such replies.
     pub(crate) fn push_with_permit(&self, frame: ServerFrame, permit: OwnedSemaphorePermit) {
-        self.state.lock().push_reply(frame, Some(permit));
+        self.state.lock().push_reply(QueuedFrame { _permit: Some(permit), ..frame.into() });
         self.wake();
     }
 
@@ -579,7 +571,7 @@ impl State {
     fn push_notice(&mut self, frame: ServerFrame) -> bool {
         // A client that has stopped reading needs no more than the many gaps that are already queued.
         self.replies.len() < MAX_REPLIES_FOR_GAPS
-            && self.replays.hold_notice(frame, MAX_REPLIES_FOR_GAPS).is_some_and(|frame| self.push_reply(frame, None))
+            && self.replays.hold_notice(frame, MAX_REPLIES_FOR_GAPS).is_some_and(|frame| self.push_reply(frame))
     }
 
     /// Takes the shared deliveries that have credit, for a write that has `used` bytes already.
@@ -647,8 +639,8 @@ impl State {
     }
 
     /// Queues a reply unless the outbox is finished. Returns whether the queue was empty.
-    fn push_reply(&mut self, frame: ServerFrame, permit: Option<OwnedSemaphorePermit>) -> bool {
-        !self.deliveries.finished && self.replies.push(frame, permit)
+    fn push_reply(&mut self, frame: impl Into<QueuedFrame>) -> bool {
+        !self.deliveries.finished && self.replies.push(frame)
     }
 
     /// Queues a notice of dropped deliveries. It precedes the remaining ones, because the oldest are dropped first.
@@ -656,7 +648,7 @@ impl State {
         let events = self.deliveries.dropped - self.reported_drops;
         if events > 0 {
             self.reported_drops += events;
-            self.push_reply(ServerFrame::Lost { events }, None);
+            self.push_reply(ServerFrame::Lost { events });
         }
     }
 
@@ -686,11 +678,6 @@ impl State {
 
 fn frame_size(delivery: &Delivery) -> usize {
     named_delivery_size(&delivery.event, &delivery.subscriptions)
-}
-
-/// The size of a frame, if it is a durable delivery.
-fn durable_size(frame: &ServerFrame) -> Option<usize> {
-    if let ServerFrame::DurableDelivery { delivery, .. } = frame { Some(frame_size(delivery)) } else { None }
 }
 
 #[cfg(test)]

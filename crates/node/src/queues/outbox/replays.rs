@@ -4,11 +4,9 @@
 //! they wait here once the replay's window is full. They count towards the client's queue, whose policy may drop them.
 //! A replay's other frames queue behind them, because the client discards a delivery that arrives out of order.
 //!
-//! A gateway's stream has a narrow window, for which durable events wait here too. They share their memory with other
-//! recipients until they leave.
+//! A gateway's stream has a narrow window, because the events share their memory with other recipients only here.
 
-use super::durable_size;
-use super::replies::ReplyQueue;
+use super::replies::{QueuedFrame, ReplyQueue};
 use bytes::Bytes;
 use enroute_session::memory;
 use enroute_wire::ServerFrame;
@@ -41,7 +39,7 @@ impl LastCopy {
     }
 }
 
-/// The replays of one client that have received an event which is not durable, or any in a narrow window.
+/// The replays of one client that have received an event which is not durable.
 #[derive(Default)]
 pub(super) struct ReplayQueues {
     by_name: BTreeMap<Arc<str>, ReplayQueue>,
@@ -52,13 +50,13 @@ struct ReplayQueue {
     /// The number of the last delivery.
     last: u64,
     is_narrow: bool,
-    /// The numbers and sizes of the unacknowledged events. Durable ones count only in a narrow window.
+    /// The numbers and sizes of the unacknowledged events that are not durable.
     in_flight: VecDeque<(u64, usize)>,
     in_flight_bytes: usize,
     /// The waiting events that are not durable, each with a reference that counts the holders of its copy.
     droppable: VecDeque<(Waiting, Arc<Bytes>)>,
     /// The frames that wait behind those, each with the number of the last delivery. The core's window limits them.
-    held: VecDeque<(u64, ServerFrame)>,
+    held: VecDeque<(u64, QueuedFrame)>,
 }
 
 struct Waiting {
@@ -92,19 +90,13 @@ impl ReplayQueue {
     fn send(&mut self, Waiting { number, size, frame }: Waiting, replies: &mut ReplyQueue) {
         self.in_flight.push_back((number, size));
         self.in_flight_bytes += size;
-        replies.push(frame, None);
+        replies.push(frame);
     }
 
-    /// Sends the held frames that precede the delivery with the number `next`, as far as they fit.
+    /// Sends the held frames that precede the delivery with the number `next`.
     fn send_held(&mut self, next: u64, replies: &mut ReplyQueue) {
-        while let Some((number, frame)) = self.held.front().filter(|(number, _)| *number < next) {
-            let (number, size) = (*number, durable_size(frame).filter(|_| self.is_narrow));
-            let fits = size.is_none() || self.has_room();
-            let Some((_, frame)) = self.held.pop_front_if(|_| fits) else { return };
-            match size {
-                Some(size) => self.send(Waiting { number, size, frame }, replies),
-                None => _ = replies.push(frame, None),
-            }
+        while let Some((_, frame)) = self.held.pop_front_if(|(number, _)| *number < next) {
+            replies.push(frame);
         }
     }
 
@@ -133,37 +125,30 @@ impl ReplayQueues {
     }
 
     /// Keeps a frame that must not be dropped if earlier events of its replay wait. Otherwise returns it.
-    pub(super) fn hold(&mut self, frame: ServerFrame) -> Option<ServerFrame> {
-        let queue = address(&frame).and_then(|(name, _)| self.by_name.get_mut(name));
-        Self::hold_in(queue, frame)
+    pub(super) fn hold(&mut self, queued: QueuedFrame) -> Option<QueuedFrame> {
+        let queue = address(&queued.frame).and_then(|(name, _)| self.by_name.get_mut(name));
+        Self::hold_in(queue, queued)
     }
 
     /// The same for a frame that does not show its replay.
-    pub(super) fn hold_for(&mut self, name: &str, frame: ServerFrame) -> Option<ServerFrame> {
-        Self::hold_in(self.by_name.get_mut(name), frame)
-    }
-
-    /// Keeps a durable delivery that [`ReplayQueues::try_send`] has returned.
-    pub(super) fn hold_delivery(&mut self, frame: ServerFrame) {
-        if let Some(queue) = self.queue_of(&frame) {
-            queue.held.push_back((queue.last, frame));
-        }
+    pub(super) fn hold_for(&mut self, name: &str, frame: ServerFrame) -> Option<QueuedFrame> {
+        Self::hold_in(self.by_name.get_mut(name), frame.into())
     }
 
     /// Keeps a notice if events wait for a narrow window, or discards it if `limit` frames do. Otherwise returns it.
-    pub(super) fn hold_notice(&mut self, frame: ServerFrame, limit: usize) -> Option<ServerFrame> {
+    pub(super) fn hold_notice(&mut self, frame: ServerFrame, limit: usize) -> Option<QueuedFrame> {
         match self.by_name.values_mut().find(|queue| queue.is_narrow && !queue.is_empty()) {
             Some(queue) if queue.held.len() >= limit => None,
-            queue => Self::hold_in(queue, frame),
+            queue => Self::hold_in(queue, frame.into()),
         }
     }
 
     /// The frames that wait and must not be dropped.
-    pub(super) fn held(&self) -> impl Iterator<Item = &ServerFrame> {
+    pub(super) fn held(&self) -> impl Iterator<Item = &QueuedFrame> {
         self.by_name.values().flat_map(|queue| &queue.held).map(|(_, frame)| frame)
     }
 
-    fn hold_in(queue: Option<&mut ReplayQueue>, frame: ServerFrame) -> Option<ServerFrame> {
+    fn hold_in(queue: Option<&mut ReplayQueue>, frame: QueuedFrame) -> Option<QueuedFrame> {
         let Some(queue) = queue.filter(|queue| !queue.is_empty()) else { return Some(frame) };
         queue.held.push_back((queue.last, frame));
         None
@@ -247,25 +232,25 @@ mod tests {
     fn a_narrow_window_keeps_the_order_of_events_and_notices() {
         let (mut queues, mut replies) = (ReplayQueues::default(), ReplyQueue::default());
         let id = |sequence| EventId { origin: BrokerId(1), incarnation: 1, sequence };
-        let frames = [(1, true), (2, true), (3, false), (4, true)].map(|(number, durable)| {
+        let frames = [(1, false), (2, false), (3, true), (4, false)].map(|(number, durable)| {
             let (event, subscriptions) = (vec![0; NARROW_WINDOW_BYTES].into(), ["1".into()].into());
             let delivery = Delivery { id: id(number), event, subscriptions };
             ServerFrame::DurableDelivery { at: id(number).into(), delivery, durable, age: Duration::ZERO, tries: 0 }
         });
         for frame in frames.clone() {
             queues.forget_replaced(&frame);
-            match queues.try_send(frame, NARROW_WINDOW_BYTES, true, &mut replies) {
-                Some(frame @ ServerFrame::DurableDelivery { durable: true, .. }) => queues.hold_delivery(frame),
-                Some(frame) => queues.push(frame, NARROW_WINDOW_BYTES, &LastCopy::default()),
-                None => {}
+            if matches!(frame, ServerFrame::DurableDelivery { durable: true, .. }) {
+                assert!(queues.hold(frame.into()).is_none());
+            } else if let Some(frame) = queues.try_send(frame, NARROW_WINDOW_BYTES, true, &mut replies) {
+                queues.push(frame, NARROW_WINDOW_BYTES, &LastCopy::default());
             }
         }
         let gap = ServerFrame::Gap(Gap::unreachable(id(4)));
-        assert_eq!(queues.hold_notice(gap.clone(), 10), None);
-        for number in 1..=3 {
-            assert_eq!(replies.len(), number);
-            queues.acknowledge("1", number as u64, &mut replies);
+        assert!(queues.hold_notice(gap.clone(), 10).is_none());
+        for (number, sent) in [(1, 1), (2, 3)] {
+            assert_eq!(replies.len(), sent);
+            queues.acknowledge("1", number, &mut replies);
         }
-        assert!(replies.frames().eq(frames.iter().chain([&gap])));
+        assert!(replies.frames().map(|queued| &queued.frame).eq(frames.iter().chain([&gap])));
     }
 }

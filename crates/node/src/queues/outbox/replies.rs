@@ -2,6 +2,7 @@
 
 use super::{INTERNAL_REQUEST, WriteBatch};
 use enroute_broker::{Receipt, RequestId};
+use enroute_session::memory::Untaken;
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;
@@ -19,23 +20,42 @@ pub(super) struct ReplyQueue {
     event_bytes: usize,
 }
 
-/// A frame, and the permit that the next frame of its kind waits for.
-struct QueuedFrame {
-    frame: ServerFrame,
-    _permit: Option<OwnedSemaphorePermit>,
+/// A frame, with what is released when it leaves.
+pub(super) struct QueuedFrame {
+    pub(super) frame: ServerFrame,
+    /// The permit that the next frame of its kind waits for.
+    pub(super) _permit: Option<OwnedSemaphorePermit>,
+    /// Set for a delivery that the core counts as a reader's.
+    pub(super) untaken: Option<Untaken>,
+}
+
+impl From<ServerFrame> for QueuedFrame {
+    fn from(frame: ServerFrame) -> QueuedFrame {
+        QueuedFrame { frame, _permit: None, untaken: None }
+    }
+}
+
+impl QueuedFrame {
+    /// Whether this is a delivery whose event has a buffer of its own, which all its recipients can share.
+    pub(super) fn is_shareable(&self) -> bool {
+        let is_of_session =
+            matches!(&self.frame, ServerFrame::DurableDelivery { delivery, .. } if delivery.subscriptions.is_empty());
+        is_of_session || self.untaken.is_some()
+    }
 }
 
 impl ReplyQueue {
     /// Queues a frame. Returns whether the queue was empty.
-    pub(super) fn push(&mut self, frame: ServerFrame, permit: Option<OwnedSemaphorePermit>) -> bool {
-        if let ServerFrame::Answer { event, .. } = &frame {
+    pub(super) fn push(&mut self, queued: impl Into<QueuedFrame>) -> bool {
+        let queued = queued.into();
+        if let ServerFrame::Answer { event, .. } = &queued.frame {
             self.event_bytes += event.len();
         }
         // Most clients of a gateway never have more than one frame here.
         if self.waiting.capacity() == 0 {
             self.waiting.reserve_exact(1);
         }
-        self.waiting.push_back(QueuedFrame { frame, _permit: permit });
+        self.waiting.push_back(queued);
         self.waiting.len() == 1
     }
 
@@ -49,27 +69,25 @@ impl ReplyQueue {
             *so_far = total_bytes;
             return false;
         }
-        self.push(ServerFrame::Receipts { first, count, receipt }, None)
+        self.push(ServerFrame::Receipts { first, count, receipt })
     }
 
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(super) fn frames(&self) -> impl Iterator<Item = &ServerFrame> {
-        self.waiting.iter().map(|queued| &queued.frame)
+    pub(super) fn frames(&self) -> impl Iterator<Item = &QueuedFrame> {
+        self.waiting.iter()
     }
 
     /// Takes the oldest frame if it is a durable delivery.
-    pub(super) fn pop_delivery(&mut self) -> Option<ServerFrame> {
+    pub(super) fn pop_delivery(&mut self) -> Option<QueuedFrame> {
         let is_delivery = |queued: &mut QueuedFrame| matches!(queued.frame, ServerFrame::DurableDelivery { .. });
-        self.waiting.pop_front_if(is_delivery).map(|queued| queued.frame)
+        self.waiting.pop_front_if(is_delivery)
     }
 
-    /// Whether the oldest frame is a delivery of a stored session.
-    pub(super) fn is_at_session_delivery(&self) -> bool {
-        let oldest = self.frames().next();
-        matches!(oldest, Some(ServerFrame::DurableDelivery { delivery, .. }) if delivery.subscriptions.is_empty())
+    pub(super) fn is_at_shareable_delivery(&self) -> bool {
+        self.waiting.front().is_some_and(QueuedFrame::is_shareable)
     }
 
     pub(super) fn event_bytes(&self) -> usize {
@@ -77,14 +95,14 @@ impl ReplyQueue {
     }
 
     /// Encodes one write's worth of frames into a batch. Returns the number of durable deliveries among them.
-    /// For a client in this process, it stops at a delivery of a stored session, which needs no encoding.
+    /// For a client in this process, it stops at a shareable delivery, which needs no encoding.
     ///
     /// # Errors
     /// A frame cannot be encoded. It is discarded.
     pub(super) fn take(&mut self, batch: &mut WriteBatch, is_in_process: bool) -> Result<u64, WireError> {
         let mut deliveries = 0;
         while batch.replies.len() < MAX_WRITE_BYTES
-            && !(is_in_process && self.is_at_session_delivery())
+            && !(is_in_process && self.is_at_shareable_delivery())
             && let Some(QueuedFrame { frame, .. }) = self.waiting.pop_front()
         {
             match &frame {
