@@ -311,10 +311,18 @@ impl Script {
                 tombstone_bytes,
                 remote_filter_bytes,
                 key_bytes,
+                reader_bytes,
                 ..
             } => {
-                let profile =
-                    Profile { keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes, key_bytes };
+                let profile = Profile {
+                    keep_unwanted_local,
+                    metered,
+                    legacy,
+                    tombstone_bytes,
+                    remote_filter_bytes,
+                    key_bytes,
+                    reader_bytes,
+                };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }
             StepExt::ExpectTombstones { count, .. } => {

@@ -402,6 +402,9 @@ pub enum StepExt {
         /// The share of `memory_limit` for idempotency keys. Default: no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key_bytes: Option<usize>,
+        /// The share of `memory_limit` for the events that readers hold ahead of their clients. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reader_bytes: Option<usize>,
     },
     /// Checks the number of tombstones in a broker's map of retained messages.
     #[non_exhaustive]

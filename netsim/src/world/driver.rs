@@ -146,6 +146,7 @@ impl World {
                     None => self.on_durable_delivery(client, Attempt { at, tries }, &delivery),
                 }
             }
+            Output::Token(token) => self.take_later(host, token),
             Output::Answer { client, to, event } => self.on_response(client, to, event),
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),
             Output::Append { at, entry } => {

@@ -2,11 +2,13 @@
 
 use crate::World;
 use crate::process::Process;
-use enroute_broker::ConfigExt;
+use enroute_broker::{ConfigExt, DeliveryToken, InputExt};
 use std::time::Duration;
 
 /// The keep-alive interval of the metered link profile.
 const METERED_KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// The time after which a client has taken a delivery that its broker counts.
+const TAKING_TIME: Duration = Duration::from_millis(1);
 
 /// See [`StepExt::Configure`](crate::StepExt::Configure).
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,6 +19,7 @@ pub(crate) struct Profile {
     pub(crate) tombstone_bytes: Option<usize>,
     pub(crate) remote_filter_bytes: Option<usize>,
     pub(crate) key_bytes: Option<usize>,
+    pub(crate) reader_bytes: Option<usize>,
 }
 
 impl World {
@@ -29,6 +32,7 @@ impl World {
         config.tombstone_bytes = broker.profile.tombstone_bytes;
         config.remote_filter_bytes = broker.profile.remote_filter_bytes;
         config.key_bytes = broker.profile.key_bytes;
+        config.reader_bytes = broker.profile.reader_bytes;
         config.placement = self.placement(broker.id).cloned().unwrap_or_default();
         config.run.take_if(|_| broker.profile.legacy);
         if self.net.transport.compression.is_some() {
@@ -37,6 +41,17 @@ impl World {
             config.keep_alive = METERED_KEEP_ALIVE;
         }
         config
+    }
+
+    /// Returns a token to the run of the broker that has issued it. Only a broker with `reader_bytes` issues any.
+    pub(crate) fn take_later(&mut self, host: usize, token: DeliveryToken) {
+        let generation = self.hosts[host].generation;
+        let take = move |world: &mut World| {
+            if world.hosts[host].generation == generation {
+                world.feed_ext(host, InputExt::Taken(vec![token]));
+            }
+        };
+        self.later(TAKING_TIME, Box::new(move |world| world.when_awake(host, take)));
     }
 
     /// Gives a running broker its current configuration.

@@ -1,5 +1,5 @@
 //! The parts of an ordinary schedule that are drawn independently of its actions: regions, limits on the filters of
-//! other brokers, a pool of workers, and a last clean stop with events in flight.
+//! other brokers and on the memory of readers, a pool of workers, and a last clean stop with events in flight.
 
 use super::{FILTERS, Feature, SETTLE, client};
 use crate::experiment::explore::slow_links::one_of;
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// The shares of the schedules that have each part.
 const REGION_SHARE: f64 = 0.2;
 const FILTER_LIMIT_SHARE: f64 = 0.2;
+const READER_LIMIT_SHARE: f64 = 0.25;
 const WORKER_SHARE: f64 = 0.3;
 const LAST_STOP_SHARE: f64 = 0.5;
 
@@ -38,7 +39,11 @@ impl Additions {
         if self.random.random_bool(FILTER_LIMIT_SHARE) {
             self.limit_filters(steps);
         }
-        if self.random.random_bool(REGION_SHARE) && is_current && self.core.len() > 1 {
+        let has_regions = self.random.random_bool(REGION_SHARE) && is_current && self.core.len() > 1;
+        if self.random.random_bool(READER_LIMIT_SHARE) {
+            self.limit_readers(steps);
+        }
+        if has_regions {
             let step = StepExt::ChooseLinks {
                 regions: BTreeMap::new(),
                 split: 2,
@@ -94,19 +99,38 @@ impl Additions {
     fn limit_filters(&mut self, steps: &mut Vec<Step>) {
         let Some(broker) = pick(&mut self.random, &self.core) else { return };
         let remote_filter_bytes = Some(one_of(&mut self.random, &[500, 2_000, 8_000]));
-        let is_configured =
-            |step: &Step| matches!(step.extension(), Some(StepExt::Configure { broker: it, .. }) if it == broker);
-        if !steps.iter().any(is_configured) {
-            let step = StepExt::Configure {
-                broker,
-                keep_unwanted_local: false,
-                metered: false,
-                legacy: false,
-                tombstone_bytes: None,
-                remote_filter_bytes,
-                key_bytes: None,
-            };
-            steps.insert(0, step.into());
+        configure_limits(steps, broker, remote_filter_bytes, None);
+    }
+
+    /// Gives the readers of the brokers room for only a few events together, so that they often wait for it.
+    fn limit_readers(&mut self, steps: &mut Vec<Step>) {
+        let reader_bytes = Some(one_of(&mut self.random, &[1_000, 8_000]));
+        for broker in &self.brokers {
+            configure_limits(steps, broker.clone(), None, reader_bytes);
         }
+    }
+}
+
+/// Starts a broker with these limits, unless the schedule configures it already.
+fn configure_limits(
+    steps: &mut Vec<Step>,
+    broker: String,
+    remote_filter_bytes: Option<usize>,
+    reader_bytes: Option<usize>,
+) {
+    let is_configured =
+        |step: &Step| matches!(step.extension(), Some(StepExt::Configure { broker: it, .. }) if it == broker);
+    if !steps.iter().any(is_configured) {
+        let step = StepExt::Configure {
+            broker,
+            keep_unwanted_local: false,
+            metered: false,
+            legacy: false,
+            tombstone_bytes: None,
+            remote_filter_bytes,
+            key_bytes: None,
+            reader_bytes,
+        };
+        steps.insert(0, step.into());
     }
 }

@@ -269,6 +269,7 @@ impl Draft {
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
                 key_bytes: None,
+                reader_bytes: None,
             });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {
