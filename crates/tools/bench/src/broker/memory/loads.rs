@@ -1,6 +1,7 @@
 //! The clients of the memory benchmark.
 
 use super::server::Addresses;
+use super::{Options, readers};
 use crate::Failure;
 use enroute_testkit::mqtt::{Client, Connect, Kind, Message, Packet, Version};
 use std::io::{Read, Write};
@@ -31,6 +32,8 @@ pub(super) enum Load {
     Churn,
     /// 3,952 topics get a retained message of 64 KiB.
     Retained,
+    /// See [`readers`].
+    ReadersBehind,
 }
 
 impl Load {
@@ -41,11 +44,14 @@ impl Load {
                 (0..1_000).map(|number| stalled_subscriber(addresses.mqtt, number)).collect()
             }
             (Load::StalledBrowsers, Some(http)) => (0..100).map(|number| stalled_browser(http, number)).collect(),
-            (Load::StalledBrowsers | Load::LargePublishers | Load::Churn | Load::Retained, _) => Ok(Vec::new()),
+            (Load::StalledBrowsers | Load::LargePublishers | Load::Churn | Load::Retained | Load::ReadersBehind, _) => {
+                Ok(Vec::new())
+            }
         }
     }
 
-    pub(super) fn run(self, mqtt: SocketAddr, churned_topics: usize) -> Result<(), Failure> {
+    pub(super) fn run(self, addresses: &Addresses, options: &Options) -> Result<(), Failure> {
+        let mqtt = addresses.mqtt;
         let retained = |topic: &str, payload: &[u8]| encode(Message { retain: true, ..Message::new(topic, payload) });
         let feed = |prefix: &str, topics: usize, messages: usize| {
             let message = |topic| encode(Message::new(&format!("{prefix}/{topic}"), &[b'x'; 4 << 10]));
@@ -56,9 +62,10 @@ impl Load {
             Load::StalledSubscribers => feed("feed", 1_000, 400),
             Load::StalledBrowsers => feed("page", 100, 2_500),
             Load::LargePublishers => publish_large(mqtt),
+            Load::ReadersBehind => readers::catch_up(addresses, options.backlog),
             Load::Churn => {
                 let job = |topic: String| [retained(&topic, b"running"), retained(&topic, b"")];
-                publish(mqtt, "jobs", (0..churned_topics).map(|number| format!("jobs/{number}/state")).flat_map(job))
+                publish(mqtt, "jobs", (0..options.topics).map(|number| format!("jobs/{number}/state")).flat_map(job))
             }
             Load::Retained => {
                 publish(mqtt, "maps", (0..3_952).map(|number| retained(&format!("maps/{number}"), &[b'x'; 64 << 10])))

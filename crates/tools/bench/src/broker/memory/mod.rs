@@ -4,6 +4,7 @@
 //! Enroute loses one of them or exceeds its limit.
 
 mod loads;
+mod readers;
 mod server;
 
 use crate::Failure;
@@ -29,18 +30,21 @@ pub struct Options {
         long,
         value_delimiter = ',',
         value_enum,
-        default_value = "subscribers,browsers,publishers,churn,retained,all"
+        default_value = "subscribers,browsers,publishers,churn,retained,all,readers"
     )]
     rows: Vec<Row>,
-    /// Enroute's memory_limit in MiB, or 0 for none
-    #[arg(long, default_value_t = 512, value_parser = count(0..=1 << 20))]
-    limit: usize,
+    /// Enroute's memory_limit in MiB, or 0 for none [default: 512, and 256 for `readers`]
+    #[arg(long, value_parser = count(0..=1 << 20))]
+    limit: Option<usize>,
     /// Seconds after the clients have left at which the memory is measured again
     #[arg(long, default_value_t = 20, value_parser = count(0..=600))]
     settle: usize,
     /// The number of topics that are set and cleared
     #[arg(long, default_value_t = 1_000_000, value_parser = count(1..))]
     topics: usize,
+    /// The number of events that each reader is behind
+    #[arg(long, default_value_t = 500, value_parser = count(1..))]
+    backlog: usize,
     /// Another enroute program to measure
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -54,17 +58,19 @@ enum Row {
     Churn,
     Retained,
     All,
+    Readers,
 }
 
 impl Row {
     fn plan(self) -> (&'static str, &'static [Load]) {
-        use Load::{Churn, LargePublishers, Retained, StalledBrowsers, StalledSubscribers};
+        use Load::{Churn, LargePublishers, ReadersBehind, Retained, StalledBrowsers, StalledSubscribers};
         match self {
             Row::Subscribers => ("1,000 stalled MQTT subscribers", &[StalledSubscribers]),
             Row::Browsers => ("100 stalled browsers", &[StalledBrowsers]),
             Row::Publishers => ("300 publishers of 1 MB messages", &[LargePublishers]),
             Row::Churn => ("topics set and cleared", &[Churn]),
             Row::Retained => ("247 MiB retained, with no limit set", &[Retained]),
+            Row::Readers => ("1,700 readers that are behind", &[ReadersBehind]),
             Row::All => {
                 ("all loads together", &[StalledSubscribers, StalledBrowsers, LargePublishers, Churn, Retained])
             }
@@ -82,7 +88,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     println!("| load | broker | peak, MiB | {} s later, MiB | refused messages |", options.settle);
     println!("| --- | --- | ---: | ---: | ---: |");
     for (row, system) in options.rows.iter().flat_map(|row| options.systems.iter().map(move |system| (*row, *system))) {
-        if row != Row::Browsers || system != System::Mosquitto {
+        if !matches!(row, Row::Browsers | Row::Readers) || system != System::Mosquitto {
             measure(row, system, options).map_err(|error| format!("{system}, {}: {error}", row.plan().0))?;
         }
     }
@@ -92,7 +98,8 @@ pub fn run(options: &Options) -> Result<(), String> {
 fn measure(row: Row, system: System, options: &Options) -> Result<(), Failure> {
     let (directory, (name, loads)) = (data_directory("memory")?, row.plan());
     let program = enroute_program(options.program.as_deref())?;
-    let limit = Some(options.limit as u64).filter(|limit| *limit > 0 && row != Row::Retained);
+    let limit = options.limit.unwrap_or(if row == Row::Readers { 256 } else { 512 });
+    let limit = Some(limit as u64).filter(|limit| *limit > 0 && row != Row::Retained);
     let mut server = Server::start(system, &program, limit, &directory)?;
     let report = |name: &str, server: &Server| -> Result<(), Failure> {
         thread::sleep(Duration::from_secs(options.settle as u64)); // sleep: freed memory returns after a delay
@@ -103,7 +110,11 @@ fn measure(row: Row, system: System, options: &Options) -> Result<(), Failure> {
             None => Ok(()),
         }
     };
-    apply(loads, &server, options.topics)?;
+    if loads.contains(&Load::ReadersBehind) {
+        readers::store_backlogs(&server, options.backlog)?;
+        server.restart()?;
+    }
+    apply(loads, &server, options)?;
     report(name, &server)?;
     if loads.contains(&Load::Churn) {
         server.restart()?;
@@ -113,12 +124,12 @@ fn measure(row: Row, system: System, options: &Options) -> Result<(), Failure> {
 }
 
 /// Runs loads at the same time, beside the healthy subscriber. Stalled clients stay until all loads have ended.
-fn apply(loads: &[Load], server: &Server, topics: usize) -> Result<(), Failure> {
+fn apply(loads: &[Load], server: &Server, options: &Options) -> Result<(), Failure> {
     let (addresses, is_over) = (&server.addresses(), AtomicBool::new(false));
     let _stalled = loads.iter().map(|load| load.prepare(addresses)).collect::<Result<Vec<_>, _>>()?;
     thread::scope(|scope| {
         let healthy = scope.spawn(|| loads::stay_healthy(addresses, &is_over));
-        let runs: Vec<_> = loads.iter().map(|load| scope.spawn(move || load.run(addresses.mqtt, topics))).collect();
+        let runs: Vec<_> = loads.iter().map(|load| scope.spawn(move || load.run(addresses, options))).collect();
         let results: Vec<_> = runs.into_iter().map(|run| run.join().expect("a load does not panic")).collect();
         is_over.store(true, Ordering::Relaxed);
         healthy

@@ -39,6 +39,7 @@ impl fmt::Display for System {
 pub(super) struct Addresses {
     pub(super) mqtt: SocketAddr,
     pub(super) http: Option<SocketAddr>,
+    pub(super) native: SocketAddr,
 }
 
 /// The addresses of one process.
@@ -131,8 +132,8 @@ impl Server {
     }
 
     pub(super) fn addresses(&self) -> Addresses {
-        let Ports { mqtt, http, .. } = self.ports[self.leader];
-        Addresses { mqtt, http: (self.system != System::Mosquitto).then_some(http) }
+        let Ports { mqtt, http, native, .. } = self.ports[self.leader];
+        Addresses { mqtt, http: (self.system != System::Mosquitto).then_some(http), native }
     }
 
     /// The number of MQTT messages that the broker has refused. Mosquitto has no limit that would refuse any.
