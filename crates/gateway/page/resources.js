@@ -26,6 +26,7 @@ const MEMORY_OWNERS = {
   durable_cache_bytes: "durable cache",
   live_query_bytes: "live queries",
   idempotency_key_bytes: "idempotency keys",
+  replication_bytes: "replication",
 };
 
 /**

@@ -420,13 +420,21 @@ impl Log {
 
     /// The segment that can be deleted next. `None` if there is only one.
     pub fn oldest_segment(&self) -> Option<SegmentInfo> {
-        let table = self.reader.table();
-        let end = table.segments.get(1)?.beginning();
-        Some(SegmentInfo {
-            before: Position { number: end.stored.number.saturating_add(1), ..end.stored },
-            bytes: table.segments[0].bytes,
-            clock: end.clock,
-            running: Duration::from_millis(end.running),
+        self.sealed_segments().next()
+    }
+
+    /// The segments before the last one, oldest first.
+    #[doc(hidden)]
+    pub fn sealed_segments(&self) -> impl Iterator<Item = SegmentInfo> {
+        (0..).map_while(|index| {
+            let table = self.reader.table();
+            let end = table.segments.get(index + 1)?.beginning();
+            Some(SegmentInfo {
+                before: Position { number: end.stored.number.saturating_add(1), ..end.stored },
+                bytes: table.segments[index].bytes,
+                clock: end.clock,
+                running: Duration::from_millis(end.running),
+            })
         })
     }
 

@@ -295,7 +295,7 @@ impl NodeBuilder {
             None
         };
         if FULL_FEATURED && let Some(replicated) = &replicated {
-            storage::require_known_entries(replicated.recovered.unknown_entry(), &replicated.dir)?;
+            storage::require_known_entries(replicated.unknown_entry(), &replicated.dir)?;
         }
         let (incarnation, start_nonce) = match &replicated {
             Some(replicated) => (replicated.incarnation, enroute_broker::replicated_start_nonce(rand::random())),
@@ -358,7 +358,8 @@ impl NodeBuilder {
             file_writer = Some(FileWriter::start(tasks, data_dir, stored_incarnation(incarnation)));
         } else if FULL_FEATURED && let Some(replicated) = replicated {
             let (requests, recovered, files) = replicated.start(&handles.for_storage(), &local.settings);
-            (log, file_writer) = (Some((requests, recovered.into())), Some(files));
+            log = Some((requests, recovered));
+            file_writer = Some(files);
         }
         if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&local.config.data_dir, &file_writer) {
             membership.store(dir, replicated_files.as_ref(), file_writer);

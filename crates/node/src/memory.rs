@@ -11,7 +11,7 @@ use enroute_session::MemoryUsage;
 use enroute_session::memory::Account;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -36,6 +36,8 @@ const OWN_MEMORY: &[&str] = &["RssAnon:", "RssShmem:"];
 pub(crate) struct Memory {
     pub(crate) account: Arc<Account>,
     pub(crate) shares: Option<Shares>,
+    /// The bytes that a replica has last reported for its buffers.
+    pub(crate) replication_bytes: AtomicU64,
     warnings: LogThrottle,
     /// The inputs of the core since the last sample, and the signal that there are enough for another.
     inputs: AtomicU32,
@@ -104,6 +106,7 @@ impl Memory {
         usage.durable_cache_bytes = stored.durable_cache as u64;
         usage.idempotency_key_bytes = stored.keys as u64;
         usage.live_query_bytes = self.account.live_query_bytes() as u64;
+        usage.replication_bytes = self.replication_bytes.load(Ordering::Relaxed);
         Some(usage)
     }
 

@@ -127,6 +127,12 @@ impl Node {
         let _ = self.handles.status.replicas.set(Box::new(status));
     }
 
+    /// Sets the memory that the status shows for the owner `replication`. Only `enroute-replicas` uses it.
+    #[doc(hidden)]
+    pub fn report_replication_memory(&self, bytes: u64) {
+        self.handles.status.memory.replication_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Removes the problem of this kind, if there is one.
     pub fn clear_problem(&self, kind: &str) {
         self.handles.problems.clear(kind);

@@ -23,6 +23,7 @@
 //! | --- | --- |
 //! | `store` | the data directory: the Raft log, snapshots, detection of damage, conversion |
 //! | `machine` | the state machine, which is the broker's ordinary log, and the leader's proposals |
+//! | `limits` | the sizes of the buffers, which follow from `memory_limit` |
 //! | `lineage` | the comparison of two replicas' logs |
 //! | `net` | the connections between replicas |
 //! | `wire` | the encoding of Raft's values, which does not depend on the release of openraft |
@@ -66,6 +67,7 @@
 mod compat;
 mod error;
 mod latency;
+mod limits;
 mod lineage;
 mod machine;
 mod net;

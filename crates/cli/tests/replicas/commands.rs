@@ -46,6 +46,11 @@ fn a_bad_configuration_is_refused_before_any_election() {
     run(&["config", "check", &set.scratch.write("a.toml", "replicas = 'orders.set'")], "").fails("a data directory");
     let valid = format!("replicas = 'orders.set'\ndata_dir = '{dir}'\nreplica_http = '0.0.0.0:7442'");
     run(&["config", "check", &set.scratch.write("b.toml", &valid)], "").succeeds();
+    for (limit, is_too_small) in [(64, true), (128, false)] {
+        let file = set.scratch.write("c.toml", &format!("{valid}\nmemory_limit = '{limit} MiB'"));
+        let check = run(&["config", "check", &file], "").succeeds();
+        assert_eq!(check.stderr.contains("a replica needs at least 128 MiB"), is_too_small, "{}", check.stderr);
+    }
     assert_eq!(run(&["replicas", "new", "a", "b"], "").code, Some(2));
     assert!(!fs::exists(dir).unwrap());
 }

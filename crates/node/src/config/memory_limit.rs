@@ -73,6 +73,19 @@ impl<'de> Deserialize<'de> for MemoryLimit {
     }
 }
 
+/// The bytes of a limit in the current process.
+///
+/// # Errors
+/// [`NodeError::Config`] if a broker could not start with it.
+pub fn memory_limit_bytes(limit: MemoryLimit) -> Result<u64, NodeError> {
+    limit.bytes(cgroup::limit)
+}
+
+/// The part of a limit that a replica sets aside for the buffers of replication.
+pub fn replication_share(limit: u64) -> u64 {
+    REPLICATION_BYTES.min(limit / 4)
+}
+
 /// The parts of the limit, in bytes. The account derives the share of input itself, and the rest is for subscriptions,
 /// connections, checkpoints and the allocator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +118,7 @@ impl Shares {
     ) -> Result<Option<Shares>, NodeError> {
         let Some(limit) = settings.memory_limit else { return Ok(None) };
         let limit = limit.bytes(cgroup::limit)?;
-        let divided = limit - if is_replicated { REPLICATION_BYTES.min(limit / 4) } else { 0 };
+        let divided = limit - if is_replicated { replication_share(limit) } else { 0 };
         // A share grows to hold any limit that the operator has changed.
         let changed = |value: usize, default: usize| if value == default { 0 } else { value };
         let defaults = NodeConfig::default();

@@ -8,6 +8,7 @@ use crate::clock::is_downtime_unknown;
 use enroute_broker::output::Output;
 use enroute_broker::{Broker, LogEntry, Position, Recovered, Time};
 use enroute_log::{After, Entries, Error, Log};
+use std::fmt;
 use std::time::Duration;
 
 const BATCH_BYTES: usize = 2 << 20;
@@ -18,49 +19,75 @@ pub(crate) struct Recovery {
     /// The checkpoint and the first entries after it.
     pub(super) first: Recovered,
     pub(super) is_downtime_unknown: bool,
-    rest: Option<Entries>,
-    /// Whether the rest has data of clients, and its first entry that this release does not know.
-    rest_has_data: bool,
-    unknown_in_rest: Option<Position>,
+    rest: LaterEntries,
 }
 
-impl From<Recovered> for Recovery {
-    fn from(first: Recovered) -> Recovery {
-        Recovery { first, ..Recovery::default() }
-    }
+/// The entries of the last segment that follow its first batch. They stay on the disk until the core takes them.
+#[derive(Default)]
+pub struct LaterEntries {
+    entries: Option<Entries>,
+    /// Whether they have data of clients.
+    has_data: bool,
+    /// The first one that this release does not know.
+    pub(super) unknown: Option<Position>,
 }
 
 impl Recovery {
-    pub(super) fn read(log: &Log, mut found: enroute_log::Recovered, away: Duration) -> Result<Recovery, Error> {
-        let (entries, stored) = (next_batch(&mut found.after_checkpoint)?, from_log(log.newest()));
-        let last = entries.last().filter(|last| last.at < stored);
-        let rest = last.map(|last| log.reader().entries(After::Position(to_log(last.at))));
+    pub(super) fn new(first: Recovered, rest: LaterEntries) -> Recovery {
+        Recovery { first, is_downtime_unknown: false, rest }
+    }
+
+    pub(super) fn read(log: &Log, found: enroute_log::Recovered, away: Duration) -> Result<Recovery, Error> {
+        let (entries, rest) = LaterEntries::split_off(log, found.after_checkpoint)?;
+        let stored = from_log(log.newest());
         let first = Recovered { checkpoint: found.checkpoint.into(), entries, stored, ran: found.running, away };
-        let mut recovery = Recovery { rest, is_downtime_unknown: is_downtime_unknown(found.clock), ..first.into() };
-        loop {
-            let batch = Recovered { entries: next_batch(&mut found.after_checkpoint)?, ..Recovered::default() };
-            if batch.entries.is_empty() {
-                return Ok(recovery);
-            }
-            recovery.rest_has_data |= !batch.is_bookkeeping();
-            recovery.unknown_in_rest = recovery.unknown_in_rest.or(batch.unknown_entry());
-        }
+        Ok(Recovery { first, is_downtime_unknown: is_downtime_unknown(found.clock), rest })
     }
 
     pub(super) fn is_bookkeeping(&self) -> bool {
-        !self.rest_has_data && self.first.is_bookkeeping()
+        !self.rest.has_data && self.first.is_bookkeeping()
     }
 
     pub(super) fn unknown_entry(&self) -> Option<Position> {
-        self.first.unknown_entry().or(self.unknown_in_rest)
+        self.first.unknown_entry().or(self.rest.unknown)
     }
 
     /// Passes everything to a new core. After an error, the core and its outputs must be discarded.
     pub(crate) fn restore(self, broker: &mut Broker, now: Time, out: &mut Vec<Output>) -> Result<(), Error> {
         let mut outcome = Ok(());
-        let rest = self.rest.into_iter().flatten().map_while(|entry| entry.map_err(|error| outcome = Err(error)).ok());
-        broker.recover(self.first, &mut rest.map(entry_of), now, out);
+        let rest = self.rest.entries.into_iter().flatten();
+        let rest = rest.map_while(|entry| entry.map_err(|error| outcome = Err(error)).ok()).map(entry_of);
+        // The log of a replica that has been deposed meanwhile continues with the entries of its successor.
+        let stored = self.first.stored;
+        broker.recover(self.first, &mut rest.take_while(|entry| entry.at <= stored), now, out);
         outcome
+    }
+}
+
+impl LaterEntries {
+    /// Checks the entries after the last checkpoint of a log, and returns their first batch and the others.
+    ///
+    /// # Errors
+    /// If one of them cannot be read.
+    pub fn split_off(log: &Log, mut after_checkpoint: Entries) -> Result<(Vec<LogEntry>, LaterEntries), Error> {
+        let first = next_batch(&mut after_checkpoint)?;
+        let last = first.last().map(|last| to_log(last.at)).filter(|last| *last < log.newest());
+        let entries = last.map(|last| log.reader().entries(After::Position(last)));
+        let mut later = LaterEntries { entries, has_data: false, unknown: None };
+        loop {
+            let batch = Recovered { entries: next_batch(&mut after_checkpoint)?, ..Recovered::default() };
+            if batch.entries.is_empty() {
+                return Ok((first, later));
+            }
+            later.has_data |= !batch.is_bookkeeping();
+            later.unknown = later.unknown.or(batch.unknown_entry());
+        }
+    }
+}
+
+impl fmt::Debug for LaterEntries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LaterEntries").finish_non_exhaustive()
     }
 }
 

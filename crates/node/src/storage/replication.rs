@@ -10,18 +10,20 @@
 
 pub use super::fetch::{Fetch, align_with_stored};
 pub use super::gaps::{FILE as GAPS_FILE, note_detached_tail};
+pub use super::recovery::LaterEntries;
 pub use super::retention::{Due, Limits};
 pub use super::space::{AMPLE_BYTES, file_system};
 pub use super::summaries::settings as summary_settings;
 pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
+pub use crate::config::memory_limit::{memory_limit_bytes, replication_share};
 pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;
 use super::gaps::{self, PendingGap};
 use crate::Settings;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput};
-use crate::storage::StorageContext;
+use crate::storage::{Recovery, StorageContext};
 use bytes::Bytes;
 use enroute_broker::{Input, InputExt, LOG_FORMAT, Position, Recovered};
 use std::collections::BTreeMap;
@@ -36,8 +38,10 @@ use tokio_util::sync::CancellationToken;
 pub struct ReplicatedStorage {
     /// The incarnation of this run, which is already stored.
     pub incarnation: u64,
-    /// The content of the log.
+    /// The log's last checkpoint, and the first entries after it.
     pub recovered: Recovered,
+    /// The entries that follow those.
+    pub later: LaterEntries,
     /// The content of the small files, by name.
     pub files: BTreeMap<String, Bytes>,
     /// The directory that contains the log. The node only measures its size.
@@ -114,6 +118,7 @@ impl ReplicatedStorage {
             ReplicatedStorage {
                 incarnation,
                 recovered,
+                later: LaterEntries::default(),
                 files,
                 dir,
                 started,
@@ -168,6 +173,11 @@ impl ReplicatedStorage {
         file.map_or_else(Vec::new, |content| gaps::parse(&String::from_utf8_lossy(content)))
     }
 
+    /// The first entry after the last checkpoint that this release does not know.
+    pub(crate) fn unknown_entry(&self) -> Option<Position> {
+        self.recovered.unknown_entry().or(self.later.unknown)
+    }
+
     pub(crate) fn has_lost_tail(&self) -> bool {
         self.pending_gaps().iter().any(|gap| gap.until.is_none())
     }
@@ -192,7 +202,7 @@ impl ReplicatedStorage {
         self,
         context: &StorageContext,
         settings: &Settings,
-    ) -> (UnboundedSender<LogRequest>, Recovered, FileWriter) {
+    ) -> (UnboundedSender<LogRequest>, Recovery, FileWriter) {
         self.send(LogRequest::Limits(Limits::new(settings)));
         self.report_gaps(context);
         let (halt, halt_tasks, stopping) = (self.halt, context.tasks.halt.clone(), context.tasks.stopping.clone());
@@ -201,7 +211,7 @@ impl ReplicatedStorage {
             halt_tasks.cancel();
             stopping.cancel();
         });
-        (self.requests.clone(), self.recovered, FileWriter::Replicated(self.requests))
+        (self.requests.clone(), Recovery::new(self.recovered, self.later), FileWriter::Replicated(self.requests))
     }
 }
 

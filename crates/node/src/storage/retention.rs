@@ -104,8 +104,23 @@ impl Limits {
 
     /// The oldest segment, if it exceeds a limit.
     pub fn due(self, log: &Log, running: Duration) -> Option<Due> {
-        let part = log.oldest_segment()?;
-        let is_over_size = log.used_bytes() > self.bytes;
+        self.due_of(log.oldest_segment()?, log.used_bytes(), running)
+    }
+
+    /// As [`Limits::due`], but as if the segments up to `released` were deleted already.
+    pub fn due_after(self, log: &Log, released: Position, running: Duration) -> Option<Due> {
+        let mut used_bytes = log.used_bytes();
+        for part in log.sealed_segments() {
+            if end_of(part) > released {
+                return self.due_of(part, used_bytes, running);
+            }
+            used_bytes -= part.bytes;
+        }
+        None
+    }
+
+    fn due_of(self, part: SegmentInfo, used_bytes: u64, running: Duration) -> Option<Due> {
+        let is_over_size = used_bytes > self.bytes;
         let upto = end_of(part);
         (is_over_size || running.saturating_sub(part.running) >= self.age).then_some(Due { upto, is_over_size })
     }

@@ -12,14 +12,12 @@ use crate::store::{self, Contents, LineageNote, Manifest, SnapshotFiles, StateFi
 use bytes::{Buf, BufMut, Bytes};
 use enroute_broker::Recovered;
 use enroute_log::{After, Error as LogError, Log, Position, Settings};
-use enroute_node::replication::{downtime_between, entry_of, from_log, summary_settings};
+use enroute_node::replication::{LaterEntries, downtime_between, from_log, summary_settings};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The segment size until a leader's node or a checkpoint names the configured one.
 const INITIAL_SEGMENT_BYTES: u64 = 1 << 20;
-/// The most bytes that wait for a commit.
-const MAX_UNCOMMITTED_BYTES: u64 = 4 << 20;
 /// The version of the state in a snapshot's manifest; see [`EventLog::encode_state`].
 const STATE_FORMAT: u8 = 1;
 /// The size of that state without the lineage, which release 0.1.2 neither writes nor reads.
@@ -167,7 +165,8 @@ impl EventLog {
         }
         self.log.end_batch(self.times.clock, self.times.running);
         // A leader notices a full segment only after a commit.
-        if self.log.uncommitted_bytes() as u64 >= MAX_UNCOMMITTED_BYTES.min(self.segment_bytes / 4) {
+        let commit_bytes = self.store.disk().limits.commit_bytes as u64;
+        if self.log.uncommitted_bytes() as u64 >= commit_bytes.min(self.segment_bytes / 4) {
             self.commit()?;
         }
         Ok(is_checkpoint)
@@ -225,15 +224,17 @@ impl EventLog {
     }
 
     /// The state from which a node starts. Commit first.
-    pub(super) fn recover(&self) -> Result<Recovered, LogError> {
-        let entries = self.log.reader().entries(After::Position(self.segment_start));
-        Ok(Recovered {
+    pub(super) fn recover(&self) -> Result<(Recovered, LaterEntries), LogError> {
+        let after_checkpoint = self.log.reader().entries(After::Position(self.segment_start));
+        let (entries, later) = LaterEntries::split_off(&self.log, after_checkpoint)?;
+        let recovered = Recovered {
             checkpoint: self.log.read_checkpoint()?.into(),
-            entries: entries.map(|entry| entry.map(entry_of)).collect::<Result<_, _>>()?,
+            entries,
             stored: from_log(self.log.newest()),
             ran: self.times.running,
             away: self.times.downtime,
-        })
+        };
+        Ok((recovered, later))
     }
 
     /// Stores a snapshot of the state that all of the sequencer's admitted commands have produced. Commit first.

@@ -50,8 +50,6 @@ use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use worker::{Job, TenureStart, Worker};
 
-/// The most bytes of applied commands that wait for the worker. Beyond that, a slow disk delays the receipts.
-const MAX_QUEUED_BYTES: usize = 32 << 20;
 /// A part of a checkpoint counts this many times. The worker syncs each one, so they would always fill its queue. The few
 /// that wait are still in the Raft log's cache, and take no further memory.
 const PART_WEIGHT: usize = 4;
@@ -96,11 +94,11 @@ impl Machine {
         let worker = Worker::new(store.clone(), events, snapshot_due.clone(), closing.clone());
         let lineage = worker.lineage();
         store.disk().spawn("event log", worker.run(received))?;
-        let (sequencer, queued_bytes) = (Mutex::new(sequencer), Arc::new(Semaphore::new(MAX_QUEUED_BYTES)));
+        let queued_bytes = Arc::new(Semaphore::new(store.disk().limits.queued_bytes));
         let (snapshot_lock, members) = Default::default();
         Ok(Machine(Arc::new(Inner {
             store,
-            sequencer,
+            sequencer: Mutex::new(sequencer),
             snapshot_lock,
             jobs,
             queued_bytes,
@@ -117,6 +115,11 @@ impl Machine {
 
     pub(crate) fn lineage(&self) -> Lineage {
         self.0.lineage.lock().clone()
+    }
+
+    /// The memory of the applied commands that wait for the event log.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.0.store.disk().limits.queued_bytes - self.0.queued_bytes.available_permits()
     }
 
     /// Whether any tenure has ever begun.
@@ -168,17 +171,20 @@ impl Machine {
             }
             self.0.jobs.send(Job::Lead { tenure, reports: reporter, started }).ok()?;
         }
-        let TenureStart { incarnation, clock, recovered, log_format, files } = start.await.ok()?;
+        let TenureStart { incarnation, clock, recovered, later, log_format, files } = start.await.ok()?;
         let (base, stored) = (Header { tenure, number: 0, clock, running: recovered.ran }, recovered.stored);
         let (mut storage, node) = ReplicatedStorage::new(incarnation, recovered, halt.clone());
-        (storage.files, storage.dir) = (files, self.0.store.dir());
+        storage.later = later;
+        storage.files = files;
+        storage.dir = self.0.store.dir();
         node.send_log_format(log_format).await;
         let (jobs, members) = (self.0.jobs.clone(), self.0.members.subscribe());
-        let room = Room::new(self.0.store.disk().monitor.clone(), self.0.queued_bytes.clone());
+        let room = Room::new(self.0.store.disk(), self.0.queued_bytes.clone());
+        let max_pending = self.0.store.disk().limits.pending_batches;
         let channels = Channels { propose, node, jobs, reports, members, room };
         tokio::spawn(async move {
             let _halt_at_the_end = halt.drop_guard_ref();
-            halt.run_until_cancelled(Proposer::new(channels, base, stored, log_format).run()).await;
+            halt.run_until_cancelled(Proposer::new(channels, base, stored, log_format, max_pending).run()).await;
         });
         Some(storage)
     }
@@ -187,7 +193,7 @@ impl Machine {
         let is_part = matches!(&entry.payload, EntryPayload::Normal(Command::Batch(batch)) if batch.expects_parts() == Some(true));
         let bytes = match &entry.payload {
             EntryPayload::Normal(command) => {
-                (command.size() * if is_part { PART_WEIGHT } else { 1 }).min(MAX_QUEUED_BYTES)
+                (command.size() * if is_part { PART_WEIGHT } else { 1 }).min(self.0.store.disk().limits.queued_bytes)
             }
             _ => 0,
         };

@@ -30,8 +30,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// A batch that is not full is proposed only while fewer than this many are pending.
 const MAX_PENDING_PARTIAL: usize = 2;
-/// No more requests are taken while this many batches are pending. The core limits the requests that wait.
-const MAX_PENDING: usize = 8;
 /// The delay before refused batches are proposed again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// An idle leader proposes an empty batch after this time, because retention ages the log by the batches' running time.
@@ -72,6 +70,8 @@ pub(super) struct Proposer {
     open: BatchBuilder,
     waiting: Vec<oneshot::Sender<()>>,
     pending: VecDeque<Pending>,
+    /// No more requests are taken while this many batches are pending. It is at least [`MAX_PENDING_PARTIAL`].
+    max_pending: usize,
     last_batch_at: Instant,
     /// The answers that Raft still owes, each with the number of its batch.
     proposals: FuturesUnordered<BoxFuture<'static, (u64, Option<Outcome>)>>,
@@ -88,7 +88,13 @@ pub(super) struct Proposer {
 
 impl Proposer {
     /// `base` has the tenure, its first times and the number 0. `stored` is the last position of earlier tenures.
-    pub(super) fn new(channels: Channels, base: Header, stored: Position, log_format: u32) -> Proposer {
+    pub(super) fn new(
+        channels: Channels,
+        base: Header,
+        stored: Position,
+        log_format: u32,
+        max_pending: usize,
+    ) -> Proposer {
         Proposer {
             channels,
             base,
@@ -96,6 +102,7 @@ impl Proposer {
             open: BatchBuilder::default(),
             waiting: Vec::new(),
             pending: VecDeque::new(),
+            max_pending,
             last_batch_at: Instant::now(),
             proposals: FuturesUnordered::new(),
             retry_at: None,
@@ -174,7 +181,7 @@ impl Proposer {
 
     /// Afterwards the pipeline is full, or no part of a checkpoint is urgent.
     fn take_requests(&mut self) {
-        while !self.has_node_stopped && self.pending.len() < MAX_PENDING {
+        while !self.has_node_stopped && self.pending.len() < self.max_pending {
             if self.checkpoints.is_next_urgent() {
                 self.propose_part();
                 continue;

@@ -1,7 +1,7 @@
 //! Works out how many bytes of events a leader's core may accept.
 
-use super::{MAX_QUEUED_BYTES, Members};
-use crate::store::Monitor;
+use super::Members;
+use crate::store::{Disk, Monitor};
 use enroute_node::replication::AMPLE_BYTES;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -10,18 +10,19 @@ pub(super) struct Room {
     monitor: Monitor,
     /// Has a permit for each byte that the worker's queue can still take.
     queue: Arc<Semaphore>,
+    queue_bytes: usize,
     /// The room that the core knows of.
     reported: u64,
 }
 
 impl Room {
-    pub(super) fn new(monitor: Monitor, queue: Arc<Semaphore>) -> Room {
-        Room { monitor, queue, reported: AMPLE_BYTES }
+    pub(super) fn new(disk: &Disk, queue: Arc<Semaphore>) -> Room {
+        Room { monitor: disk.monitor.clone(), queue, queue_bytes: disk.limits.queued_bytes, reported: AMPLE_BYTES }
     }
 
     /// Returns the room on the disks of the leader and of one follower, unless that is ample as before.
     pub(super) fn update(&mut self, members: Members) -> Option<u64> {
-        let queued = (MAX_QUEUED_BYTES - self.queue.available_permits()) as u64;
+        let queued = (self.queue_bytes - self.queue.available_permits()) as u64;
         let own = self.monitor.space().map(|space| space.room().saturating_sub(queued));
         let room = own.into_iter().chain(members.room).fold(AMPLE_BYTES, u64::min);
         (std::mem::replace(&mut self.reported, room).min(room) < AMPLE_BYTES).then_some(room)

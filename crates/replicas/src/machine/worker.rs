@@ -11,7 +11,7 @@ use crate::store::{LogKind, SnapshotFiles, StateFiles};
 use bytes::Bytes;
 use enroute_broker::{Fetched, Position, Recovered};
 use enroute_log::Error as LogError;
-use enroute_node::replication::{Due, Fetch, Limits, from_log};
+use enroute_node::replication::{Due, Fetch, LaterEntries, Limits, from_log};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -64,6 +64,7 @@ pub(super) struct TenureStart {
     pub(super) incarnation: u64,
     pub(super) clock: u64,
     pub(super) recovered: Recovered,
+    pub(super) later: LaterEntries,
     pub(super) log_format: u32,
     pub(super) files: BTreeMap<String, Bytes>,
 }
@@ -203,10 +204,11 @@ impl Worker {
             Job::Apply(command, _memory) => self.apply(&command).await?,
             Job::Lead { tenure, reports, started } => {
                 self.commit().await?;
-                let recovered = self.with_room(|events| Ok(events.recover()?)).await?;
+                let (recovered, later) = self.with_room(|events| Ok(events.recover()?)).await?;
                 let EventLog { incarnation, times, files, log, .. } = &self.events;
                 let (incarnation, files, log_format) = (*incarnation, files.clone(), log.format());
-                let _ = started.send(TenureStart { incarnation, clock: times.clock, recovered, log_format, files });
+                let _ =
+                    started.send(TenureStart { incarnation, clock: times.clock, recovered, later, log_format, files });
                 self.leading =
                     Some(Leading { tenure, reports, limits: None, has_asked_for_checkpoint: false, due: None });
             }
@@ -351,8 +353,8 @@ impl Worker {
             leading.has_asked_for_checkpoint = true;
             let _ = leading.reports.send(Report::SegmentDue);
         }
-        // A released segment stays while a snapshot needs it.
-        let due = limits.due(log, times.running).filter(|due| due.upto > from_log(*released));
+        // A released segment stays while a snapshot needs it, which must not stop retention at the other replicas.
+        let due = limits.due_after(log, from_log(*released), times.running);
         if std::mem::replace(&mut leading.due, due) != due
             && let Some(due) = due
         {

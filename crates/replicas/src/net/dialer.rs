@@ -1,7 +1,7 @@
 //! Opens connections to other replicas.
 
 use super::protocol::{IDLE_TIMEOUT, read_frame, send_hello, write_frame};
-use super::{Network, Purpose, Stream};
+use super::{Purpose, Stream};
 use crate::ReplicaId;
 use crate::lineage::Lineage;
 use bytes::Bytes;
@@ -37,11 +37,6 @@ impl Dialer {
         connect: impl Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync + 'static,
     ) -> Dialer {
         Dialer { connect: Arc::new(connect), idle: Arc::default(), voters: Arc::default(), lineage: Arc::default() }
-    }
-
-    /// The network for one Raft instance.
-    pub(crate) fn network(&self) -> Network {
-        Network::new(self.clone())
     }
 
     pub(crate) fn set_voters(&self, voters: BTreeMap<ReplicaId, String>) {

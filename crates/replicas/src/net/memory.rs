@@ -26,6 +26,8 @@ struct State {
     random: StdRng,
     max_delay: Duration,
     latency: Duration,
+    /// The bytes per second that each connection carries to an address.
+    rates: BTreeMap<String, u32>,
 }
 
 /// The directed links that are cut.
@@ -34,7 +36,13 @@ type Cuts = BTreeSet<(String, String)>;
 impl MemoryNetwork {
     pub(crate) fn new(seed: u64) -> MemoryNetwork {
         let random = StdRng::seed_from_u64(seed);
-        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO, latency: Duration::ZERO };
+        let state = State {
+            listeners: BTreeMap::new(),
+            random,
+            max_delay: Duration::ZERO,
+            latency: Duration::ZERO,
+            rates: BTreeMap::new(),
+        };
         MemoryNetwork { state: Arc::new(Mutex::new(state)), cuts: watch::Sender::default() }
     }
 
@@ -57,6 +65,12 @@ impl MemoryNetwork {
 
     pub(crate) fn heal(&self) {
         self.cuts.send_replace(Cuts::default());
+        self.state.lock().rates.clear();
+    }
+
+    /// Limits each connection towards an address, until the network is healed.
+    pub(crate) fn set_rate(&self, to: &str, bytes_per_second: u32) {
+        self.state.lock().rates.insert(to.to_owned(), bytes_per_second);
     }
 
     /// Delays each write by a random time up to this.
@@ -96,10 +110,12 @@ impl MemoryNetwork {
         let mut bytes = Vec::with_capacity(BUFFER_BYTES);
         loop {
             bytes.clear();
-            reader.read_buf(&mut bytes).await?;
+            let rate = self.state.lock().rates.get(to).copied();
+            (&mut reader).take(rate.map_or(u64::MAX, |rate| u64::from(rate / 10))).read_buf(&mut bytes).await?;
+            let transmission = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(bytes.len() as u64) / rate);
             let delay = {
                 let State { random, max_delay, latency, .. } = &mut *self.state.lock();
-                *latency + max_delay.mul_f64(random.random())
+                transmission + *latency + max_delay.mul_f64(random.random())
             };
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await; // sleep: the link's latency

@@ -15,6 +15,7 @@
 //! predecessor. That hello also has the dialler's lineage, so that Raft never joins logs that have diverged.
 
 mod dialer;
+mod feeds;
 #[cfg(test)]
 mod memory;
 mod messages;
@@ -28,6 +29,7 @@ mod tcp;
 mod tests;
 
 pub(crate) use dialer::Dialer;
+pub(crate) use feeds::Feeds;
 #[cfg(test)]
 pub(crate) use memory::MemoryNetwork;
 pub(crate) use network::Network;

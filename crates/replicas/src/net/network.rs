@@ -2,7 +2,8 @@
 
 use super::messages::{Request, Response};
 use super::pipeline::Pipeline;
-use super::{Dialer, Purpose, snapshot};
+use super::{Dialer, Feeds, Purpose, snapshot};
+use crate::store::entry_bytes;
 use crate::types::{Member, ReplicaId, Snapshot, SnapshotData, Types, Vote};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -19,22 +20,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The most appends that await their responses. Each has about 1 MiB at most.
-pub(super) const APPEND_WINDOW: usize = 16;
 /// Delay between attempts to replicate to a replica that cannot be reached.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Creates the clients of one Raft instance.
 pub(crate) struct Network {
     dialer: Dialer,
+    feeds: Arc<Feeds>,
+    /// The most appends to one replica that await their responses.
+    append_window: usize,
     /// The connection for heartbeats and votes to the latest replica at each address. It outlives the clients, because
     /// openraft creates one for each vote.
     control: BTreeMap<String, (ReplicaId, Arc<Pipeline>)>,
 }
 
 impl Network {
-    pub(super) fn new(dialer: Dialer) -> Network {
-        Network { dialer, control: BTreeMap::new() }
+    pub(crate) fn new(dialer: Dialer, feeds: Arc<Feeds>, append_window: usize) -> Network {
+        Network { dialer, feeds, append_window, control: BTreeMap::new() }
     }
 }
 
@@ -49,7 +51,15 @@ impl RaftNetworkFactory<Types> for Network {
         };
         let appends = pipeline();
         self.control.insert(address.clone(), (target, Arc::clone(&control)));
-        Client { dialer: self.dialer.clone(), target, address: address.clone(), control, appends }
+        Client {
+            dialer: self.dialer.clone(),
+            feeds: Arc::clone(&self.feeds),
+            append_window: self.append_window,
+            target,
+            address: address.clone(),
+            control,
+            appends,
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: ReplicaId, member: &Member) -> Client {
@@ -61,6 +71,8 @@ impl RaftNetworkFactory<Types> for Network {
 /// Sends Raft's messages to one replica.
 pub(crate) struct Client {
     dialer: Dialer,
+    feeds: Arc<Feeds>,
+    append_window: usize,
     target: ReplicaId,
     address: String,
     control: Arc<Pipeline>,
@@ -84,10 +96,21 @@ impl Client {
         &self,
         request: AppendEntriesRequest<Types>,
     ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + use<> {
-        self.appends.send(Request::Append(request.into())).map(|response| match response.map_err(unreachable)? {
-            Response::Append(response) => Ok(response.into()),
-            _ => Err(wrong_response()),
-        })
+        // A heartbeat holds nothing back, so it is never cut off.
+        let first_needed = request.entries.first().map_or(u64::MAX, |first| first.log_id.index);
+        let bytes = request.entries.iter().map(entry_bytes).sum();
+        let response = self.appends.send(Request::Append(request.into()));
+        let feeds = Arc::clone(&self.feeds);
+        let target = self.target;
+        async move {
+            match feeds.until_cut_off(first_needed, response).await.map_err(unreachable)? {
+                Response::Append(response) => {
+                    feeds.note_delivered(target, bytes);
+                    Ok(response.into())
+                }
+                _ => Err(wrong_response()),
+            }
+        }
     }
 }
 
@@ -118,12 +141,13 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
             client.append(request).map(move |response| Ok(response?.into_stream_result(previous, last)))
         });
         // The stream ends with its first error, without waiting for another request.
-        let results = futures::stream::unfold(Some(responses.buffered(APPEND_WINDOW).boxed()), |responses| async {
-            let mut responses = responses?;
-            let result: Result<StreamAppendResult<Types>, RPCError<Types>> = responses.next().await?;
-            let rest = matches!(result, Ok(Ok(_))).then_some(responses);
-            Some((result, rest))
-        });
+        let results =
+            futures::stream::unfold(Some(responses.buffered(client.append_window).boxed()), |responses| async {
+                let mut responses = responses?;
+                let result: Result<StreamAppendResult<Types>, RPCError<Types>> = responses.next().await?;
+                let rest = matches!(result, Ok(Ok(_))).then_some(responses);
+                Some((result, rest))
+            });
         std::future::ready(Ok(results.boxed())).boxed()
     }
 
@@ -164,7 +188,10 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let transfer = async {
             let stream = self.dialer.open(&self.address, Purpose::Snapshot { target: self.target }).await?;
-            snapshot::send(stream, vote, snapshot.snapshot).await.inspect_err(|error| {
+            let first_needed = snapshot.snapshot.index() + 1;
+            let note_sent = |bytes| self.feeds.note_delivered(self.target, bytes);
+            let sent = snapshot::send(stream, vote, snapshot.snapshot, note_sent);
+            self.feeds.until_cut_off(first_needed, sent).await.inspect_err(|error| {
                 tracing::warn!(%error, address = self.address, "cannot send a snapshot; trying again");
             })
         };

@@ -1,7 +1,6 @@
 //! Serves the connections that other replicas open.
 
 use super::messages::{Request, Response};
-use super::network::APPEND_WINDOW;
 use super::protocol::{Hello, IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
 use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
 use crate::lineage::Lineage;
@@ -121,8 +120,9 @@ impl Server {
 impl Shared {
     async fn serve(&self, mut stream: Stream) -> io::Result<()> {
         match answer_hello(&mut stream, |hello| self.admit(hello)).await? {
-            Service::Raft(Attached { raft, detached, .. }) => {
-                detached.run_until_cancelled(serve_raft(stream, &raft, self)).await.unwrap_or(Ok(()))
+            Service::Raft(Attached { raft, files, detached, .. }) => {
+                let window = files.disk().limits.append_window;
+                detached.run_until_cancelled(serve_raft(stream, &raft, window, self)).await.unwrap_or(Ok(()))
             }
             Service::Snapshot(Attached { raft, files, detached, .. }) => {
                 detached.run_until_cancelled(snapshot::receive(stream, raft, files)).await.unwrap_or(Ok(()))
@@ -153,7 +153,7 @@ impl Shared {
 }
 
 /// Passes requests on without waiting for earlier responses, so that several appends can share one sync.
-async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, shared: &Shared) -> io::Result<()> {
+async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, window: usize, shared: &Shared) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
     let requests = futures::stream::try_unfold(reader, |mut reader| async {
         let request: Request = decode(&read_frame(&mut reader, IDLE_TIMEOUT).await?)?;
@@ -162,7 +162,7 @@ async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, shared: &Shared
     // A forced yield could let an append overtake its predecessor, which Raft would answer with a needless conflict.
     let responses =
         requests.map_ok(|request| tokio::task::unconstrained(respond(raft, request, *shared.required_log.lock())));
-    let mut responses = responses.try_buffered(APPEND_WINDOW).boxed();
+    let mut responses = responses.try_buffered(window).boxed();
     while let Some(response) = responses.try_next().await? {
         write_frame(&mut writer, &encode(&response)?).await?;
     }

@@ -22,12 +22,17 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which a receiver that verifies or installs files shows that it is alive.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// A receiver may be busy for this long, plus the time to read the log at this rate. A transfer suspends the sender's
-/// retention, so one stuck disk must not fill another.
+/// A receiver may be busy for this long, plus the time to read the log at this rate. A transfer keeps the sender's
+/// expired events, so a stuck disk must not prolong it for ever.
 const MIN_BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_VERIFIED_BYTES_PER_SECOND: u64 = 10 << 20;
 
-pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -> io::Result<SnapshotResponse<Types>> {
+pub(super) async fn send(
+    mut stream: Stream,
+    vote: Vote,
+    files: SnapshotFiles,
+    note_sent: impl Fn(usize),
+) -> io::Result<SnapshotResponse<Types>> {
     let disk = files.disk().clone();
     let outgoing = Arc::new(disk.run(move || files.send()).await?);
     timeout(OFFER_TIMEOUT, write_frame(&mut stream, &encode(&(wire::Vote::from(vote), outgoing.offer()))?)).await??;
@@ -46,6 +51,7 @@ pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -
                 let (outgoing, count) = (Arc::clone(&outgoing), (length - offset).min(CHUNK_BYTES as u64) as usize);
                 let chunk = disk.run(move || outgoing.read(segment, offset, count)).await?;
                 timeout(STEP_TIMEOUT, write_frame(&mut stream, &chunk)).await??;
+                note_sent(count);
             }
         }
         waiting_since = Instant::now();

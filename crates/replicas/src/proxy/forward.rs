@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
@@ -31,6 +31,9 @@ const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A buffer for copying grows between these sizes while reads fill it, so that an idle client costs little.
 const MIN_BUFFER_BYTES: usize = 1 << 10;
 const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// A larger buffer needs a permit, and returns it when nothing has arrived for a while.
+pub(super) const SMALL_BUFFER_BYTES: usize = 4 << 10;
+const LARGE_BUFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) const NO_MAJORITY: &str =
     "the broker has no leader, because a majority of its replicas is down, unreachable or still starting; try again";
@@ -113,7 +116,7 @@ impl Shared {
                     tokio::time::sleep(DRAIN_TIMEOUT).await; // sleep: the copying goes on meanwhile
                 };
                 tokio::select! {
-                    () = copy_both_ways(&mut socket, stream) => {}
+                    () = copy_both_ways(&mut socket, stream, &self.link.large_buffers) => {}
                     () = replaced => {}
                 }
             }
@@ -210,25 +213,44 @@ impl Shared {
     }
 }
 
+/// Returns a permit for each large buffer that fits into a total.
+pub(super) fn large_buffers(total_bytes: u64) -> Semaphore {
+    let count = usize::try_from(total_bytes / MAX_BUFFER_BYTES as u64).unwrap_or(usize::MAX);
+    Semaphore::new(count.min(Semaphore::MAX_PERMITS))
+}
+
 /// Copies until the leader has closed its side. A client that closes first still gets its answers.
-async fn copy_both_ways(client: &mut TcpStream, leader: Stream) {
+async fn copy_both_ways(client: &mut TcpStream, leader: Stream, large_buffers: &Semaphore) {
     let ((from_client, to_client), (from_leader, to_leader)) = (client.split(), tokio::io::split(leader));
     let upstream = async {
         // The leader may apply backpressure for any time.
-        copy(from_client, to_leader, Duration::MAX).await;
+        copy(from_client, to_leader, Duration::MAX, large_buffers).await;
         std::future::pending().await
     };
     tokio::select! {
         () = upstream => {}
-        () = copy(from_leader, to_client, CLIENT_STALL_TIMEOUT) => {}
+        () = copy(from_leader, to_client, CLIENT_STALL_TIMEOUT, large_buffers) => {}
     }
 }
 
 /// Copies until either side ends or fails, and then closes the writer. Unlike `tokio::io::copy`, it has written all
 /// that it has read when a read fails, as it does when the leader drops a connection after its last response.
-async fn copy(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + Unpin, stall_timeout: Duration) {
+pub(super) async fn copy(
+    mut reader: impl AsyncRead + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
+    stall_timeout: Duration,
+    large_buffers: &Semaphore,
+) {
     let mut buffer = vec![0; MIN_BUFFER_BYTES];
-    while let Ok(count @ 1..) = reader.read(&mut buffer).await {
+    let mut permit = None;
+    loop {
+        let idle_timeout = if permit.is_some() { LARGE_BUFFER_TIMEOUT } else { Duration::MAX };
+        let Ok(read) = timeout(idle_timeout, reader.read(&mut buffer)).await else {
+            buffer = vec![0; MIN_BUFFER_BYTES];
+            permit = None;
+            continue;
+        };
+        let Ok(count @ 1..) = read else { break };
         let write = async {
             writer.write_all(&buffer[..count]).await?;
             writer.flush().await
@@ -237,7 +259,11 @@ async fn copy(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + 
             break;
         }
         if count == buffer.len() {
-            buffer.resize((count * 2).min(MAX_BUFFER_BYTES), 0);
+            if count == SMALL_BUFFER_BYTES {
+                permit = large_buffers.try_acquire().ok();
+            }
+            let max_bytes = if permit.is_some() { MAX_BUFFER_BYTES } else { SMALL_BUFFER_BYTES };
+            buffer.resize((count * 2).min(max_bytes), 0);
         }
     }
     let _ = writer.shutdown().await;

@@ -17,6 +17,7 @@ mod view;
 pub use crate::net::Bytestream;
 pub use ports::GatewayPort;
 
+use crate::limits::Limits;
 use crate::net::{Dialer, ProxySlot, Server};
 use enroute_node::{Node, NodeBuilder, NodeError};
 use enroute_transport::Handover;
@@ -28,7 +29,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use view::{Local, View};
 
@@ -45,11 +46,19 @@ pub struct ProxyLink {
     keypair: Keypair,
     /// The `host:port` of each replica, including this one.
     addresses: watch::Receiver<Vec<String>>,
+    /// Has a permit for each buffer that may still become large.
+    large_buffers: Arc<Semaphore>,
 }
 
 impl ProxyLink {
-    pub(crate) fn new(server: &Server, keypair: Keypair, addresses: watch::Receiver<Vec<String>>) -> ProxyLink {
-        ProxyLink { dialer: server.dialer(), slot: server.proxy_slot(), keypair, addresses }
+    pub(crate) fn new(
+        server: &Server,
+        keypair: Keypair,
+        addresses: watch::Receiver<Vec<String>>,
+        limits: Limits,
+    ) -> ProxyLink {
+        let large_buffers = Arc::new(forward::large_buffers(limits.proxy_bytes));
+        ProxyLink { dialer: server.dialer(), slot: server.proxy_slot(), keypair, addresses, large_buffers }
     }
 }
 

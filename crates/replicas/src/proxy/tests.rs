@@ -23,7 +23,7 @@ impl Member {
     fn start(network: &MemoryNetwork, name: &str, scheme: &'static str) -> Member {
         let server = Server::start(network.endpoint(name), |request| std::future::ready(request).boxed());
         let addresses = watch::channel(REPLICAS.map(String::from).to_vec()).1;
-        let link = ProxyLink::new(&server, Keypair::generate_ed25519(), addresses);
+        let link = ProxyLink::new(&server, Keypair::generate_ed25519(), addresses, Limits::new(None));
         let address = SocketAddr::from(([127, 0, 0, 1], reserve_port().unwrap()));
         let refuse = |mut it: Incoming, reason: &'static str| {
             async move { it.stream.write_all(reason.as_bytes()).await.unwrap() }.boxed()
@@ -128,4 +128,25 @@ fn each_replica_is_announced_at_its_own_host_and_port() {
 
     let local = BTreeMap::from([(replicas[0].clone(), parse(&["/ip4/127.0.0.1/tcp/8"]))]);
     assert_eq!(ports::public_addresses(&replicas, &local, &[]), parse(&["/ip4/127.0.0.1/tcp/8"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_busy_connections_get_large_buffers_and_only_within_their_total() {
+    const SOCKET_BYTES: usize = 100_000;
+    let large_buffers = Arc::new(forward::large_buffers(64 << 10));
+    let bytes = vec![7; 1 << 20];
+    let held_for_stalled_client = async || {
+        let (writer, _client) = tokio::io::duplex(SOCKET_BYTES);
+        let mut unread = &bytes[..];
+        forward::copy(&mut unread, writer, Duration::from_millis(1), &large_buffers).await;
+        bytes.len() - unread.len() - SOCKET_BYTES
+    };
+    let (mut leader, reader) = tokio::io::duplex(SOCKET_BYTES);
+    let shared = Arc::clone(&large_buffers);
+    let busy = tokio::spawn(async move { forward::copy(reader, tokio::io::sink(), Duration::MAX, &shared).await });
+    leader.write_all(&bytes).await.unwrap();
+    assert!(held_for_stalled_client().await <= forward::SMALL_BUFFER_BYTES);
+    drop(tokio::time::timeout(Duration::from_secs(2), large_buffers.acquire()).await.unwrap());
+    assert!(held_for_stalled_client().await > forward::SMALL_BUFFER_BYTES);
+    assert!(!busy.is_finished());
 }

@@ -1,5 +1,6 @@
 //! The duties of a leader: it runs the broker, keeps three voters in the set, and hands over when it cannot go on.
 
+use super::deficits::Deficits;
 use super::file::REPLICAS;
 use super::participant::Participant;
 use super::plan::{self, Situation, Step};
@@ -20,11 +21,14 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a leader waits for a change of membership before it decides again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a leader compares the growth of its log with what the members have received.
+const PACE_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct Leading<'a> {
     replica: &'a Participant<'a>,
     /// The number of committed entries at each tick within the maximum lag, oldest first.
     commits: Mutex<VecDeque<(Instant, u64)>>,
+    deficits: Mutex<Deficits>,
     /// Halts the node of the latest tenure.
     halt: Mutex<CancellationToken>,
     /// Held during a transfer of leadership, in which no tenure begins.
@@ -33,7 +37,8 @@ pub(super) struct Leading<'a> {
 
 impl<'a> Leading<'a> {
     pub(super) fn new(replica: &'a Participant<'a>) -> Leading<'a> {
-        Leading { replica, commits: Mutex::default(), halt: Mutex::default(), handover: Default::default() }
+        let deficits = Mutex::new(Deficits::new(replica.supervisor.disk.limits.deficit_bytes));
+        Leading { replica, commits: Mutex::default(), deficits, halt: Mutex::default(), handover: Default::default() }
     }
 
     /// Does a leader's work whenever this replica leads. Dropping the future halts the node.
@@ -43,6 +48,7 @@ impl<'a> Leading<'a> {
             never = self.run_tenures() => never,
             never = self.manage_members() => never,
             never = self.avoid_bad_disk() => never,
+            never = self.find_slow_members() => never,
         }
     }
 
@@ -58,7 +64,8 @@ impl<'a> Leading<'a> {
         }
         let required = commits.front().map_or(0, |(_, committed)| *committed).max(1);
         let length = metrics.last_log_index.map_or(0, |index| index + 1);
-        let mut state = Leadership { settled: is_settled(metrics), ..Leadership::default() };
+        let too_slow = self.deficits.lock().too_slow();
+        let mut state = Leadership { too_slow, settled: is_settled(metrics), ..Leadership::default() };
         for (id, matched) in metrics.replication.iter().flatten() {
             let answered = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
             let responds = answered.is_some_and(|answered| answered.elapsed() < self.replica.timers.majority());
@@ -197,6 +204,20 @@ impl<'a> Leading<'a> {
             Ok(Ok(_)) => tracing::info!("{outcome}"),
             Ok(Err(error)) => tracing::debug!(%error, "a change of membership was refused"),
             Err(_) => tracing::debug!("a change of membership is taking long"),
+        }
+    }
+
+    async fn find_slow_members(&self) -> Infallible {
+        let Participant { supervisor, store, feeds, .. } = self.replica;
+        loop {
+            let appended_before = store.raft.appended_bytes();
+            tokio::time::sleep(PACE_INTERVAL).await; // sleep: the sampling interval
+            let Leadership { in_sync, lag, .. } = self.describe(&self.replica.metrics()).unwrap_or_default();
+            let mut behind: Vec<ReplicaId> = lag.iter().map(|(id, _)| *id).filter(|id| !in_sync.contains(id)).collect();
+            // A member that is down receives nothing, whatever its link.
+            behind.retain(|id| supervisor.view.reports().values().any(|it| it.id == Some(*id) && it.is_working()));
+            let appended = store.raft.appended_bytes() - appended_before;
+            self.deficits.lock().update(&behind, appended, &feeds.take_delivered());
         }
     }
 

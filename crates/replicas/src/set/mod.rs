@@ -10,10 +10,12 @@
 //! | `rollback.rs` | the precautions against a replica that was rolled back, and the report of its losses |
 //! | `timers.rs` | the election timeout, and the timers that depend on it |
 //! | `leader.rs` | the leader's duties: tenures, changes of membership, and the transfer of leadership |
+//! | `deficits.rs` | finds the members that are too slow to catch up |
 //! | `view.rs`, `report.rs` | what the replicas know about each other |
 //! | `plan.rs`, `status.rs` | decisions and status, as functions of that knowledge |
 
 mod admin;
+mod deficits;
 mod file;
 mod leader;
 mod observer;

@@ -7,6 +7,7 @@ use super::report::Stage;
 use super::supervisor::{Opened, Supervisor, TICK};
 use super::timers::{HEARTBEAT_INTERVAL, Timers};
 use crate::machine::Machine;
+use crate::net::{Feeds, Network};
 use crate::store::{Fault, LogKind, Store};
 use crate::types::{LogEnd, Member, Types};
 use crate::{Error, ReplicaId};
@@ -44,6 +45,7 @@ pub(super) struct Participant<'a> {
     pub(super) store: &'a Store,
     pub(super) machine: &'a Machine,
     pub(super) raft: &'a Raft,
+    pub(super) feeds: &'a Feeds,
     pub(super) timers: Timers,
 }
 
@@ -55,19 +57,22 @@ impl Participant<'_> {
         server.require_log(Some(LogEnd::UNKNOWN));
         let timers = view.timers();
         let config = Arc::new(timers.raft_config());
-        let end =
-            match Raft::new(store.id, config, server.dialer().network(), store.raft.clone(), machine.clone()).await {
-                Ok(raft) => {
-                    tracing::info!(id = %store.id, "replica started");
-                    let end =
-                        Participant { supervisor, store: &store, machine: &machine, raft: &raft, timers }.serve().await;
-                    server.detach();
-                    view.close(None);
-                    let _ = timeout(RAFT_SHUTDOWN_TIMEOUT, raft.shutdown()).await;
-                    end
-                }
-                Err(fatal) => end_of(&store, &fatal),
-            };
+        let feeds = Arc::new(Feeds::default());
+        let network = Network::new(server.dialer(), feeds.clone(), supervisor.disk.limits.append_window);
+        let end = match Raft::new(store.id, config, network, store.raft.clone(), machine.clone()).await {
+            Ok(raft) => {
+                tracing::info!(id = %store.id, "replica started");
+                let end =
+                    Participant { supervisor, store: &store, machine: &machine, raft: &raft, feeds: &feeds, timers }
+                        .serve()
+                        .await;
+                server.detach();
+                view.close(None);
+                let _ = timeout(RAFT_SHUTDOWN_TIMEOUT, raft.shutdown()).await;
+                end
+            }
+            Err(fatal) => end_of(&store, &fatal),
+        };
         machine.close().await;
         store.close().await;
         if matches!(end, End::Stopped)
@@ -186,12 +191,19 @@ impl Participant<'_> {
         }
     }
 
+    /// Frees the disk space and the memory of the entries that are no longer needed.
     async fn purge(&self, leading: &Leading<'_>) -> Infallible {
         loop {
             tokio::time::sleep(PURGE_INTERVAL).await; // sleep: the limit moves with the log and with retention
-            if let Some(index) = self.store.purge_index(leading.replicated_upto()) {
+            let replicated = leading.replicated_upto();
+            if let Some(index) = self.store.purge_index(replicated) {
                 let _ = self.raft.trigger().purge_log(index).await;
             }
+            self.feeds.set_cutoff(self.store.cutoff_index(replicated));
+            if let Some(applied) = self.metrics().last_applied {
+                self.store.raft.evict(applied.index.min(replicated));
+            }
+            self.supervisor.view.set_buffered_bytes(self.store.raft.cached_bytes() + self.machine.queued_bytes());
         }
     }
 

@@ -5,9 +5,12 @@ use super::supervisor::Supervisor;
 use super::tenure::Tenure;
 use super::timers::{ELECTION_TIMEOUTS, Timers};
 use super::view::View;
+use crate::limits::Limits;
 use crate::net::Endpoint;
 use crate::store::Disk;
 use crate::{Error, ProxyLink};
+use enroute_node::MemoryLimit;
+use enroute_node::replication::memory_limit_bytes;
 use enroute_session::{ReplicaSetStatus, ReplicaStatus};
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +38,23 @@ pub struct ReplicaConfig {
     /// The shortest election timeout, from 300 ms, which is the default, to 10 s. A replica lengthens it by itself
     /// while disks or links are too slow for it.
     pub election_timeout: Duration,
+    /// The broker's `memory_limit`, from which the sizes of the buffers follow. Only the `enroute` program uses it.
+    #[doc(hidden)]
+    pub memory_limit: Option<MemoryLimit>,
 }
 
 impl ReplicaConfig {
     /// Returns the default configuration.
     pub fn new(set: SetFile, data_dir: impl Into<PathBuf>) -> ReplicaConfig {
         let election_timeout = Timers::default().election;
-        ReplicaConfig { set, data_dir: data_dir.into(), bind: None, settings: BTreeMap::new(), election_timeout }
+        ReplicaConfig {
+            set,
+            data_dir: data_dir.into(),
+            bind: None,
+            settings: BTreeMap::new(),
+            election_timeout,
+            memory_limit: None,
+        }
     }
 }
 
@@ -74,7 +87,8 @@ impl Replica {
     }
 
     async fn spawn(config: ReplicaConfig) -> Result<Replica, Error> {
-        let (timers, disk) = (Timers { election: config.election_timeout }, Disk::real());
+        let timers = Timers { election: config.election_timeout };
+        let disk = Disk::with_limits(Limits::new(config.memory_limit.map(memory_limit_bytes).transpose()?));
         if !ELECTION_TIMEOUTS.contains(&timers.election) {
             return Err(Error::Set(format!("the election timeout must be within {ELECTION_TIMEOUTS:?}")));
         }
@@ -186,7 +200,7 @@ async fn run(
         Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
         opened => opened,
     };
-    let proxy_link = ProxyLink::new(&supervisor.server, key.clone(), view.watch_addresses());
+    let proxy_link = ProxyLink::new(&supervisor.server, key.clone(), view.watch_addresses(), supervisor.disk.limits);
     let _ = started.send(Started { local_addr, proxy_link });
     supervisor.run(opened).await
 }

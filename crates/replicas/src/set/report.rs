@@ -124,6 +124,8 @@ pub(super) struct Leadership {
     pub(super) in_sync: BTreeSet<ReplicaId>,
     /// The number of entries that each member lacks.
     pub(super) lag: Vec<(ReplicaId, u64)>,
+    /// The members that receive less than the log grows. Releases before 0.1.6 name none.
+    pub(super) too_slow: BTreeSet<ReplicaId>,
     /// Whether the membership is committed, and no change of voters is in progress.
     pub(super) settled: bool,
 }

@@ -100,10 +100,15 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
         return Some(Problem::new("replica_disk_full", cause, remedy));
     }
     let leader = leader.filter(|_| !report.ready)?;
+    let is_too_slow = leader.leadership.as_ref().zip(report.id).is_some_and(|(state, id)| state.too_slow.contains(&id));
     let (cause, remedy) = match leader.voters.contains_key(address) {
         true if report.entry_format < leader.entry_format => {
             ("is catching up, and has an older release", "Upgrade it if this lasts; the set may use a newer format")
         }
+        true if is_too_slow => (
+            "is falling further behind, because its link or its disk is too slow for the traffic",
+            "Give it a faster link or disk, or publish less. Do not stop another replica until it is ready",
+        ),
         true => ("is catching up or verifying its data", "Wait until it is ready before you stop another replica"),
         false => ("is not a member of the set", "Stop it, or add it with `enroute replicas move`"),
     };

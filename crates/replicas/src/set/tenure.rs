@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How often the set's problems are copied to the node.
+/// How often the set's problems and the use of memory are copied to the node.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The right to run the broker, from an election until this replica is deposed.
@@ -33,7 +33,7 @@ impl Tenure {
         let Some(storage) = self.storage.take().filter(|_| !self.halt.is_cancelled()) else { return Ok(None) };
         let builder = builder.keypair(self.view.set.keypair().clone());
         let node = Arc::new(builder.start_replicated(storage).await?);
-        tokio::spawn(report_problems(self.view.clone(), Arc::downgrade(&node), self.halt.clone()));
+        tokio::spawn(report_to_node(self.view.clone(), Arc::downgrade(&node), self.halt.clone()));
         Ok(Some(node))
     }
 
@@ -49,12 +49,13 @@ impl fmt::Debug for Tenure {
     }
 }
 
-/// Makes the broker's health include the problems of its set.
-async fn report_problems(view: Arc<View>, node: Weak<Node>, halt: CancellationToken) {
+/// Makes the broker's status include the problems of its set, and the memory of replication.
+async fn report_to_node(view: Arc<View>, node: Weak<Node>, halt: CancellationToken) {
     let mut ticks = tokio::time::interval(REPORT_INTERVAL);
     while halt.run_until_cancelled(ticks.tick()).await.is_some()
         && let Some(node) = node.upgrade()
     {
+        node.report_replication_memory(view.buffered_bytes() as u64);
         let problems = view.set_status().problems;
         for kind in PROBLEM_KINDS {
             match problems.iter().find(|problem| problem.kind == kind) {

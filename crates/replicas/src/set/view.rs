@@ -54,6 +54,7 @@ struct State {
     round_trips: Latency,
     /// The replicas that have shut down, and have not answered since.
     stopped: BTreeMap<ReplicaId, Stopped>,
+    buffered_bytes: usize,
 }
 
 impl View {
@@ -90,6 +91,15 @@ impl View {
 
     pub(super) fn set_timers(&self, timers: Timers) {
         self.state.lock().timers = timers;
+    }
+
+    /// An estimate of the memory that this replica's entries take.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.state.lock().buffered_bytes
+    }
+
+    pub(super) fn set_buffered_bytes(&self, bytes: usize) {
+        self.state.lock().buffered_bytes = bytes;
     }
 
     /// The typical round trip to the most distant replica.

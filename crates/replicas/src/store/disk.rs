@@ -4,6 +4,7 @@ use super::Monitor;
 #[cfg(test)]
 use super::test_disk::Simulation;
 use crate::Error;
+use crate::limits::Limits;
 #[cfg(test)]
 use enroute_log::RealDisk;
 use enroute_log::platform;
@@ -12,24 +13,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// The sizes that govern the Raft log.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) segment_bytes: u64,
-    /// How much stays behind the last snapshot.
-    pub(super) kept_bytes: u64,
-    /// How much of the log's end stays in memory.
-    pub(super) cached_bytes: usize,
-    /// How much may be in memory before an append waits for the disk.
-    pub(super) backlog_bytes: usize,
-    /// The size at which a read for replication takes no further entry.
-    pub(super) read_bytes: usize,
-}
-
 /// A disk. Each change to a directory is durable when its method returns.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    pub(super) limits: Limits,
+    pub(crate) limits: Limits,
     pub(crate) monitor: Monitor,
     #[cfg(test)]
     pub(super) simulation: Option<std::sync::Arc<Simulation>>,
@@ -37,14 +24,12 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn real() -> Disk {
+        Disk::with_limits(Limits::new(None))
+    }
+
+    pub(crate) fn with_limits(limits: Limits) -> Disk {
         Disk {
-            limits: Limits {
-                segment_bytes: 32 << 20,
-                kept_bytes: 256 << 20,
-                cached_bytes: 16 << 20,
-                backlog_bytes: 64 << 20,
-                read_bytes: 1 << 20,
-            },
+            limits,
             monitor: Monitor::default(),
             #[cfg(test)]
             simulation: None,

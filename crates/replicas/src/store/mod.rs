@@ -35,7 +35,7 @@ pub(crate) use lineage_note::LineageNote;
 #[cfg(test)]
 pub(crate) use monitor::Space;
 pub(crate) use monitor::{LogKind, Monitor};
-pub(crate) use raft_log::RaftLog;
+pub(crate) use raft_log::{RaftLog, entry_bytes};
 pub(crate) use state::{Contents, Manifest, StateFiles};
 #[cfg(test)]
 pub(crate) use test_disk::TestDisk;
@@ -45,6 +45,7 @@ use crate::Error;
 use crate::types::ReplicaId;
 use directory::{Identity, MAY_LAG, Phase};
 use faults::Faults;
+use state::PurgeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use tokio::sync::watch;
@@ -88,10 +89,25 @@ impl Store {
     /// Entries stay behind the snapshot so that a follower can catch up without one, but no longer than their events.
     /// While space is scarce, only those after `needed_after` stay.
     pub(crate) fn purge_index(&self, needed_after: u64) -> Option<u64> {
-        let (snapshot, expired) = self.files.purge_bounds()?;
-        let dispensable = self.files.disk().monitor.is_space_scarce().then_some(snapshot.min(needed_after));
-        let index = self.raft.surplus(snapshot).max(expired).max(dispensable)?;
+        let PurgeBounds { snapshot, expired, pinned } = self.files.purge_bounds()?;
+        let Disk { limits, monitor, .. } = self.files.disk();
+        let dispensable = monitor.is_space_scarce().then_some(snapshot.min(needed_after));
+        let index = self.raft.surplus(snapshot, limits.kept_bytes).max(expired).max(dispensable)?.min(pinned);
         (Some(index) > self.raft.purged().map(|id| id.index)).then_some(index)
+    }
+
+    /// A member that lacks the entry at this index holds back too much of the disk, and has to begin again with the
+    /// latest snapshot. It never applies to the entries after `needed_after`.
+    ///
+    /// A member may be behind by the usual length of the Raft log and the size of a snapshot, so it can catch up over
+    /// any link that is faster than the traffic. While space is scarce, it may use only a part of what is left.
+    pub(crate) fn cutoff_index(&self, needed_after: u64) -> Option<u64> {
+        let snapshot = self.files.purge_bounds()?.snapshot;
+        let Disk { limits, monitor, .. } = self.files.disk();
+        let scarce = monitor.space().filter(|_| monitor.is_space_scarce());
+        let usual = limits.kept_bytes + self.files.retained_bytes();
+        let allowance = scarce.map_or(usual, |space| space.allowance().min(usual));
+        self.raft.surplus(snapshot.min(needed_after), allowance)
     }
 
     /// Notes that the whole set has stopped, and that this closed store has all its entries. It blocks.

@@ -108,6 +108,12 @@ impl Drop for Operation {
 }
 
 impl Space {
+    /// The bytes of the Raft log that a member which is behind may hold back while space is scarce. A snapshot that is
+    /// being sent can hold back as many in the event log.
+    pub(super) fn allowance(self) -> u64 {
+        self.room() / 2
+    }
+
     /// The bytes of events that fit above the reserve. Each is written to both logs.
     pub(crate) fn room(self) -> u64 {
         self.available.saturating_sub(self.reserve) / 2

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 pub(super) const STATE: &str = "state";
 pub(super) const MANIFEST: &str = "manifest";
@@ -82,8 +82,8 @@ pub(super) struct Shared {
     pub(super) disk: Disk,
     pub(super) root: PathBuf,
     current: Mutex<Current>,
-    /// Each transfer holds a clone. Retention holds the lock while it deletes.
-    pins: Mutex<Arc<()>>,
+    /// Each transfer has one. Retention holds the lock while it deletes.
+    pins: Mutex<Vec<Weak<Pin>>>,
     /// The transfer that uses the staging directory holds a clone.
     pub(super) receiver: Mutex<Arc<()>>,
     raft: RaftLog,
@@ -97,6 +97,25 @@ pub(super) struct Current {
     pub(super) reader: Option<Reader>,
     /// Counts the starts and ends of installations. A read that overlaps one may fail without any damage.
     generation: u64,
+    /// Retention has released the segments that end before this position, but a transfer may still keep them.
+    released_before: Position,
+}
+
+/// The parts of both logs that a transfer needs. They stay until this is dropped.
+pub(super) struct Pin {
+    /// The number of the first segment of the event log.
+    segment: AtomicU64,
+    /// The Raft entries after this index.
+    index: u64,
+}
+
+/// The indexes that decide how far the Raft log is purged.
+pub(super) struct PurgeBounds {
+    pub(super) snapshot: u64,
+    /// Retention has deleted all events up to here.
+    pub(super) expired: Option<u64>,
+    /// The receiver of a snapshot will need the entries after this.
+    pub(super) pinned: u64,
 }
 
 /// The event log in a directory that is laid out like that of a single broker.
@@ -132,7 +151,12 @@ impl StateFiles {
         let files = StateFiles(Arc::new(Shared {
             disk: disk.clone(),
             root: root.to_owned(),
-            current: Mutex::new(Current { manifest: Arc::new(manifest), reader: None, generation: 0 }),
+            current: Mutex::new(Current {
+                manifest: Arc::new(manifest),
+                reader: None,
+                generation: 0,
+                released_before: Position::default(),
+            }),
             pins: Mutex::default(),
             receiver: Mutex::default(),
             raft: raft.clone(),
@@ -211,13 +235,13 @@ impl StateFiles {
     /// Deletes segments for retention, except those that a transfer or the snapshot needs. A later call catches up.
     pub(crate) fn delete_before(&self, log: &mut Log, before: Position) -> Result<(), Error> {
         let pins = self.0.pins.lock();
+        self.0.current.lock().released_before = before;
         let end = self.0.current.lock().manifest.end.number;
-        while Arc::strong_count(&pins) == 1
-            && let Some(oldest) = log.oldest_segment().filter(|oldest| oldest.before <= before)
-        {
+        let needed = pins.iter().filter_map(Weak::upgrade).map(|pin| pin.segment()).fold(end, u64::min);
+        while let Some(oldest) = log.oldest_segment().filter(|oldest| oldest.before <= before) {
             // The log deletes by position, which takes the following segments along if they have no entries.
             let extents = log.reader().extents();
-            if extents.iter().rev().skip(1).any(|it| it.number >= end && it.last < oldest.before) {
+            if extents.iter().rev().skip(1).any(|it| it.number >= needed && it.last < oldest.before) {
                 break;
             }
             log.delete_before(oldest.before)?;
@@ -267,20 +291,32 @@ impl StateFiles {
         }
     }
 
-    /// Keeps all segments until the returned value is dropped.
-    pub(super) fn pin(&self) -> (Arc<()>, Current) {
-        let pin = self.0.pins.lock().clone();
+    /// Keeps all segments, and the Raft entries after an index.
+    pub(super) fn pin(&self, index: u64) -> (Arc<Pin>, Current) {
+        let pin = Arc::new(Pin { segment: AtomicU64::new(0), index });
+        let mut pins = self.0.pins.lock();
+        pins.retain(|pin| pin.strong_count() > 0);
+        pins.push(Arc::downgrade(&pin));
         (pin, self.0.current.lock().clone())
     }
 
-    /// The index of the snapshot, and the index up to which retention has deleted all events. `None` while the Raft log
-    /// must not be purged, because the receiver of a snapshot will need the entries after it.
-    pub(super) fn purge_bounds(&self) -> Option<(u64, Option<u64>)> {
-        self.0.pins.try_lock().filter(|pins| Arc::strong_count(pins) == 1).map(drop)?;
+    /// The size of the segments that retention has not released.
+    pub(super) fn retained_bytes(&self) -> u64 {
+        let current = self.0.current.lock().clone();
+        current.retained_extents().iter().map(|extent| extent.bytes).sum()
+    }
+
+    /// Returns `None` if there is no snapshot, or instead of waiting while retention deletes.
+    pub(super) fn purge_bounds(&self) -> Option<PurgeBounds> {
+        let pinned = self.0.pins.try_lock()?.iter().filter_map(Weak::upgrade).map(|pin| pin.index).min();
         let Current { manifest, reader, .. } = self.0.current.lock().clone();
         let first = reader.as_ref().map(first_segment).filter(|first| *first > 1);
         let expired = first.and_then(|first| manifest.first_snapshots.range(..=first).next_back());
-        Some((manifest.meta.last_log_id?.index, expired.map(|(_, index)| *index)))
+        Some(PurgeBounds {
+            snapshot: manifest.meta.last_log_id?.index,
+            expired: expired.map(|(_, index)| *index),
+            pinned: pinned.unwrap_or(u64::MAX),
+        })
     }
 
     pub(super) fn scrub(&self, stop: &AtomicBool) -> Result<(), Error> {
@@ -302,10 +338,29 @@ impl StateFiles {
     }
 }
 
+impl Pin {
+    fn segment(&self) -> u64 {
+        self.segment.load(Ordering::Relaxed)
+    }
+
+    /// Lets retention delete the segments before this one.
+    pub(super) fn advance_to(&self, segment: u64) {
+        self.segment.fetch_max(segment, Ordering::Relaxed);
+    }
+}
+
 impl Current {
+    /// The segments that would be left without any transfer.
+    pub(super) fn retained_extents(&self) -> Vec<Extent> {
+        let mut extents = self.reader.as_ref().map(Reader::extents).unwrap_or_default();
+        extents.retain(|extent| extent.last >= self.released_before || extent.number >= self.manifest.end.number);
+        extents
+    }
+
     fn begin_generation(&mut self) {
         self.generation += 1;
         self.reader = None;
+        self.released_before = Position::default();
     }
 }
 

@@ -3,8 +3,8 @@
 //! The files are real. A failure copies them to a new directory and undoes unsynced sectors there at random, so
 //! whatever still runs on the old directory has no effect. Changes to directories count as durable at once.
 
-use super::disk::Limits;
 use super::{Disk, Monitor};
+use crate::limits::Limits;
 use enroute_log::{Disk as _, RealDisk};
 use enroute_testkit::{Random, TempDir};
 use parking_lot::Mutex;
@@ -15,13 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const SECTOR_BYTES: u64 = 512;
-const LIMITS: Limits = Limits {
-    segment_bytes: 16 << 10,
-    kept_bytes: 64 << 10,
-    cached_bytes: 4 << 10,
-    backlog_bytes: 256 << 10,
-    read_bytes: 4 << 10,
-};
 
 /// The disk of one machine. Its files are removed when it is dropped.
 pub(crate) struct TestDisk(Mutex<Arc<Simulation>>);
@@ -62,7 +55,16 @@ impl TestDisk {
     /// The disk, until the next failure.
     pub(crate) fn disk(&self) -> Disk {
         let simulation = self.0.lock().clone();
-        Disk { limits: LIMITS, monitor: simulation.monitor.clone(), simulation: Some(simulation) }
+        let limits = Limits {
+            segment_bytes: 16 << 10,
+            kept_bytes: 64 << 10,
+            cached_bytes: 4 << 10,
+            backlog_bytes: 256 << 10,
+            read_bytes: 4 << 10,
+            deficit_bytes: 256 << 10,
+            ..Limits::new(None)
+        };
+        Disk { limits, monitor: simulation.monitor.clone(), simulation: Some(simulation) }
     }
 
     /// The data directory, until the next failure.

@@ -4,7 +4,7 @@
 //! positions still hold the same entries, because an event log takes only committed ones.
 
 use super::disk::private_file;
-use super::state::{Current, MANIFEST, STAGED, STAGING, Segment, log_files};
+use super::state::{Current, MANIFEST, Pin, STAGED, STAGING, Segment, log_files};
 use super::{Disk, Manifest, StateFiles, encoding};
 use crate::Error;
 use crate::types::Snapshot;
@@ -55,15 +55,21 @@ impl SnapshotFiles {
         self.files.disk()
     }
 
-    /// Begins to send the snapshot. Retention and purging pause until the result is dropped.
+    /// The index of the last Raft entry that the snapshot includes.
+    pub(crate) fn index(&self) -> u64 {
+        self.manifest.meta.last_log_id.map_or(0, |id| id.index)
+    }
+
+    /// Begins to send the snapshot. The result keeps the segments that are not sent yet, and the later Raft entries.
     pub(crate) fn send(&self) -> Result<Outgoing, Error> {
-        let (pin, current) = self.files.pin();
-        let extents = current.reader.as_ref().map(|reader| reader.extents()).unwrap_or_default();
+        let (pin, current) = self.files.pin(self.index());
+        let extents = current.retained_extents();
         let end = extents.iter().position(|extent| extent.number == self.manifest.end.number);
         let end = end.ok_or_else(|| failed(&self.files.dir(), "a newer one has replaced it"))?;
+        pin.advance_to(extents[0].number);
         let sealed = extents[..end].iter().copied().map(Segment::of).collect();
         let offer = Offer { manifest: Manifest::clone(&self.manifest), sealed };
-        Ok(Outgoing { files: self.files.clone(), offer, current, _pin: pin })
+        Ok(Outgoing { files: self.files.clone(), offer, current, pin })
     }
 
     /// Returns the snapshot as one that `target` can install. One that was not received there is copied.
@@ -93,7 +99,7 @@ pub(crate) struct Outgoing {
     files: StateFiles,
     offer: Offer,
     current: Current,
-    _pin: Arc<()>,
+    pin: Arc<Pin>,
 }
 
 impl Outgoing {
@@ -101,12 +107,13 @@ impl Outgoing {
         &self.offer
     }
 
-    /// Reads `max_bytes` of a segment, or its rest if that is less.
+    /// Reads `max_bytes` of a segment, or its rest if that is less. Retention may then delete the earlier segments.
     pub(crate) fn read(&self, number: u64, offset: u64, max_bytes: usize) -> Result<Bytes, Error> {
         let log = log_files(&self.files.dir());
         let path = log.segment_path(number);
         let segment = self.offer.segments().find(|segment| segment.number == number && offset <= segment.bytes);
         let segment = segment.ok_or_else(|| failed(&path, "the receiver asked for a part that was not offered"))?;
+        self.pin.advance_to(number);
         // The receiver would refuse a damaged segment again and again, so the sender has to find the damage itself.
         if offset == 0 {
             self.files.verify(&self.current, || Ok(log.verify(&segment.extent())?))?;
@@ -125,7 +132,7 @@ struct Claim {
     files: StateFiles,
     _receiver: Arc<()>,
     /// A deleted segment's file is overwritten by the next one, which must not happen to a file that is linked.
-    _pin: Arc<()>,
+    _pin: Arc<Pin>,
 }
 
 impl Drop for Claim {
@@ -162,7 +169,7 @@ impl StateFiles {
         if !offer.segments().zip(offer.segments().skip(1)).all(is_next) || offer.segments().any(|it| it.bytes == 0) {
             return Err(failed(&dir, "its segments do not follow each other"));
         }
-        let (pin, current) = self.pin();
+        let (pin, current) = self.pin(0);
         let mut own = current.reader.map(|reader| reader.extents()).unwrap_or_default();
         // The last segment still grows.
         own.pop();

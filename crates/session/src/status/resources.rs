@@ -60,6 +60,8 @@ pub struct MemoryUsage {
     pub live_query_bytes: u64,
     /// The idempotency keys that the broker remembers.
     pub idempotency_key_bytes: u64,
+    /// The Raft entries that the leader of a replica set holds for its disk and for its followers.
+    pub replication_bytes: u64,
     /// The resident memory without the program's code, if `memory_limit` applies only to that.
     pub own_bytes: Option<u64>,
 }
@@ -80,6 +82,7 @@ impl MemoryUsage {
             ("durable_cache", self.durable_cache_bytes),
             ("live_queries", self.live_query_bytes),
             ("idempotency_keys", self.idempotency_key_bytes),
+            ("replication", self.replication_bytes),
         ]
         .into_iter()
     }

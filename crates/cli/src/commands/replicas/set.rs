@@ -7,6 +7,7 @@ use crate::platform::{is_public, make_output_private};
 use crate::runtime::{Interrupts, current_thread};
 use enroute_broker::ClientIds;
 use enroute_client::ReplicaSetStatus;
+use enroute_node::replication::memory_limit_bytes;
 use enroute_node::{Invitation, NodeConfig, Settings, read_invitation};
 use enroute_replicas::SetFile;
 use std::fs::File;
@@ -14,6 +15,8 @@ use std::io::{self, Write};
 use std::path::Path;
 
 const WOULD_NOT_START: &str = "cannot start the replica";
+/// The least `memory_limit` that has room for the program, a busy broker and the buffers of replication.
+const MIN_MEMORY_LIMIT: u64 = 128 << 20;
 
 pub(super) fn read(file: &Path) -> Result<SetFile, Failure> {
     SetFile::read(file).map_err(|error| Failure::new(error.to_string()))
@@ -140,5 +143,19 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     if let Some(invitation) = invitation(settings) {
         configuration.access.check_with_invitation(&invitation).context(WOULD_NOT_START)?;
     }
+    warn_of_small_memory_limit(settings);
     Ok(set)
+}
+
+/// A limit that is unknown here is left to the replica's start, which refuses it.
+fn warn_of_small_memory_limit(settings: &Settings) {
+    let limit = settings.memory_limit.and_then(|limit| memory_limit_bytes(limit).ok());
+    if let Some(limit) = limit.filter(|limit| *limit < MIN_MEMORY_LIMIT) {
+        tell(format_args!(
+            "warning: memory_limit is {} MiB, but a replica needs at least {} MiB; under load, it may exceed this \
+             limit and refuse new sessions and subscriptions",
+            limit >> 20,
+            MIN_MEMORY_LIMIT >> 20
+        ));
+    }
 }

@@ -101,9 +101,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let reloader = reloader.with_peers(&configuration, has_peer_option);
         crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
-            drop(small_pages);
             #[cfg(feature = "replicas")]
-            return replica::run(configuration, reloader, hangups, ignores_loss).await;
+            return replica::run(configuration, reloader, hangups, ignores_loss, small_pages).await;
             #[cfg(not(feature = "replicas"))]
             return Err(replicas::unavailable());
         }

@@ -25,6 +25,7 @@ pub(super) async fn run(
     reloader: Reloader,
     hangups: Hangups,
     ignores_loss: bool,
+    small_pages: SmallPages,
 ) -> Result<(), Failure> {
     let set = replicas::read_and_check(&configuration)?;
     let gateway = Standby::new(&configuration.gateway)?;
@@ -33,14 +34,12 @@ pub(super) async fn run(
     let mut config = ReplicaConfig::new(set, node.data_dir.clone().unwrap_or_default());
     config.bind = configuration.replicas.replica_listen;
     config.election_timeout = configuration.replicas.replica_election_timeout.unwrap_or(config.election_timeout);
+    config.memory_limit = configuration.settings.memory_limit;
     config.settings = with_reloadable_settings(&fixed, &configuration);
 
     let mut interrupts = Interrupts::new()?;
     tokio::spawn(crate::memory::purge_while_growing());
-    let start = async {
-        let _small_pages = SmallPages::begin();
-        Replica::start(config).await.context("cannot start the replica")
-    };
+    let start = async { Replica::start(config).await.context("cannot start the replica") };
     let replica = Arc::new(interrupts.interruptible(start).await?);
     let with_peer = |address: &Multiaddr| address.clone().with_p2p(peer).unwrap_or_else(|address| address);
     let mut lines = identity_lines(peer, &node.listen.iter().map(with_peer).collect::<Vec<_>>());
@@ -70,6 +69,7 @@ pub(super) async fn run(
             hangups,
             interrupts: &mut interrupts,
             ignores_loss,
+            small_pages: Some(small_pages),
         };
         process.serve().await
     };
@@ -92,6 +92,9 @@ struct Process<'a> {
     hangups: Hangups,
     interrupts: &'a mut Interrupts,
     ignores_loss: bool,
+    /// Absent only while a broker runs, which decides by itself. During its start, each thread and each size of
+    /// allocation would otherwise make a huge page resident.
+    small_pages: Option<SmallPages>,
 }
 
 impl Process<'_> {
@@ -107,7 +110,6 @@ impl Process<'_> {
 
     /// Waits until this replica is the leader. Returns `None` if the process is asked to stop.
     async fn follow(&mut self) -> Result<Option<Tenure>, Failure> {
-        let _small_pages = SmallPages::begin();
         loop {
             tokio::select! {
                 biased;
@@ -147,10 +149,12 @@ impl Process<'_> {
                 self.reloader.report_failure(&error);
             }
             self.announcer.print(vec!["leading".to_owned()]);
+            self.small_pages = None;
             let stop = tokio::select! {
                 () = tenure.ended() => None,
                 stop = broker.serve(&self.reloader, &mut self.hangups, self.interrupts) => Some(stop),
             };
+            self.small_pages = Some(SmallPages::begin());
             if let Some(stop) = stop.filter(|stop| matches!(stop, Stop::Requested) || !has_ended()) {
                 // New connections wait for the successor while this broker drains the old ones.
                 drop(serving);

@@ -142,7 +142,8 @@ async fn a_leader_encodes_tombstones_only_as_it_proposes_them() {
     let checkpoint = checkpoint_of_tombstones().await;
     let (expected, mut proposed) = (checkpoint.to_bytes(), Vec::new());
     let mut checkpoints = crate::machine::checkpoints::Checkpoints::new(ENTRY_FORMAT);
-    let room = Room::new(Default::default(), Arc::new(Semaphore::new(MAX_QUEUED_BYTES)));
+    let disk = crate::store::Disk::real();
+    let room = Room::new(&disk, Arc::new(Semaphore::new(disk.limits.queued_bytes)));
     let peak = peak_bytes(|| checkpoints.accept(checkpoint, &room)).1;
     assert!(expected.len() > 3 * BATCH_BYTES && peak < expected.len() / 2, "{peak} of {}", expected.len());
     while checkpoints.has_next() {

@@ -60,3 +60,20 @@ async fn a_revocation_is_acknowledged_only_when_it_is_replicated() {
     let revoked: Vec<_> = successor.revocations().into_iter().map(|revocation| revocation.peer).collect();
     assert_eq!(revoked, [peers[0].to_string()]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_recovers_a_long_segment_without_holding_it_in_memory() {
+    let rig = Rig::new(1);
+    let (node, _halt) = start(&rig, Settings::default()).await;
+    let client = node.client().await.unwrap();
+    for _ in 0..12 {
+        client.publish_as(Mode::Durable, Event::builder().payload(vec![7; 500_000]).build().unwrap()).await.unwrap();
+    }
+    drop(client.consumer("a = 1".parse().unwrap()).durable("last").await.unwrap());
+    node.shutdown().await;
+
+    let storage = rig.begin(NOW).await;
+    assert!(storage.recovered.entries.iter().map(|entry| entry.bytes.len()).sum::<usize>() < 3_000_000);
+    let successor = Node::builder().keypair(key()).start_replicated(storage).await.unwrap();
+    assert_eq!(successor.status().await.unwrap().broker.durable.subscriptions.len(), 1);
+}

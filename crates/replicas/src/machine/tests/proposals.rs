@@ -178,3 +178,23 @@ async fn damage_that_a_read_finds_ends_the_tenure_and_is_not_a_gap() {
         assert!(matches!(*rig.store.faults().borrow(), Some(Fault::Damaged(_))));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn retention_continues_behind_the_segments_that_a_transfer_keeps() {
+    let leader = Rig::new(1);
+    let mut settings = enroute_node::Settings::default();
+    settings.log_bytes = 8 << 20;
+    let (node, _halt) = node::start(&leader, settings).await;
+    let client = node.client().await.unwrap();
+    let _transfer = leader.snapshot().await.snapshot.send().unwrap();
+    for _ in 0..60 {
+        let event = enroute_node::Event::builder().payload(vec![7; 400_000]).build().unwrap();
+        client.publish_as(enroute_node::Mode::Durable, event).await.unwrap();
+        pass(Duration::from_millis(200)).await;
+    }
+    let follower = Rig::new(2);
+    follower.follow(&leader.committed()).await;
+    follower.snapshot().await;
+    assert_eq!(leader.segments()[0], "00000001.log");
+    assert!(follower.segments().len() < leader.segments().len() / 2, "{:?}", follower.segments());
+}

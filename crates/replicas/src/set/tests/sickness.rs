@@ -1,6 +1,6 @@
-//! Disks that hang, are slow or run out of space, and distant links.
+//! Disks that hang, are slow or run out of space, and distant or narrow links.
 
-use super::cluster::{Cluster, pass, seeds};
+use super::cluster::{ADDRESSES, Cluster, pass, seeds};
 use crate::set::timers::Timers;
 use crate::store::Space;
 use std::time::Duration;
@@ -100,4 +100,40 @@ async fn one_slow_disk_does_not_slow_the_elections_of_the_other_two() {
     cluster.start(leader);
     cluster.publish(50).await;
     assert_eq!([leader, fast].map(|machine| cluster.view(machine).timers()), [Timers::default(); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_on_a_narrow_link_is_reported_fills_no_disk_and_catches_up_later() {
+    for needs_snapshot in [false, true] {
+        let mut cluster = Cluster::formed(1).await;
+        let leader = cluster.leader();
+        let [slow, fast] = cluster.followers();
+        let tenures = cluster.tenures().len();
+        if needs_snapshot {
+            cluster.stop(slow).await;
+            pass(6_000).await;
+            cluster.start(slow);
+        }
+        // The publisher sends 50 kB a second.
+        cluster.network.set_rate(ADDRESSES[slow], 20_000);
+        pass(12_000).await;
+        let problems = cluster.status().await.problems;
+        assert!(matches!(&problems[..], [problem] if problem.cause.contains("too slow")), "{problems:?}");
+
+        // The leader is last, because it would hand over while the others have room.
+        for machine in [slow, fast, leader] {
+            cluster.disks[machine].disk().monitor.set_space(Some(Space { available: 1_200_000, reserve: 1_000_000 }));
+            pass(1_000).await;
+        }
+        for _ in 0..5 {
+            pass(2_000).await;
+            let segments = cluster.disks[leader].path().join("replica/raft").read_dir().unwrap();
+            let bytes: u64 = segments.map(|segment| segment.unwrap().metadata().unwrap().len()).sum();
+            assert!(bytes < 500_000, "the Raft log has {bytes} bytes; snapshot: {needs_snapshot}");
+        }
+        cluster.network.heal();
+        cluster.healthy().await;
+        assert_eq!(cluster.tenures().len(), tenures);
+        cluster.check().await;
+    }
 }

@@ -15,6 +15,7 @@ use crate::types::{Entry, LogId, Types, Vote};
 use enroute_log::{After, LogFiles, Position, Reader, Settings, Strictness};
 use futures::{Stream, TryStreamExt, stream};
 use index::{Change, Index};
+use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -58,6 +59,8 @@ struct Memory {
     /// The newest entries, in order.
     cache: VecDeque<Cached>,
     cached_bytes: usize,
+    /// The size of all entries that were appended since the log was opened.
+    appended_bytes: u64,
 }
 
 struct Cached {
@@ -99,8 +102,10 @@ impl RaftLog {
         let last_record = log.newest().number;
         let progress = Arc::new(Progress { durable: last_record.into(), is_closing: false.into() });
         let (sender, requests) = mpsc::unbounded_channel();
+        let memory =
+            Memory { index: index.clone(), last_record, cache: VecDeque::new(), cached_bytes: 0, appended_bytes: 0 };
         let shared = Shared {
-            memory: Mutex::new(Memory { index: index.clone(), last_record, cache: VecDeque::new(), cached_bytes: 0 }),
+            memory: Mutex::new(memory),
             requests: sender,
             progress: progress.clone(),
             reader: log.reader(),
@@ -126,15 +131,36 @@ impl RaftLog {
         self.0.memory.lock().index.last
     }
 
-    /// The last index that can be purged, in whole segments, while enough stays behind a snapshot at this index.
-    pub(super) fn surplus(&self, snapshot: u64) -> Option<u64> {
+    /// The memory of the entries that are cached or wait for the disk.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.0.memory.lock().cached_bytes
+    }
+
+    /// The size of all entries that were appended since the log was opened.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.0.memory.lock().appended_bytes
+    }
+
+    /// Drops the durable entries up to an index from memory.
+    pub(crate) fn evict(&self, upto: u64) {
+        let durable = self.0.progress.durable.load(Ordering::Acquire);
+        let Memory { cache, cached_bytes, .. } = &mut *self.0.memory.lock();
+        let is_needless = |first: &mut Cached| first.record <= durable && first.entry.log_id.index <= upto;
+        while let Some(removed) = cache.pop_front_if(is_needless) {
+            *cached_bytes -= removed.bytes;
+        }
+        cache.shrink_to(4 * cache.len());
+    }
+
+    /// The last index that can be purged, in whole segments, while `kept_bytes` stay behind a snapshot at this index.
+    pub(super) fn surplus(&self, snapshot: u64, kept_bytes: u64) -> Option<u64> {
         let mut sealed = self.0.reader.extents();
         sealed.pop();
         let index = &self.0.memory.lock().index;
         let mut kept = 0;
         for extent in sealed.iter().rev() {
             let last = index.last_index_in(extent.last.number)?;
-            if kept >= self.0.disk.limits.kept_bytes {
+            if kept >= kept_bytes && last <= snapshot {
                 return Some(last);
             }
             kept += if last <= snapshot { extent.bytes } else { 0 };
@@ -183,18 +209,15 @@ impl RaftLog {
 
     /// Applies a change in memory and queues its record. The lock keeps the queue in the order of the records.
     fn write(&self, change: Change, entry: Option<Entry>) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        encoding::put(&mut bytes, &change);
-        if let Some(entry) = &entry {
-            encoding::put(&mut bytes, &entry.payload);
-        }
         let mut memory = self.0.memory.lock();
         memory.last_record += 1;
         let record = memory.last_record;
         memory.index.apply(record, &change);
-        let cached = entry.map(|entry| Cached { entry, record, bytes: bytes.len() + size_of::<Cached>() });
+        let bytes = entry.as_ref().map_or(0, entry_bytes);
+        memory.appended_bytes += bytes as u64;
+        let cached = entry.clone().map(|entry| Cached { entry, record, bytes: bytes + size_of::<Cached>() });
         memory.update_cache(cached, self.0.progress.durable.load(Ordering::Acquire), self.0.disk.limits.cached_bytes);
-        self.0.requests.send(Request::Write { record, change, bytes }).map_err(|_| closed())
+        self.0.requests.send(Request::Write { record, change, entry }).map_err(|_| closed())
     }
 
     fn confirm(&self, callback: Callback) -> io::Result<()> {
@@ -368,6 +391,15 @@ impl RaftLogStorage<Types> for RaftLog {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         tracing::info!(index = upto.index, "purged the Raft log");
         self.write(Change::Purge(upto), None)
+    }
+}
+
+/// The approximate size of an entry, on the disk and on the network.
+pub(crate) fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.size(),
+        EntryPayload::Membership(membership) => membership.nodes().map(|(_, member)| member.address.len()).sum(),
+        EntryPayload::Blank => 0,
     }
 }
 

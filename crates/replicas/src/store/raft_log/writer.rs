@@ -5,6 +5,7 @@ use super::{Progress, position};
 use crate::error::{Error, is_transient};
 use crate::store::faults::{Faults, Source};
 use crate::store::{Disk, LogKind, encoding};
+use crate::types::Entry;
 use enroute_log::{Log, Position};
 use std::io;
 use std::sync::Arc;
@@ -13,8 +14,6 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-/// A commit of this size takes no more records, so that the first ones are confirmed soon.
-const MAX_COMMIT_BYTES: usize = 4 << 20;
 const FULL_DISK_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -23,7 +22,8 @@ pub(super) enum Request {
     Write {
         record: u64,
         change: Change,
-        bytes: Vec<u8>,
+        /// It shares its bytes with the cache, so a backlog takes its memory only once.
+        entry: Option<Entry>,
     },
     /// Asks for a call when all earlier records are durable.
     Confirm(Callback),
@@ -78,7 +78,12 @@ impl Writer {
             let (mut next, mut wants_segment) = (Some(first), false);
             while let Some(request) = next.take() {
                 match request {
-                    Request::Write { record, change, bytes } => {
+                    Request::Write { record, change, entry } => {
+                        let mut bytes = Vec::new();
+                        encoding::put(&mut bytes, &change);
+                        if let Some(entry) = &entry {
+                            encoding::put(&mut bytes, &entry.payload);
+                        }
                         self.log.append(position(record), &bytes)?;
                         self.index.apply(record, &change);
                     }
@@ -86,7 +91,7 @@ impl Writer {
                     Request::BeginSegment => wants_segment = true,
                     Request::Close(done) => *closing = Some(done),
                 }
-                if closing.is_none() && self.log.uncommitted_bytes() < MAX_COMMIT_BYTES {
+                if closing.is_none() && self.log.uncommitted_bytes() < self.disk.limits.commit_bytes {
                     next = self.requests.try_recv().ok();
                 }
             }

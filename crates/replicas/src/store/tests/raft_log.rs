@@ -1,6 +1,6 @@
 use super::*;
 use crate::machine::Machine;
-use crate::store::{Disk, Fault, RaftLog};
+use crate::store::{Disk, Fault, RaftLog, Space};
 use crate::types::Types;
 use enroute_testkit::Random;
 use futures::TryStreamExt;
@@ -173,9 +173,10 @@ async fn purging_keeps_entries_behind_the_snapshot_until_their_events_are_delete
         append(&store, [entry(1, index, 1_000)]).await.unwrap();
     }
     assert_eq!(store.purge_index(u64::MAX), None, "there is no snapshot");
+    let outgoing = snapshot(&store, &log, 20).unwrap().send().unwrap();
     add_events(&mut log, 10, 1).unwrap();
-    let outgoing = snapshot(&store, &log, 150).unwrap().send().unwrap();
-    assert_eq!(store.purge_index(u64::MAX), None, "the receiver needs the entries after its snapshot");
+    snapshot(&store, &log, 150).unwrap();
+    assert_eq!(store.purge_index(u64::MAX), Some(20), "the receiver needs the entries after its snapshot");
     drop(outgoing);
     // 64 KiB are kept, in whole segments of 16 KiB.
     let index = store.purge_index(u64::MAX).unwrap();
@@ -193,6 +194,43 @@ async fn purging_keeps_entries_behind_the_snapshot_until_their_events_are_delete
     store.close().await;
     let left = files(&disk.path().join("replica/raft"));
     assert!(left.values().all(|bytes| !bytes.windows(100).any(|it| it == [b'x'; 100])), "{:?}", left.keys());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_cut_off_when_it_holds_back_more_than_a_snapshot_or_than_the_disk_can_spare() {
+    let disk = TestDisk::new(0);
+    let store = open(&disk).unwrap();
+    let mut log = open_log(&store).unwrap();
+    for index in 0..300 {
+        append(&store, [entry(1, index, 1_000)]).await.unwrap();
+    }
+    snapshot(&store, &log, 299).unwrap();
+    let without_events = store.cutoff_index(u64::MAX).unwrap();
+    assert!((299 - 112..=299 - 56).contains(&without_events), "{without_events}");
+    add_events(&mut log, 500, 10).unwrap();
+    snapshot(&store, &log, 299).unwrap();
+    assert!(store.cutoff_index(u64::MAX) < Some(without_events - 50), "the snapshot has more than 50 kB");
+
+    disk.disk().monitor.set_space(Some(Space { available: 1 << 20, reserve: 1 << 20 }));
+    assert!(store.cutoff_index(u64::MAX) > Some(without_events));
+    assert!(store.cutoff_index(100) <= Some(100), "a member that is in sync is never cut off");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_durable_entries_are_evicted_and_they_stay_readable() {
+    let disk = TestDisk::new(0);
+    let store = open(&disk).unwrap();
+    append(&store, [entry(1, 0, 1_000), entry(1, 1, 1_000)]).await.unwrap();
+    let each = store.raft.cached_bytes() / 2;
+    store.raft.evict(0);
+    assert_eq!(store.raft.cached_bytes(), each);
+    store.raft.clone().append([entry(1, 2, 1_000)], IOFlushed::noop()).await.unwrap();
+    store.raft.evict(2);
+    assert_eq!(store.raft.cached_bytes(), each);
+    append(&store, []).await.unwrap();
+    store.raft.evict(2);
+    assert_eq!(store.raft.cached_bytes(), 0);
+    assert_eq!(Model::of(&store).await.entries, [id(1, 0), id(1, 1), id(1, 2)]);
 }
 
 #[tokio::test]

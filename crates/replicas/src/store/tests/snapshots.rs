@@ -130,6 +130,23 @@ async fn retention_spares_a_transfer_and_the_end_of_the_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_keeps_neither_the_segments_that_it_has_sent_nor_those_that_were_released_before_it() {
+    let (one, other) = (TestDisk::new(0), TestDisk::new(1));
+    let (leader, mut log) = replica(&one, 45, 1);
+    let first = send(&leader);
+    first.read(2, 0, 100).unwrap();
+    leader.files.delete_before(&mut log, at(31)).unwrap();
+    assert_eq!(events(&log)[0], 11);
+    let second = send(&leader);
+    drop(first);
+    leader.files.delete_before(&mut log, at(41)).unwrap();
+    assert_eq!(events(&log)[0], 31);
+    let follower = open(&other).unwrap();
+    transfer(&second, &follower).unwrap();
+    assert_eq!(events(&open_log(&follower).unwrap()), Vec::from_iter(31..=45));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_power_failure_at_any_step_of_a_transfer_leaves_the_old_or_the_new_state() {
     let one = TestDisk::new(0);
     let (outgoing, mut outcomes) = (send(&replica(&one, 45, 1).0), BTreeSet::new());
