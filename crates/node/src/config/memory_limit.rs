@@ -148,7 +148,8 @@ impl Shares {
 
     /// Lowers the core's limits on events that wait for the disk, for readers and for other brokers.
     pub(crate) fn lower(&self, core: &mut Config) {
-        core.stream_bytes = core.stream_bytes.min(part(self.divided, 8));
+        // A replica stores more slowly than a single broker, so it needs no less room for a publisher's window.
+        core.stream_bytes = core.stream_bytes.min(part(self.limit, 8));
         core.waiting_bytes = core.waiting_bytes.min(part(self.divided, 8));
     }
 }
@@ -181,6 +182,14 @@ mod tests {
             let shares = Shares::of(&config, &settings, true).unwrap().unwrap();
             assert_eq!((shares.limit, shares.client_queues), (limit << 20, (left / 8) << 20));
         }
+    }
+
+    #[test]
+    fn a_replica_lets_as_many_events_wait_for_the_disk_as_a_single_broker() {
+        let (config, settings) = Settings::from_toml("memory_limit = '128 MiB'").unwrap();
+        let mut core = Config::default();
+        Shares::of(&config, &settings, true).unwrap().unwrap().lower(&mut core);
+        assert_eq!(core.stream_bytes, 16 << 20);
     }
 
     #[test]

@@ -236,8 +236,10 @@ impl BatchBuilder {
             encoded.put_u64_le(number);
         }
         encoded.extend_from_slice(&self.records);
+        // The empty batch of an idle leader frees the buffer.
+        let capacity = if self.records.is_empty() { 0 } else { 2 * super::proposer::BATCH_BYTES };
         self.records.clear();
-        self.records.shrink_to(2 * super::proposer::BATCH_BYTES);
+        self.records.shrink_to(capacity);
         // The leader has to apply the same running time as the replicas that decode it.
         let running = Duration::from_millis(header.running.as_millis() as u64);
         Batch { header: Header { running, ..header }, encoded: encoded.into() }
