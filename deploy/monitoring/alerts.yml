@@ -61,6 +61,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost events within the last hour: {{ $labels.kind }}."
 
+      - alert: EnrouteRowsEvicted
+        expr: enroute_problem{kind="rows_evicted"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A stored table of {{ $labels.instance }} has evicted rows within the last hour."
+
       - alert: EnrouteEventsDelayed
         expr: enroute_delayed_sources > 0
         for: 5m
@@ -138,7 +144,7 @@ groups:
             kind!~"broker_unreachable|peer_unreachable|no_uplink|region_unreachable|lag_growing",
             kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
             kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
-            kind!~"memory_full|memory_low|site_invitation_expiring"
+            kind!~"memory_full|memory_low|rows_evicted|site_invitation_expiring"
           } == 1
         for: 5m
         labels: {severity: warning}

@@ -100,6 +100,19 @@ tests:
             exp_annotations: {summary: "b has lost events within the last hour: gap."}
       - {alertname: EnrouteEventsLost, eval_time: 69m}
 
+  - name: EnrouteRowsEvicted
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="rows_evicted"}', values: 0 1x7}
+    alert_rule_test:
+      - {alertname: EnrouteRowsEvicted, eval_time: 0m}
+      - {alertname: EnrouteDegraded, eval_time: 7m}
+      - alertname: EnrouteRowsEvicted
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: rows_evicted}
+            exp_annotations: {summary: "A stored table of a has evicted rows within the last hour."}
+
   - name: EnrouteEventsDelayed
     interval: 1m
     input_series:

@@ -229,6 +229,21 @@ impl Broker {
         self.net.cx.reached_memory_limit = limit;
     }
 
+    /// Exempts some kinds of stored state from [`Broker::set_reached_memory_limit`]. Only this project's driver uses it,
+    /// and it may change.
+    #[doc(hidden)]
+    pub fn set_memory_reserve(&mut self, reserve: crate::MemoryReserve) {
+        self.net.cx.memory_reserve = reserve;
+    }
+
+    /// Changes [`ConfigExt::key_bytes`], and evicts the keys beyond it. Only this project's driver uses it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub fn set_key_bytes(&mut self, bytes: usize) {
+        self.net.cx.config_ext.key_bytes = Some(bytes);
+        self.streams.journal.limit_keys(Some(bytes));
+    }
+
     /// Whether this broker stores a filter set of this name. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn has_filter_set(&self, name: &str) -> bool {

@@ -78,6 +78,8 @@ pub struct ConfigExt {
 pub struct StoredMemory {
     /// Retained messages and their tombstones.
     pub retained: usize,
+    /// The part of that which small messages take.
+    pub small_retained: usize,
     /// Stored sessions, with their subscriptions and queues.
     pub sessions: usize,
     /// The filters of sets.
@@ -99,6 +101,18 @@ impl StoredMemory {
     pub fn total(&self) -> usize {
         self.retained + self.sessions + self.filter_sets + self.tables
     }
+}
+
+/// The stored state that a broker still accepts when it refuses any other. Only this project's driver uses it, and it may
+/// change.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryReserve {
+    /// Whether it accepts stored sessions, their subscriptions, and durable subscriptions.
+    pub admits_subscribers: bool,
+    /// Whether it accepts small retained messages.
+    pub admits_small_retained: bool,
 }
 
 /// The retention limits of a log with an archive. Health compares them with the archive's growth.

@@ -134,7 +134,7 @@ pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,
 };
 #[doc(hidden)]
-pub use extension::{LeafInvitation, Membership};
+pub use extension::{LeafInvitation, Membership, MemoryReserve};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};

@@ -1,5 +1,7 @@
 //! Watches the node's memory: it measures the process, reports the use by owner, and in a shortage takes
-//! memory back from stalled clients.
+//! memory back from idempotency keys and stalled clients.
+
+mod key_room;
 
 use crate::cgroup;
 use crate::channels::event_loop::{ControlInput, CoreHandle, CoreMemory};
@@ -9,9 +11,10 @@ use crate::queues::outbox::Outbox;
 use enroute_broker::{ClientId, Problem};
 use enroute_session::MemoryUsage;
 use enroute_session::memory::Account;
+use key_room::KeyRoom;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -42,12 +45,33 @@ pub(crate) struct Memory {
     /// The inputs of the core since the last sample, and the signal that there are enough for another.
     inputs: AtomicU32,
     is_busy: Notify,
+    /// The memory of the core's idempotency keys, and the limit that the event loop gives it for them.
+    keys: AtomicUsize,
+    key_limit: AtomicUsize,
 }
 
 impl Memory {
     pub(crate) fn new(shares: Option<Shares>) -> Memory {
         let account = Account::new(shares.map(|shares| shares.limit));
-        Memory { account: Arc::new(account), shares, ..Memory::default() }
+        let memory = Memory { account: Arc::new(account), shares, ..Memory::default() };
+        if let Some(room) = memory.key_room() {
+            // Where the process cannot be measured, keys have only their share.
+            memory.key_limit.store(room.at_start(memory.measure().unwrap_or(u64::MAX)), Ordering::Relaxed);
+        }
+        memory
+    }
+
+    fn key_room(&self) -> Option<KeyRoom> {
+        Some(KeyRoom::new(self.shares?, self.account.shortage_bytes()?))
+    }
+
+    /// The memory that idempotency keys may take now, if there is a limit.
+    pub(crate) fn key_limit(&self) -> Option<usize> {
+        self.shares.map(|_| self.key_limit.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn note_keys(&self, bytes: usize) {
+        self.keys.store(bytes, Ordering::Relaxed);
     }
 
     /// Notes a batch of events or requests, which may take memory.
@@ -65,15 +89,20 @@ impl Memory {
 
     /// Measures the process until the node stops. Only a node with a limit needs that.
     pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
+        let Some(mut key_room) = self.key_room() else { return };
+        key_room.note_recovered(self.keys.load(Ordering::Relaxed));
         let (mut next_sweep, mut steady_samples) = (Instant::now(), 0);
         while let Some(resident) = self.measure() {
             let was_short = self.account.is_short();
             let is_steady = resident <= self.account.resident() && !was_short;
             steady_samples = if is_steady { STEADY_SAMPLES.min(steady_samples + 1) } else { 0 };
             self.inputs.store(0, Ordering::Relaxed);
-            self.account.set_resident(resident);
-            // The query also makes the event loop begin or end its refusals.
-            if self.account.is_short() != was_short {
+            let keys = self.keys.load(Ordering::Relaxed);
+            let key_limit = key_room.review(resident, keys);
+            self.key_limit.store(key_limit, Ordering::Relaxed);
+            self.account.set_resident(key_room.used(resident));
+            // The query also makes the event loop evict keys, and begin or end its refusals.
+            if key_limit < keys || self.account.is_short() != was_short {
                 self.problems(&core).await;
             }
             if steady_samples == STEADY_SAMPLES {
@@ -177,7 +206,7 @@ fn container_problem(resident: u64, limit: u64) -> Option<Problem> {
 
 fn stored_problem(stored: u64, share: u64) -> Option<Problem> {
     let (kind, effect) = match stored {
-        _ if stored >= share => ("memory_full", ", so the broker refuses more"),
+        _ if stored >= share => ("memory_full", ", so the broker refuses more, except within its reserve"),
         _ if stored >= share / 100 * WARNING_PERCENT => ("memory_low", ""),
         _ => return None,
     };

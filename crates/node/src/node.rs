@@ -122,6 +122,12 @@ impl Node {
         self.handles.problems.of_tables.lock().push(source);
     }
 
+    /// Adds the rows that a stored table evicts to the node's counters. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn report_table_evictions(&self, source: Box<dyn Fn() -> u64 + Send + Sync>) {
+        self.handles.problems.evicted_rows.lock().push(source);
+    }
+
     /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
     pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
         let _ = self.handles.status.replicas.set(Box::new(status));

@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 
 type Source = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
+type Counter = Box<dyn Fn() -> u64 + Send + Sync>;
 
 /// The current problems.
 #[derive(Default)]
@@ -13,6 +14,8 @@ pub(crate) struct Problems {
     reported: Mutex<Vec<Problem>>,
     pub(crate) of_gateway: Mutex<Option<Source>>,
     pub(crate) of_tables: Mutex<Vec<Source>>,
+    /// The number of rows that each stored table has evicted.
+    pub(crate) evicted_rows: Mutex<Vec<Counter>>,
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
 }

@@ -25,7 +25,7 @@ const MAX_BYTES: usize = 1 << 30;
 /// Fewer bytes of blocks take no longer to write than a commit.
 const MIN_ADVANCE_BYTES: usize = 1 << 20;
 
-/// An immutable part of the ledger that is much smaller than its encoding, and is encoded only when it is written.
+/// An immutable part of the ledger that is encoded only when it is written, so that its encoding takes no memory.
 pub(crate) trait Deferred: Debug + Send + Sync + RefUnwindSafe {
     /// The length of the encoding.
     fn size(&self) -> usize;
@@ -88,7 +88,7 @@ impl Checkpoint {
         }
     }
 
-    /// The bytes to store. Only the tombstones of retained messages are copied.
+    /// The bytes to store. Only idempotency keys and the tombstones of retained messages are copied.
     pub fn pieces(&self) -> Vec<Bytes> {
         self.stream().collect()
     }

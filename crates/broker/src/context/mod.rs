@@ -13,7 +13,7 @@ use crate::envelope::{Origin, Stream, UnknownAges, random_base};
 use crate::output::{Output, put};
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, Delivery, EventId, Identity, LinkId,
-    Notice, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
+    MemoryReserve, Notice, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
@@ -52,6 +52,7 @@ pub(crate) struct Context {
     pub(crate) suspended: Duration,
     /// The driver's limit on memory, while it has none for new stored state.
     pub(crate) reached_memory_limit: Option<u64>,
+    pub(crate) memory_reserve: MemoryReserve,
     /// Whether the driver sends [`InputExt::Idle`](crate::InputExt::Idle).
     pub(crate) is_offered_idle_time: bool,
     pub(crate) reader_memory: ReaderMemory,
@@ -98,6 +99,7 @@ impl Context {
             last_suspend: None,
             suspended: Duration::ZERO,
             reached_memory_limit: None,
+            memory_reserve: MemoryReserve::default(),
             is_offered_idle_time: false,
             reader_memory: ReaderMemory::default(),
             timers: Timers::default(),

@@ -10,7 +10,7 @@ use crate::envelope::session::{
     Access, Change, CircuitId, DROPS_SECOND_COPIES, Edit, Opening, Request, Response, Then,
 };
 use crate::interest::Requester;
-use crate::streams::{Journal, Session, Step, Streams, check_memory};
+use crate::streams::{Journal, Session, Step, Streams, check_subscriber_memory};
 use crate::{BrokerId, EventId, Position, Refusal, RejectionKind, SessionCommand};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -214,7 +214,7 @@ impl Sessions {
         let is_due = |it: &Session| it.alarm.is_some_and(|alarm| alarm <= journal.idle_time(it, cx));
         let may_expire = access == Access::Maintain || session.is_some_and(is_due);
         if matches!(access, Access::Create { .. }) && edit.change.is_persistent == Some(true) {
-            check_memory("stored sessions", cx)?;
+            check_subscriber_memory("stored sessions", cx)?;
         }
         if access != Access::End {
             lower.streams.durables.check_edit(&name, &edit, journal, cx)?;

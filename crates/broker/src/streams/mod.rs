@@ -81,7 +81,7 @@ mod sources;
 mod statements;
 
 pub(crate) use dispatch::Streams;
-pub(crate) use durable::{Pressure, Urgency, check_memory};
+pub(crate) use durable::{Pressure, Urgency, check_subscriber_memory};
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
     Checked, Dependent, ExpiryKey, Journal, Note, ParentMap, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session,

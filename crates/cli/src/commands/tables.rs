@@ -322,6 +322,7 @@ impl Config {
                 let table = serve(&client, &name, options, storage).await;
                 if let (Ok(table), Some(node)) = (&table, node.upgrade()) {
                     node.report_table_problems(table.problem_source());
+                    node.report_table_evictions(table.eviction_source());
                 }
                 drop(starting);
                 match table {

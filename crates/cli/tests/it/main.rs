@@ -44,6 +44,8 @@ mod requests;
 #[cfg(target_os = "linux")]
 mod reserves;
 mod restarts;
+#[cfg(feature = "gateway")]
+mod stored_state;
 mod stored_tables;
 mod support;
 mod topics;

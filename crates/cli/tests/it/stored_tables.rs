@@ -224,3 +224,18 @@ fn a_new_table_has_the_retained_messages_and_no_clearing_is_too_early() {
         until(name, || snapshot(name), |rows| rows.keys().eq(&[3]));
     }
 }
+
+#[test]
+fn evicted_rows_are_a_problem_only_in_a_stored_table() {
+    let scratch = TempDir::new("stored-full");
+    let cache = "[[table]]\nname = 'cache'\nscope = 'k > 0'\nkey = 'k'\nmax_rows = 1\n";
+    let broker = start(&scratch, "data", &format!("{cache}{KEYS}max_rows = 2"));
+    broker.run(&["pub", "--durable"], r#"{"k":1} {"k":2} {"k":3}"#.replace(' ', "\n")).succeeds();
+    let cached = || rows(&broker.run(&["live", "--table", "cache", "--exit-when-ready"], "").stdout);
+    until("the last row", cached, |rows| rows.contains_key(&3));
+    wait_until_saved(&broker);
+    let status = broker.status();
+    assert_eq!(status["extension"]["counters"]["stored_rows_evicted"], 1);
+    let problems = status["health"]["problems"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(problems.iter().map(|problem| &problem["kind"])), ["rows_evicted"]);
+}

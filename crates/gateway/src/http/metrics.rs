@@ -75,6 +75,7 @@ const HELP: &[(&str, &str)] = &[
     ("session_dropped", "Messages that stored sessions lost to a limit, to retention or to a conflict."),
     ("session_expired", "Messages that were waiting in stored sessions when those expired."),
     ("source_outages", "Gaps that reported an unreachable source, whose events arrive if it returns."),
+    ("stored_rows_evicted", "Rows that stored tables evicted because they were full."),
     ("strays", "Stale events discarded because their leaf had moved to another parent."),
     ("subscriptions", "Subscriptions of connected clients."),
     ("summarised_brokers", "Brokers whose filters exceed memory_limit, and that are sent some unwanted events."),

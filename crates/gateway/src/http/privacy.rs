@@ -1,9 +1,11 @@
-//! Removes the names, addresses and filters of other clients from the reports that a restricted user reads. The totals
-//! and the user's own entries stay.
+//! Removes the names, addresses and filters of other clients, and the names and interests of sites, from the reports that
+//! a restricted user reads. The totals and the user's own entries stay.
 
 use crate::access::Caller;
+use enroute_filter::Event;
+use enroute_protocol::software::Software;
 use enroute_protocol::{DeviceInfo, NO_PUBLISHERS, Trace};
-use enroute_session::{ClientStatus, StatusReport};
+use enroute_session::{ClientStatus, NodeStatus, StatusReport};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -16,6 +18,7 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
     report.client_names.retain(|client, _| own.contains(client));
     report.client_addresses.retain(|client, _| own.contains(client));
     report.status.refused.clear();
+    remove_site_names(&mut report.status);
 
     let broker = &mut report.status.broker;
     broker.roots.clear();
@@ -29,6 +32,7 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
 
     if let Some(extension) = &mut report.extension {
         extension.fleet.brokers.clear();
+        extension.most_expensive = None;
         extension.durable.retain(|subscription| caller.owns_durable(&subscription.name));
     }
     if let Some(mqtt) = &mut report.mqtt {
@@ -41,8 +45,23 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
     }
 }
 
+/// A neighbour keeps its name only if it is known to be a core broker.
+fn remove_site_names(status: &mut NodeStatus) {
+    let hub = status.broker.uplink.as_ref().and_then(|uplink| uplink.path.last());
+    let core: HashSet<&String> = status.broker.brokers.iter().map(|broker| &broker.id).chain(hub).collect();
+    status.past_neighbours.retain(|id, _| core.contains(id));
+    for link in status.link_queues.iter_mut().filter(|link| !core.contains(&link.neighbour)) {
+        link.software = Software::parse_broker(&link.software).product.to_owned();
+    }
+    // The uplink of a leaf can be another site, and an error can quote its name.
+    if let Some(uplink) = &status.broker.uplink {
+        status.peers.retain(|peer| uplink.path.len() == 1 && peer.linked);
+        status.peers.iter_mut().for_each(|peer| peer.last_error = None);
+    }
+}
+
 /// `report` identifies the clients.
-pub(super) fn redact_trace(trace: &mut Trace, report: &StatusReport, caller: &Caller) {
+pub(super) fn redact_trace(trace: &mut Trace, event: &Event, report: &StatusReport, caller: &Caller) {
     let own = own_clients(report, caller);
     trace.subscriptions.retain(|subscription| match subscription.client {
         0 => !subscription.verdict.wants && caller.owns_durable(&subscription.name),
@@ -50,6 +69,12 @@ pub(super) fn redact_trace(trace: &mut Trace, report: &StatusReport, caller: &Ca
     });
     trace.durable.retain(|name| caller.owns_durable(name));
     trace.groups.clear();
+    // The caller could otherwise test any guess about the filters of a site. A hub wants what its sites want.
+    if caller.authorize_publish(event).is_err() {
+        trace.brokers.clear();
+        trace.leaves.clear();
+        trace.parent = None;
+    }
     for broker in trace.brokers.iter_mut().chain(&mut trace.leaves).chain(&mut trace.parent) {
         (broker.verdict.filter, broker.verdict.fails) = (None, Vec::new());
     }

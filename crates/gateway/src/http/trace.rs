@@ -43,7 +43,7 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     let client = app.client(caller.behalf(), "http trace", 1).await?;
     let mut trace = client.trace(event.clone()).await?;
     if !caller.may_see_others() {
-        privacy::redact_trace(&mut trace, &app.observer_of(&caller).await?.report().await?, &caller);
+        privacy::redact_trace(&mut trace, &event, &app.observer_of(&caller).await?.report().await?, &caller);
     }
     Ok(json(&Traced { hints: hints(&trace, &event), trace }))
 }

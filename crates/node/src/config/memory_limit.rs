@@ -105,7 +105,7 @@ pub(crate) struct Shares {
     pub(crate) stored: usize,
     /// The filters of other brokers. Beyond it, covers replace those of the largest origins.
     pub(crate) remote_filters: usize,
-    /// Idempotency keys. Beyond it, the owner with the most keys loses its oldest.
+    /// The part that idempotency keys keep during a shortage. At other times they may also use free memory.
     pub(crate) keys: usize,
 }
 
@@ -144,6 +144,16 @@ impl Shares {
     /// they must not fill the share of stored state.
     pub(crate) fn tombstones(&self) -> usize {
         self.stored / 2
+    }
+
+    /// The room beyond the share of stored state for small retained messages. Sessions have as much again.
+    pub(crate) fn reserve(&self) -> usize {
+        self.stored / 8
+    }
+
+    /// The most that idempotency keys may take. A start needs room for both them and their checkpoint.
+    pub(crate) fn max_keys(&self) -> usize {
+        part(self.divided, 4).saturating_mul(3)
     }
 
     /// Lowers the core's limits on events that wait for the disk, for readers and for other brokers.

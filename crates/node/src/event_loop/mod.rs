@@ -187,7 +187,7 @@ impl EventLoop {
         config.durable_cache_bytes =
             context.memory.shares.map(|shares| shares.durable_cache).into_iter().chain(leaf_cache).min();
         config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
-        config.key_bytes = context.memory.shares.map(|shares| shares.keys);
+        config.key_bytes = context.memory.key_limit();
         config.reader_bytes = Some(context.memory.shares.map_or(usize::MAX, |shares| shares.readers));
         config.placement = context.local.placement.clone();
         broker.configure(config);

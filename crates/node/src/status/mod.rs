@@ -50,6 +50,7 @@ impl StatusReporter {
     pub(crate) async fn status_ext(&self) -> Option<StatusExt> {
         let mut status = self.core.query(ControlInput::StatusExt).await?;
         status.problems.extend(self.problems.all());
+        status.counters.stored_rows_evicted = self.problems.evicted_rows.lock().iter().map(|source| source()).sum();
         status.problems.extend(enroute_session::descriptors::BUDGET.problem());
         status.problems.extend(self.memory.problems(&self.core).await);
         Some(status)

@@ -84,6 +84,8 @@ pub struct CountersExt {
     pub session_expired: u64,
     /// Idempotency keys that were forgotten early for lack of room. A retry with such a key is stored again.
     pub idempotency_keys_evicted: u64,
+    /// Rows that stored tables evicted because they were full.
+    pub stored_rows_evicted: u64,
 }
 
 /// A region, as one broker sees it.

@@ -23,6 +23,7 @@
 // `enroute-live` has the logic. This module drives it with one task for each query and each served table.
 
 mod channel;
+mod evictions;
 mod intake;
 mod query;
 mod refusals;

@@ -1,6 +1,7 @@
 //! The handle of a named table, and the task that serves it.
 
 use super::channel::Channel;
+use super::evictions::Evictions;
 use super::intake::Intake;
 use super::refusals::Refusals;
 use super::{Storage, wake_after};
@@ -30,6 +31,7 @@ const LAST_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(8);
 pub struct ServedTable {
     state: watch::Receiver<(TableStats, Option<ClientError>)>,
     refusals: Arc<Refusals>,
+    evictions: Arc<Evictions>,
     task: AbortHandle,
 }
 
@@ -72,6 +74,7 @@ fn start(
             let mut channel = Channel::open(&client, ask_filter(&name), page_filter(&name)).await?;
             channel.send_confirmed(Reply::Started.to_event(&name, ReaderId::ALL)).await.map(|()| channel)
         };
+        let is_stored = storage.is_some();
         let intake = async {
             match storage {
                 Some(storage) => Intake::stored(&client, &name, options, storage).await,
@@ -83,9 +86,11 @@ fn start(
         let (sender, state) = watch::channel((TableStats::default(), None));
         let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
         let refusals = Arc::<Refusals>::default();
+        let evictions = Arc::<Evictions>::default();
         let mut task = TableTask {
             name,
             refusals: Arc::clone(&refusals),
+            evictions: is_stored.then(|| Arc::clone(&evictions)),
             intake,
             channel,
             announcement,
@@ -104,7 +109,7 @@ fn start(
                 }
             }
         };
-        Ok(ServedTable { state, refusals, task: tokio::spawn(run.in_current_span()).abort_handle() })
+        Ok(ServedTable { state, refusals, evictions, task: tokio::spawn(run.in_current_span()).abort_handle() })
     })
 }
 
@@ -118,7 +123,15 @@ impl ServedTable {
     #[doc(hidden)]
     pub fn problem_source(&self) -> Box<dyn Fn() -> Vec<Problem> + Send + Sync> {
         let refusals = Arc::clone(&self.refusals);
-        Box::new(move || Vec::from_iter(refusals.problem()))
+        let evictions = Arc::clone(&self.evictions);
+        Box::new(move || refusals.problem().into_iter().chain(evictions.problem()).collect())
+    }
+
+    /// The same for the number of rows that it has evicted, if it is stored.
+    #[doc(hidden)]
+    pub fn eviction_source(&self) -> Box<dyn Fn() -> u64 + Send + Sync> {
+        let evictions = Arc::clone(&self.evictions);
+        Box::new(move || evictions.total())
     }
 
     /// Waits until the table has stopped, because the session has ended or access rules no longer permit it.
@@ -138,6 +151,8 @@ impl Drop for ServedTable {
 struct TableTask {
     name: String,
     refusals: Arc<Refusals>,
+    /// Present if the table is stored.
+    evictions: Option<Arc<Evictions>>,
     intake: Intake,
     channel: Channel,
     /// The time of the last announcement, and the delay until the next.
@@ -166,6 +181,9 @@ impl TableTask {
     fn update(&mut self) {
         let narrowed = self.intake.update().map(|scope| Change::Warning(Warning::Narrowed(scope)));
         let (counters, lost) = (self.intake.table.counters(), self.intake.table.stats().lost);
+        if let Some(evictions) = &self.evictions {
+            evictions.record(&self.name, self.intake.table.stats().evicted);
+        }
         for change in counters.changes_since(std::mem::replace(&mut self.logged, counters)).chain(narrowed) {
             match change {
                 Change::Warning(warning) => tracing::warn!(table = self.name, "{warning}"),

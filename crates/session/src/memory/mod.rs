@@ -105,7 +105,13 @@ impl Account {
 
     /// Whether the process is near the limit.
     pub fn is_short(&self) -> bool {
-        self.limit.is_some_and(|limit| self.resident() >= limit / 100 * SHORT_PERCENT)
+        self.shortage_bytes().is_some_and(|shortage| self.resident() >= shortage)
+    }
+
+    /// The resident memory from which that holds. Only this project's node uses it, and it may change.
+    #[doc(hidden)]
+    pub fn shortage_bytes(&self) -> Option<u64> {
+        self.limit.map(|limit| limit / 100 * SHORT_PERCENT)
     }
 
     /// The size of the messages that are being read, or that wait for the broker.

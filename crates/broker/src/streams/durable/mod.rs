@@ -66,6 +66,6 @@ pub(crate) use consumers::StoredEvent;
 pub(crate) use dispatch::{Arrival, Durables};
 pub(crate) use homes::announce_home;
 pub(crate) use lower::Lower;
-pub(crate) use memory::check_memory;
+pub(crate) use memory::check_subscriber_memory;
 pub(crate) use retained::Urgency;
 pub(crate) use retention::Pressure;

@@ -1,6 +1,6 @@
 //! The sender of a request, and the checks that requests of several kinds share.
 
-use super::memory::check_memory;
+use super::memory::check_subscriber_memory;
 use crate::context::Context;
 use crate::streams::journal::{Journal, Settings};
 use crate::{ClientId, DurableOptions, Refusal, RejectionKind, RequestId};
@@ -42,7 +42,7 @@ pub(super) fn check_room_for(name: &str, journal: &Journal, cx: &Context) -> Res
     journal.check_storage(0, cx)?;
     let subscriptions = &journal.ledger().subscriptions;
     if !subscriptions.contains_key(name) {
-        check_memory("durable subscriptions", cx)?;
+        check_subscriber_memory("durable subscriptions", cx)?;
     }
     match subscriptions.contains_key(name) || subscriptions.len() < MAX_SUBSCRIPTIONS {
         true => Ok(()),

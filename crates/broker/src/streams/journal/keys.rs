@@ -5,30 +5,44 @@
 //! 3. A key is remembered for [`KEY_LIFETIME`] of running time. Neither downtime nor a suspend counts, because
 //!    clients retry when the broker is back.
 //! 4. A full table forgets the oldest key of the owner that has the most, so each owner can keep an equal part of it.
-//!    That depends only on the log and the limit, so a restart or another replica with that limit has the same keys.
+//!    The driver may change the limit at any time, and a restart keeps as many keys as its limit allows.
 //! 5. Without a limit on memory, the table instead keeps the newest [`MAX_KEYS`] keys of all owners.
+//! 6. [`Imports`] divide the part of one owner, and take no further part.
+
+mod checkpoint;
+mod queue;
+#[cfg(test)]
+mod tests;
 
 use super::Journal;
 use super::notes::Note;
 use crate::context::Context;
 use crate::{Position, Refusal, RejectionKind, Time};
+use enroute_tables::Directory;
+use queue::Queue;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 const KEY_LIFETIME: Duration = Duration::from_secs(600);
 /// The most keys of a broker. It limits checkpoints, and the memory of a broker without a limit.
 const MAX_KEYS: usize = 1_000_000;
-/// The estimated memory of a key and of an owner, including the spare room in their queues and trees.
+/// The estimated memory of a key and of an owner, including spare room and their part of a checkpoint.
 const KEY_BYTES: usize = 160;
 const OWNER_BYTES: usize = 320;
+/// The most imports that have their own queues. The keys of further ones are those of their host.
+const MAX_IMPORTS: usize = 32;
+/// An index never shrinks, so it is rebuilt when half of its keys have gone, unless it has never had this many.
+const MIN_REBUILT_KEYS: usize = 4_096;
 
 /// The hashes of an owner and of a key. They are separate, so that no choice of key can collide with another owner's.
 type KeyHash = (u64, u64);
 /// A key with the position of its event.
 type KeyEntry = (KeyRecord, Position);
+/// Owners in the order in which they give way: by the number of their keys, and then by their oldest key.
+type BySize = BTreeSet<(Reverse<usize>, Position, u64)>;
 
 /// The key of a stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,24 +60,51 @@ impl KeyRecord {
 }
 
 /// The keys that the broker remembers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct KeyTable {
-    /// The keys of each owner, oldest first. No queue is empty.
-    queues: BTreeMap<u64, VecDeque<KeyEntry>>,
-    /// The position of each key's event, by which its entry is found.
-    positions: BTreeMap<KeyHash, Position>,
+    /// The keys of each owner. No queue is empty.
+    queues: BTreeMap<u64, Queue>,
+    /// The number of each entry in its owner's queue, by the hash of its key.
+    index: Directory,
+    /// The most keys that the index has had.
+    most_indexed: usize,
     /// The owners by their oldest key.
     by_age: BTreeSet<(Position, u64)>,
-    /// The owners in the order in which they give way.
-    by_size: BTreeSet<(Reverse<usize>, Position, u64)>,
+    /// The owners, except for the imports.
+    by_size: BySize,
+    imports: Imports,
     len: usize,
     max_bytes: Option<usize>,
     /// The number of keys that were forgotten early.
     evicted: u64,
 }
 
+/// The owners that the clients of another owner, their **host**, have named in their keys.
+///
+/// Clients can invent any number of them, so they compete with other owners only together with their host. When that
+/// sum has to give way, the imports together and the host keep equal parts.
+///
+/// The log does not say which owners are imports. After a restart, each is an ordinary owner until its next key, so
+/// their number is limited.
+#[derive(Clone, Debug, Default)]
+struct Imports {
+    host: u64,
+    by_size: BySize,
+    /// The number of their keys.
+    len: usize,
+}
+
+/// Tables are equal if they have the same keys.
+impl PartialEq for KeyTable {
+    fn eq(&self, other: &KeyTable) -> bool {
+        self.entries().eq(other.entries())
+    }
+}
+
+impl Eq for KeyTable {}
+
 impl KeyTable {
-    pub(super) fn from_entries(entries: Vec<KeyEntry>) -> KeyTable {
+    fn from_entries(entries: impl IntoIterator<Item = KeyEntry>) -> KeyTable {
         let mut table = KeyTable::default();
         for (key, at) in entries {
             table.push(key, at);
@@ -71,16 +112,24 @@ impl KeyTable {
         table
     }
 
-    /// The content of a checkpoint, in the order of the log.
-    pub(super) fn entries(&self) -> Vec<&KeyEntry> {
-        let mut entries = Vec::with_capacity(self.len);
-        entries.extend(self.queues.values().flatten());
-        entries.sort_by_key(|entry: &&KeyEntry| entry.1);
-        entries
+    fn entries(&self) -> impl Iterator<Item = &KeyEntry> {
+        self.queues.values().flat_map(Queue::iter).map(|(_, entry)| entry)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// After a restart with a higher limit, a key that was forgotten and used again has two entries. The later counts.
+    fn get(&self, hash: KeyHash) -> Option<KeyEntry> {
+        let queue = self.queues.get(&hash.0)?;
+        let mut latest: Option<KeyEntry> = None;
+        self.index.find(self.index.hash(hash), |number| {
+            let entry = queue.get(number).filter(|(key, _)| key.hash == hash).copied();
+            latest = latest.into_iter().chain(entry).max_by_key(|(_, at)| *at);
+            false
+        });
+        latest
     }
 
     pub(super) fn insert(&mut self, key: KeyRecord, at: Position) {
@@ -89,18 +138,30 @@ impl KeyTable {
         self.evict_excess();
     }
 
+    fn admits_import(&self, owner: u64) -> bool {
+        self.imports.by_size.len() < MAX_IMPORTS || self.queues.get(&owner).is_some_and(|queue| queue.is_import)
+    }
+
+    fn note_import(&mut self, owner: u64, host: u64) {
+        if self.admits_import(owner) && self.queues.get(&owner).is_some_and(|queue| !queue.is_import) {
+            self.imports.host = host;
+            self.change(owner, |queue| queue.is_import = true);
+        }
+    }
+
     /// Forgets the keys that are too old at this running time.
     fn expire(&mut self, now: Time) {
         while let Some(&(_, owner)) = self.by_age.first()
-            && now.since(self.queues[&owner][0].0.stored) >= KEY_LIFETIME
+            && self.queues[&owner].oldest().is_some_and(|(key, _)| now.since(key.stored) >= KEY_LIFETIME)
         {
             self.forget_oldest(owner);
         }
+        self.shrink_index();
     }
 
     /// Keeps all keys for longer, by the length of a suspend.
     pub(super) fn postpone(&mut self, length: Duration) {
-        for (key, _) in self.queues.values_mut().flatten() {
+        for (key, _) in self.queues.values_mut().flat_map(Queue::iter_mut) {
             key.stored = key.stored + length;
         }
     }
@@ -108,14 +169,26 @@ impl KeyTable {
     /// Forgets the keys of lost events, so that a retry stores them again.
     pub(super) fn forget_range(&mut self, after: Position, until: Position) {
         let queues = std::mem::take(&mut self.queues);
+        let host = self.imports.host;
         *self = KeyTable { max_bytes: self.max_bytes, evicted: self.evicted, ..KeyTable::default() };
-        for (key, at) in queues.into_values().flatten().filter(|(_, at)| *at <= after || until < *at) {
-            self.push(key, at);
+        for (owner, mut queue) in queues {
+            while let Some((_, (key, at))) = queue.pop() {
+                if at <= after || until < at {
+                    self.push(key, at);
+                }
+            }
+            if queue.is_import {
+                self.note_import(owner, host);
+            }
         }
     }
 
     fn memory(&self) -> usize {
         self.len * KEY_BYTES + self.queues.len() * OWNER_BYTES
+    }
+
+    fn len_of(&self, owner: u64) -> usize {
+        self.queues.get(&owner).map_or(0, Queue::len)
     }
 
     fn evict_excess(&mut self) {
@@ -125,60 +198,73 @@ impl KeyTable {
             self.forget_oldest(owner);
             self.evicted += 1;
         }
+        self.shrink_index();
     }
 
     fn next_to_give_way(&self) -> Option<u64> {
-        match self.max_bytes {
-            Some(_) => self.by_size.first().map(|&(.., owner)| owner),
-            None => self.by_age.first().map(|&(_, owner)| owner),
+        if self.max_bytes.is_none() {
+            return self.by_age.first().map(|&(_, owner)| owner);
+        }
+        let largest = self.by_size.first();
+        let Some(&(.., largest_import)) = self.imports.by_size.first() else {
+            return largest.map(|&(.., owner)| owner);
+        };
+        let host_len = self.len_of(self.imports.host);
+        match largest {
+            Some(&(Reverse(len), _, owner)) if len > host_len + self.imports.len => Some(owner),
+            _ if host_len > self.imports.len => Some(self.imports.host),
+            _ => Some(largest_import),
+        }
+    }
+
+    fn shrink_index(&mut self) {
+        if self.most_indexed > MIN_REBUILT_KEYS.max(2 * self.len) {
+            self.most_indexed = self.len;
+            self.index = Directory::default();
+            for (number, (key, _)) in self.queues.values().flat_map(Queue::iter) {
+                self.index.insert(self.index.hash(key.hash), number);
+            }
         }
     }
 
     fn push(&mut self, key: KeyRecord, at: Position) {
-        self.change(key.hash.0, |queue| queue.push_back((key, at)));
-        self.positions.insert(key.hash, at);
+        let number = self.change(key.hash.0, |queue| queue.push((key, at)));
+        self.most_indexed = self.most_indexed.max(self.len);
+        self.index.insert(self.index.hash(key.hash), number);
     }
 
     fn forget_oldest(&mut self, owner: u64) {
-        // After a restart with a higher limit, a key that was forgotten and used again has two entries.
-        if let Some((key, at)) = self.change(owner, VecDeque::pop_front)
-            && self.positions.get(&key.hash) == Some(&at)
-        {
-            self.positions.remove(&key.hash);
+        if let Some((number, (key, _))) = self.change(owner, Queue::pop) {
+            self.index.remove(self.index.hash(key.hash), number);
         }
     }
 
     /// Changes an owner's queue, and with it the owner's place in both orders.
-    fn change<T>(&mut self, owner: u64, change: impl FnOnce(&mut VecDeque<KeyEntry>) -> T) -> T {
+    fn change<T>(&mut self, owner: u64, change: impl FnOnce(&mut Queue) -> T) -> T {
         let queue = self.queues.entry(owner).or_default();
-        if let Some(&(_, oldest)) = queue.front() {
+        if let Some(oldest) = queue.oldest_position() {
+            let by_size = if queue.is_import { &mut self.imports.by_size } else { &mut self.by_size };
+            by_size.remove(&(Reverse(queue.len()), oldest, owner));
             self.by_age.remove(&(oldest, owner));
-            self.by_size.remove(&(Reverse(queue.len()), oldest, owner));
             self.len -= queue.len();
+            self.imports.len -= if queue.is_import { queue.len() } else { 0 };
         }
         let result = change(queue);
-        if let Some(&(_, oldest)) = queue.front() {
+        if let Some(oldest) = queue.oldest_position() {
+            let by_size = if queue.is_import { &mut self.imports.by_size } else { &mut self.by_size };
+            by_size.insert((Reverse(queue.len()), oldest, owner));
             self.by_age.insert((oldest, owner));
-            self.by_size.insert((Reverse(queue.len()), oldest, owner));
             self.len += queue.len();
-            // Otherwise every owner that once filled the table would keep that much memory.
-            if queue.capacity() > 2 * queue.len() + 2 {
-                queue.shrink_to(queue.len() * 3 / 2);
-            }
+            self.imports.len += if queue.is_import { queue.len() } else { 0 };
         } else {
             self.queues.remove(&owner);
         }
         result
     }
-
-    fn get(&self, hash: KeyHash) -> Option<KeyEntry> {
-        let (position, queue) = (self.positions.get(&hash)?, self.queues.get(&hash.0)?);
-        Some(queue[queue.binary_search_by_key(position, |(_, at)| *at).ok()?])
-    }
 }
 
 impl Journal {
-    /// Limits the memory of the keys. Call it before recovery applies the entries after the checkpoint.
+    /// Limits the memory of the keys. Call it first before recovery applies the entries after the checkpoint.
     pub(crate) fn limit_keys(&mut self, max_bytes: Option<usize>) {
         self.ledger.keys.max_bytes = max_bytes;
         self.ledger.keys.evict_excess();
@@ -210,65 +296,14 @@ impl Journal {
         }
         Ok(Some(at))
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(number: u64) -> Position {
-        Position { incarnation: 1, number }
+    /// Whether a key can be stored under an import. If not, it is stored under the import's host.
+    pub(crate) fn admits_import(&self, key: &KeyRecord) -> bool {
+        self.ledger.keys.admits_import(key.hash.0)
     }
 
-    fn key(number: u64) -> KeyRecord {
-        KeyRecord { hash: (0, number), fingerprint: 0, stored: Time(0) }
-    }
-
-    #[test]
-    fn the_oldest_key_makes_room_at_the_limit() {
-        // The oldest keys belong to the smaller owner.
-        let entry = |n: u64| (KeyRecord { hash: (u64::from(n >= 450_000), n), ..key(n) }, at(n));
-        let mut table = KeyTable::from_entries((0..MAX_KEYS as u64).map(entry).collect());
-        table.insert(key(u64::MAX), at(u64::MAX));
-        assert_eq!((table.len, table.positions.len()), (MAX_KEYS, MAX_KEYS));
-        assert_eq!([0, 1, u64::MAX].map(|n| table.get((0, n)).is_some()), [false, true, true]);
-    }
-
-    #[test]
-    fn the_table_agrees_with_a_list_and_with_its_checkpoint() {
-        let max_bytes = 30 * KEY_BYTES;
-        let (mut table, mut list) = (KeyTable { max_bytes: Some(max_bytes), ..KeyTable::default() }, Vec::new());
-        let owners = |list: &[KeyEntry]| BTreeSet::from_iter(list.iter().map(|it| it.0.hash.0)).len();
-        let (mut now, mut evicted) = (Time(0), 0);
-        for number in 0..3_000u64 {
-            let random = xxh3_64(&number.to_le_bytes());
-            now = now + Duration::from_secs((random >> 32) % 40);
-            let new = KeyRecord { hash: (u64::from(random.trailing_zeros()), number), fingerprint: 0, stored: now };
-            table.insert(new, at(number));
-            list.push((new, at(number)));
-            list.retain(|it| now.since(it.0.stored) < KEY_LIFETIME);
-            while list.len() * KEY_BYTES + owners(&list) * OWNER_BYTES > max_bytes {
-                let count = |index: &usize| list.iter().filter(|it| it.0.hash.0 == list[*index].0.hash.0).count();
-                let oldest_of_largest = (0..list.len()).rev().max_by_key(count).unwrap();
-                list.remove(oldest_of_largest);
-                evicted += 1;
-            }
-            if number % 100 == 99 {
-                table.forget_range(at(number - 3), at(number));
-                list.retain(|it| it.1 <= at(number - 3));
-            }
-            assert_eq!(table.entries(), Vec::from_iter(&list));
-            assert_eq!(table, KeyTable { max_bytes: Some(max_bytes), evicted, ..KeyTable::from_entries(list.clone()) });
-            assert!(list.iter().all(|it| table.get(it.0.hash) == Some(*it)));
-            assert!(table.queues.values().all(|queue| queue.capacity() <= 2 * queue.len() + 2));
-        }
-        assert!(evicted > 100, "{evicted}");
-    }
-
-    #[test]
-    fn the_keys_of_lost_events_are_forgotten() {
-        let mut table = KeyTable::from_entries((1..=4).map(|n| (key(n), at(n))).collect());
-        table.forget_range(at(1), at(3));
-        assert_eq!([1, 2, 3, 4].map(|n| table.get((0, n)).is_some()), [true, false, false, true]);
+    /// Records that the owner of a key is an import of the owner of `at_host`. All imports must have the same host.
+    pub(crate) fn note_import(&mut self, key: &KeyRecord, at_host: &KeyRecord) {
+        self.ledger.keys.note_import(key.hash.0, at_host.hash.0);
     }
 }

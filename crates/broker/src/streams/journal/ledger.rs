@@ -148,9 +148,7 @@ impl Ledger {
             match tag {
                 RETAINED_SECTION => (ledger.retained, rest) = decode(section)?,
                 SESSIONS_SECTION => (ledger.sessions, rest) = decode(section)?,
-                KEYS_SECTION => {
-                    (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
-                }
+                KEYS_SECTION => (ledger.keys, rest) = KeyTable::decode(section)?,
                 EXPIRY_SECTION => (ledger.last_expiry, rest) = decode(section)?,
                 STATES_SECTION => {
                     let numbers;
@@ -213,7 +211,8 @@ impl Ledger {
             pieces.encode_sharing(&(SESSIONS_SECTION, &self.sessions), self.sessions.values());
         }
         if !self.keys.is_empty() {
-            pieces.encode(&(KEYS_SECTION, self.keys.entries()));
+            pieces.encode(&KEYS_SECTION);
+            self.keys.encode(&mut pieces);
         }
         if self.last_expiry.is_some() {
             pieces.encode(&(EXPIRY_SECTION, self.last_expiry));

@@ -28,6 +28,24 @@ fn a_shortage_refuses_only_growth() {
 }
 
 #[test]
+fn the_reserve_admits_only_small_messages_and_they_are_counted() {
+    let mut world = World::new();
+    let a = world.start_gateway("a");
+    world.retain(a, "picture", &"x".repeat(3_000));
+    let mut reserve = MemoryReserve::default();
+    reserve.admits_small_retained = true;
+    world.broker(a).set_reached_memory_limit(LIMIT);
+    world.broker(a).set_memory_reserve(reserve);
+    assert_eq!(world.broker(a).stored_memory().small_retained, 0);
+    world.retain(a, "state", &"x".repeat(1_024));
+    assert!(world.broker(a).stored_memory().small_retained > 1_024);
+    assert!(is_refused(world.try_retain(a, "state", &"x".repeat(3_000))));
+    assert!(is_refused(world.try_retain(a, "new", &"x".repeat(3_000))));
+    world.retain(a, "state", "");
+    assert_eq!(world.broker(a).stored_memory().small_retained, 0);
+}
+
+#[test]
 fn the_messages_and_deletions_of_other_brokers_are_stored_during_a_shortage() {
     let mut world = World::new();
     let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));

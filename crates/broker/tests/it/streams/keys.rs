@@ -131,6 +131,50 @@ fn a_busy_owner_loses_only_its_own_keys_also_across_a_restart() {
 }
 
 #[test]
+fn a_changed_limit_applies_at_once_and_a_restart_keeps_what_fits() {
+    let mut world = World::new();
+    world.config_ext.key_bytes = Some(4_000);
+    let broker = world.start_with_log("a");
+    world.broker(broker).set_key_bytes(40_000);
+    for x in 1..=130 {
+        publish(&mut world, broker, keyed("shop", x, 0));
+    }
+    world.kill(broker);
+    world.config_ext.key_bytes = Some(40_000);
+    world.start("a");
+    assert!((1..=130).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
+    world.broker(broker).set_key_bytes(4_000);
+    assert_eq!(world.broker(broker).status_ext().counters.idempotency_keys_evicted, 107);
+    assert_eq!([108, 107].map(|x| publish(&mut world, broker, keyed("shop", x, 0)).1), [true, false]);
+}
+
+/// The key of an import whose name is its number.
+fn imported(x: i64) -> CommandExt {
+    let CommandExt::PublishOnce(mut keyed) = keyed(&format!("import {x}"), x, 0) else { unreachable!() };
+    keyed.former_owner = Some("".into());
+    CommandExt::PublishOnce(keyed)
+}
+
+#[test]
+fn invented_imports_displace_no_other_owner_and_their_keys_are_recognised_after_a_restart() {
+    let mut world = World::new();
+    world.config_ext.key_bytes = Some(40_000);
+    let broker = world.start_with_log("a");
+    for x in 1..=60 {
+        publish(&mut world, broker, keyed("shop", x, 0));
+    }
+    for x in 1..=300 {
+        assert_eq!([0, 1].map(|_| publish(&mut world, broker, imported(x)).1), [false, true]);
+    }
+    assert!((1..=60).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
+    world.kill(broker);
+    world.config_ext.key_bytes = Some(80_000);
+    world.start("a");
+    assert!((1..=60).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
+    assert!([1, 32, 290, 300].into_iter().all(|x| publish(&mut world, broker, imported(x)).1));
+}
+
+#[test]
 fn a_key_is_found_under_its_former_owner() {
     let mut world = World::new();
     let broker = world.start_with_log("a");

@@ -125,6 +125,7 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("dead letters", counters.given_up, "");
     lines.counter("hidden values", extension.with_hidden_values, "(events with a field that filters cannot see)");
     lines.counter("keys evicted", extension.idempotency_keys_evicted, "(idempotency keys that were forgotten early)");
+    lines.counter("rows evicted", extension.stored_rows_evicted, "(by stored tables that were full)");
     lines.counter("expired", extension.expired, "");
     lines.counter("discarded", extension.discarded, "(by a purge or a forced filter change)");
     let refused = [

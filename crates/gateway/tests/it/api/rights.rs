@@ -1,7 +1,7 @@
 //! Users, access rules and other origins.
 
 use super::{Api, listed, site, values};
-use crate::site::{Site, user};
+use crate::site::{Site, soon, user};
 use enroute_node::{AccessRules, Node};
 use enroute_protocol::{guard_arrays, guard_dead_letters, guard_tables};
 use enroute_testkit::TempDir;
@@ -194,6 +194,33 @@ async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
     let status = ann.ok("GET /status", Value::Null).await;
     assert_eq!(status["extension"]["durable_subscriptions"], 2);
     assert_eq!(status["clients"].as_array().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_restricted_user_learns_neither_the_names_nor_the_interests_of_sites() {
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\npublish = 'n = 1'\n" + &user("bob", "bob's");
+    let node = |name: &str| Node::builder().name(name).listen("/memory/0".parse().unwrap());
+    let hub = Site::of(node("hub"), &users).await;
+    let clinic = node("clinic").leaf([hub.node.addresses()[0].clone()]).start().await.unwrap();
+    let ward = Site::of(node("ward").leaf([clinic.addresses()[0].clone()]), &users).await;
+    let reader = clinic.client().await.unwrap();
+    soon(reader.subscribe("orders", "n = 1 OR n = 2".parse().unwrap())).await.unwrap();
+    soon(ward.node.joined(1)).await.unwrap();
+    for site in [&hub, &ward] {
+        let [ann, bob] = ann_and_bob(site);
+        assert!(bob.send("GET /status", Value::Null).await.body.contains("clinic"));
+        for line in ["GET /status", "GET /metrics"] {
+            let report = ann.send(line, Value::Null).await.body;
+            assert!(!report.contains("clinic"), "{report}");
+        }
+        let is_wanted = async |api: Api<'_>, n: u8| {
+            let trace = api.ok(&format!("GET /v1/trace?event=%7B%22n%22:{n}%7D"), Value::Null).await;
+            trace.to_string().contains(r#""wants":true"#)
+        };
+        soon(async { while !is_wanted(bob, 2).await {} }).await;
+        soon(async { while !is_wanted(ann, 1).await {} }).await;
+        assert!(!is_wanted(ann, 2).await);
+    }
 }
 
 #[tokio::test]

@@ -20,14 +20,22 @@ fn limited(limit: Option<u64>, directory: &TempDir) -> NodeBuilder {
     Node::builder().settings(settings).data_dir(directory.path("data"))
 }
 
-/// Starts a broker whose stored state exceeds its share, because an earlier run without a limit has stored it.
+/// Starts a broker whose stored state exceeds its share and the reserve of sessions, because an earlier run without a
+/// limit has stored it.
 async fn overfull(directory: &TempDir) -> Site {
     let site = Site::of(limited(None, directory), MQTT).await;
     let (mut client, payload) = (Client::new(&site, "maps").await, "x".repeat(1 << 20));
-    for number in 0..13 {
+    for number in 0..16 {
         client.publish(retained(&format!("maps/{number}"), &payload)).await;
     }
-    Client::connect(&site, persistent("known")).await.0.disconnect().await;
+    let mut known = Client::connect(&site, persistent("known")).await.0;
+    for number in 0.. {
+        assert_eq!(known.subscribe(&format!("{number}{}", &payload[..10_000]), with_qos(QoS::AtMostOnce)).await, [0]);
+        if usage(&site).await.session_bytes > MIN_LIMIT / 40 {
+            break;
+        }
+    }
+    known.disconnect().await;
     drop(client);
     site.gateway.shutdown().await;
     site.node.shutdown().await;
@@ -48,14 +56,15 @@ async fn a_lower_limit_keeps_what_is_stored_and_refuses_more_except_for_wills() 
     let directory = TempDir::new("memory");
     let site = overfull(&directory).await;
     let mut client = Client::new(&site, "client").await;
-    let Some(Packet::PublishAck(ack)) = client.ask(retained("new", "1").into()).await else { panic!("no PUBACK") };
+    let large = retained("new", &"x".repeat(3_000));
+    let Some(Packet::PublishAck(ack)) = client.ask(large.into()).await else { panic!("no PUBACK") };
     assert!(ack.reason_code as u8 == 0x97 && ack.reason_string.unwrap().contains("memory_limit"));
     assert_eq!(Client::connect(&site, persistent("unknown")).await.1.reason_code as u8, 0x97);
     let metrics = site.call("GET /metrics", "", "").await.body;
     for line in ["enroute_problem{kind=\"memory_full\"} 1", "enroute_memory_limit_bytes 67108864"] {
         assert!(metrics.contains(line), "{metrics}");
     }
-    assert!(usage(&site).await.retained_bytes > 13 << 20);
+    assert!(usage(&site).await.retained_bytes > 16 << 20);
 
     // The gateway publishes the first will when its connection ends, and the second when its delay has passed.
     client.subscribe("wills/#", with_qos(QoS::AtMostOnce)).await;
@@ -68,7 +77,7 @@ async fn a_lower_limit_keeps_what_is_stored_and_refuses_more_except_for_wills() 
     }
     client.publish(retained("maps/0", "")).await;
     let retained = site.node.status_ext().await.unwrap().retained;
-    assert_eq!((retained.messages, retained.tombstones, retained.dropped), (12 + 2, 1, 0));
+    assert_eq!((retained.messages, retained.tombstones, retained.dropped), (15 + 2, 1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

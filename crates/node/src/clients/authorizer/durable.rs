@@ -33,9 +33,10 @@ impl ClientAuthorizer {
                 return None;
             }
             keyed.owner = self.key_owner();
-            // A user or a rule stays one owner, because it could otherwise take any number of parts of the table.
+            // The core divides the part of only one owner among imports. A bridge with a user or a rule has its own.
             if let Some(import) = import_of(&keyed.key).filter(|_| keyed.owner.is_empty()) {
-                (keyed.owner, keyed.former_owner) = (format!("import {import}"), Some(Default::default()));
+                keyed.owner = format!("import {import}");
+                keyed.former_owner = Some(Default::default());
             }
         }
         let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
@@ -212,8 +213,8 @@ impl ClientAuthorizer {
     }
 }
 
-/// The name in a bridge's key, `bridge-NAME/POSITION`. An import takes a key for every record, so it must not be one
-/// owner with all other clients of a broker that has no access rules.
+/// The name in a bridge's key, `bridge-NAME/POSITION`. An import takes a key for every record, so it must not share
+/// a queue with all other clients of a broker that has no access rules.
 fn import_of(key: &str) -> Option<&str> {
     Some(key.strip_prefix("bridge-")?.split_once('/')?.0)
 }

@@ -91,6 +91,7 @@ impl Health {
         "retained_unwanted",
         "retention_failed",
         "revocations_damaged",
+        "rows_evicted",
         "session_expired",
         "session_messages_dropped",
         "site_invitation_expiring",

@@ -123,9 +123,12 @@ impl Durables {
         lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
         self.retention.check_event(&event, &mut self.sets, lower.journal, &mut net.cx)?;
         let names = self.subscriptions.add_to_backlog(&event, lower.journal, &net.cx);
-        let record = LogRecord::PublishedOnce(key);
+        let record = LogRecord::PublishedOnce(former.filter(|_| !lower.journal.admits_import(&key)).unwrap_or(key));
         let action = OnCommit::Publish(client, request, event.unshared(), names);
         stores!(self).append_published(&record, &event, action, lower.journal, net);
+        if let Some(at_host) = &former {
+            lower.journal.note_import(&key, at_host);
+        }
         Ok(())
     }
 }

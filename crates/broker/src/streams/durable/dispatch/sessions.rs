@@ -9,7 +9,7 @@ use crate::interest::Network;
 use crate::streams::durable::compat::{Adopted, remove_adopted_by};
 use crate::streams::durable::homes::announce_home;
 use crate::streams::durable::lower::Lower;
-use crate::streams::durable::memory::{check_memory, check_retained_memory};
+use crate::streams::durable::memory::{check_retained_memory, check_subscriber_memory};
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, SessionRecord, Step};
 use enroute_filter::Event;
@@ -57,7 +57,7 @@ impl Durables {
         if let Some(session) = journal.session(name)
             && edit.change.put.iter().any(|(key, value)| value.filter.is_some() && session.get(key).is_none())
         {
-            check_memory("subscriptions of stored sessions", cx)?;
+            check_subscriber_memory("subscriptions of stored sessions", cx)?;
         }
         let published = edit.publish.as_ref().filter(|_| self.retained.keeps_retained());
         published.map_or(Ok(()), |event| check_retained_memory(event, journal, cx))

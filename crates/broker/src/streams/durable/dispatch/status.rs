@@ -176,6 +176,7 @@ impl Durables {
             + self.sessions.queued() * QUEUED_OVERHEAD;
         StoredMemory {
             retained: retained.memory(),
+            small_retained: retained.small_memory(),
             sessions: sessions + self.sessions.only_copies(journal),
             filter_sets: ledger.set_bytes + self.sets.clauses() * FILTER_OVERHEAD,
             tables: ledger.states.bytes(),

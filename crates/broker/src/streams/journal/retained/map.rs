@@ -32,6 +32,8 @@ const TERM_BYTES: usize = 34;
 const SHARED_BYTES: usize = 16;
 /// A second copy of a shorter message costs less than the search for the first.
 const MIN_REUSED_BYTES: usize = 1 << 10;
+/// The largest event of a small message. It has room for a payload of 1 KiB with its topic and attributes.
+const MAX_SMALL_BYTES: usize = 2 << 10;
 
 /// A change of the map. Released variants never change, and new ones are added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,6 +137,8 @@ pub(crate) struct RetainedMap {
     tombstones: Tombstones,
     /// The size of the messages' events and topics.
     message_bytes: usize,
+    /// The estimated memory of the [small](RetainedMap::is_small) messages.
+    small_memory: usize,
     bytes: usize,
     digest: u64,
 }
@@ -240,6 +244,7 @@ impl RetainedMap {
         self.by_change.insert(changed, slot);
         self.by_fingerprint.insert(fingerprint, slot);
         self.message_bytes += event.as_bytes().len() + topic.len();
+        self.small_memory += memory_if_small(topic, event);
         self.entries.insert(slot, MapEntry { version, fingerprint, changed, event: event.unshared() });
     }
 
@@ -266,6 +271,7 @@ impl RetainedMap {
             self.expiring.remove(&(expiry, slot));
         }
         self.message_bytes -= entry.event.as_bytes().len() + topic.len();
+        self.small_memory -= memory_if_small(topic, &entry.event);
         Some((slot, entry))
     }
 
@@ -416,6 +422,15 @@ impl RetainedMap {
         self.message_bytes + indexes + SHARED_BYTES * self.shared.len() + self.tombstones.memory()
     }
 
+    /// Whether a message may use the [reserve](crate::MemoryReserve).
+    pub(crate) fn is_small(event: &Event) -> bool {
+        event.as_bytes().len() <= MAX_SMALL_BYTES
+    }
+
+    pub(crate) fn small_memory(&self) -> usize {
+        self.small_memory
+    }
+
     /// Whether a checkpoint has nothing to record.
     pub(crate) fn is_unused(&self) -> bool {
         !self.has_changed() && self.progress == Progress::default()
@@ -539,4 +554,8 @@ impl<'de> Visitor<'de> for Entries {
         }
         Ok(self)
     }
+}
+
+fn memory_if_small(topic: &str, event: &Event) -> usize {
+    if RetainedMap::is_small(event) { event.as_bytes().len() + topic.len() + MESSAGE_OVERHEAD } else { 0 }
 }
