@@ -9,14 +9,17 @@ use enroute_log::{Draft, Error, Log};
 
 /// The least size of a step.
 const STEP_BYTES: u64 = 1 << 20;
-/// A checkpoint that is written at once is encoded in batches of this size.
-const BATCH_BYTES: usize = 16 << 20;
+/// A checkpoint that is written at once is encoded in this many batches, within these sizes. Each takes memory and a sync.
+const BATCHES: usize = 8;
+const MIN_BATCH_BYTES: usize = 2 << 20;
+const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// Begins a segment with a checkpoint, without holding all of its encoding in memory.
 pub(super) fn write_whole(checkpoint: &Checkpoint, log: &mut Log) -> Result<(), Error> {
+    let batch_bytes = (checkpoint.stream_size() / BATCHES).clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES);
     let (mut draft, mut batch, mut bytes) = (log.draft_segment()?, Vec::new(), 0);
     for piece in checkpoint.stream() {
-        if bytes >= BATCH_BYTES {
+        if bytes >= batch_bytes {
             (draft, bytes) = (log.extend_draft(draft, &std::mem::take(&mut batch))?, 0);
         }
         bytes += piece.len();
