@@ -52,6 +52,8 @@ const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
 /// The most bytes that a proxy caches of one stream. The leaf broker has the events itself.
 const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
+/// A cached event takes at least this much memory. A limited cache of tiny events would otherwise take many times its size.
+const MIN_CACHED_EVENT_BYTES: usize = 128;
 
 /// The streams that this broker serves, and its unfinished responses to their readers.
 #[derive(Debug, Default)]
@@ -199,12 +201,17 @@ impl Sources {
     fn retain(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) {
         let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.streams[origin];
-        let limit = match net.cx.config_ext.durable_cache_bytes {
+        let cache_bytes =
+            net.cx.config_ext.durable_cache_bytes.filter(|_| origin == net.cx.own_stream(Stream::Durable));
+        let limit = match cache_bytes {
             _ if source.leaf_incarnation.is_some() => MAX_PROXY_CACHE_BYTES,
-            Some(limit) if origin == net.cx.own_stream(Stream::Durable) => limit,
-            _ => net.cx.config.stream_bytes,
+            Some(limit) => limit,
+            None => net.cx.config.stream_bytes,
         };
-        while source.bytes + bytes > limit && !source.events.is_empty() {
+        // A leaf's cache is small already, and it uploads from there.
+        let max_events =
+            cache_bytes.filter(|_| !net.cx.config.leaf).map_or(usize::MAX, |it| it / MIN_CACHED_EVENT_BYTES);
+        while (source.bytes + bytes > limit || source.events.len() >= max_events) && !source.events.is_empty() {
             source.evict_oldest();
         }
         if source.events.get(source.events.len() / 2).is_some_and(|kept| kept.at > source.announced) {

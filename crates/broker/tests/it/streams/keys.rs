@@ -148,6 +148,19 @@ fn a_changed_limit_applies_at_once_and_a_restart_keeps_what_fits() {
     assert_eq!([108, 107].map(|x| publish(&mut world, broker, keyed("shop", x, 0)).1), [true, false]);
 }
 
+#[test]
+fn the_cache_of_tiny_events_leaves_the_memory_to_their_keys() {
+    let mut world = World::new();
+    world.config_ext.durable_cache_bytes = Some(1_280);
+    let broker = world.start_with_log("a");
+    publish(&mut world, broker, keyed("shop", 1, 0));
+    let event_bytes = world.broker(broker).stored_memory().durable_cache;
+    for x in 2..=30 {
+        publish(&mut world, broker, keyed("shop", x, 0));
+    }
+    assert_eq!(world.broker(broker).stored_memory().durable_cache, 10 * event_bytes);
+}
+
 /// The key of an import whose name is its number.
 fn imported(x: i64) -> CommandExt {
     let CommandExt::PublishOnce(mut keyed) = keyed(&format!("import {x}"), x, 0) else { unreachable!() };
