@@ -154,7 +154,7 @@ async fn drain(client: Client, tenant: usize, events: usize) -> Result<(), Failu
             return Err(format!("the subscription of tenant {tenant} did not receive event {number}").into());
         }
         if (number + 1).is_multiple_of(BATCH) {
-            message.ack().await?;
+            message.ack_cumulative().await?;
         }
     }
     Ok(())
