@@ -2,7 +2,7 @@
 
 use super::delivery::Aliases;
 use super::feed::Feed;
-use super::holding::Holding;
+use super::holding::{self, Holding};
 use super::incoming::Incoming;
 use super::outgoing::Outgoing;
 use super::packet::{Disconnect, Malformed, Packet, Reason};
@@ -143,6 +143,7 @@ impl Connection {
             self.process_ready().await?;
             let (reads, sends, client) = (self.can_read(), self.has_room(), self.feed.client.clone());
             let is_wire_full = self.wire.is_full();
+            let may_wait_for_memory = !sends && !is_wire_full && self.outgoing.has_room();
             let is_held_up = (!reads || self.wire.awaits_turn()) && !self.wire.is_backlogged();
             self.holding.update(self.wire.buffered() + self.outgoing.bytes(), self.wire.traffic(), is_held_up);
             tokio::select! {
@@ -156,6 +157,8 @@ impl Connection {
                 release = self.outgoing.written() => self.on_written(release)?,
                 Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_outcome(outcome)?,
                 publish = self.system.next(&self.service.app, &self.caller), if !is_wire_full => self.send(publish),
+                // Other connections do not announce that they have freed memory.
+                () = holding::next_check(), if may_wait_for_memory => {}
                 arrival = self.feed.next(), if sends => self.deliver(arrival?),
                 () = &mut silence => {
                     // The client is not silent if the gateway has stopped reading because it waits for the broker.
@@ -235,7 +238,11 @@ impl Connection {
     }
 
     fn has_room(&self) -> bool {
-        !self.wire.is_full() && self.outgoing.has_room()
+        !self.wire.is_full() && self.outgoing.has_room() && !self.waits_for_memory()
+    }
+
+    fn waits_for_memory(&self) -> bool {
+        self.outgoing.can_leave_rest_queued() && self.holding.is_share_full()
     }
 
     async fn on_packet(&mut self, packet: Packet) -> Result<(), CloseReason> {

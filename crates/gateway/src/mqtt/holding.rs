@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
+/// Persistent sessions get fewer messages ahead while all connections hold the limit divided by this.
+const SHARE_DIVISOR: u64 = 8;
 /// The interval at which a connection that holds memory is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Less traffic than this is no progress, because a stalled client may still send pings.
@@ -25,6 +27,12 @@ struct Watch {
     traffic: u64,
     since: Instant,
     check: Pin<Box<Sleep>>,
+}
+
+/// Waits until the share is worth checking again.
+pub(super) async fn next_check() {
+    // A timer in the future itself would enlarge every connection.
+    Box::pin(sleep(CHECK_INTERVAL)).await;
 }
 
 impl Holding {
@@ -45,6 +53,12 @@ impl Holding {
         if traffic >= watch.traffic + MIN_PROGRESS_BYTES {
             (watch.traffic, watch.since) = (traffic, Instant::now());
         }
+    }
+
+    /// Whether all connections together hold their share of `memory_limit`.
+    pub(super) fn is_share_full(&self) -> bool {
+        let account = self.charge.account();
+        account.limit().is_some_and(|limit| account.buffered_bytes() as u64 >= limit / SHARE_DIVISOR)
     }
 
     /// Waits until the client has to be disconnected. Cancel safe.

@@ -24,6 +24,8 @@ use std::sync::Arc;
 const SEQUENCE_IDS: u16 = 1 << 15;
 /// Maximum unacknowledged messages, whatever the settings say. It leaves most packet ids free.
 const MAX_IN_FLIGHT: usize = 1 << 13;
+/// The window of a persistent session while memory is short. Clients are used to it, because it is Mosquitto's default.
+const MIN_IN_FLIGHT: usize = 20;
 /// Sending pauses once the unacknowledged messages reach this size.
 const MAX_IN_FLIGHT_BYTES: usize = 4 << 20;
 /// Limits on one pinned message and on all of them, which the broker's limits on entries impose.
@@ -117,6 +119,11 @@ impl Outgoing {
     /// Returns whether another message may be added.
     pub(super) fn has_room(&self) -> bool {
         self.in_flight + self.unsent.len() < self.limit && self.bytes < MAX_IN_FLIGHT_BYTES
+    }
+
+    /// Returns whether the client has enough messages to go on, and a stored queue would keep further ones.
+    pub(super) fn can_leave_rest_queued(&self) -> bool {
+        self.session.is_some() && self.messages.len() >= MIN_IN_FLIGHT
     }
 
     /// Returns the size of the messages that the client has not acknowledged.
