@@ -70,6 +70,11 @@ impl DirectInbox {
         self.inbox.room(feeder)
     }
 
+    /// The number and size of the [counted](DirectInbox::push_counted) events that the session's replays have not taken.
+    pub fn untaken_by_replays(&self) -> (usize, usize) {
+        self.inbox.durable.untaken_by_replays()
+    }
+
     /// Delivers events for which the broker has credit.
     ///
     /// # Panics

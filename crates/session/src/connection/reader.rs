@@ -78,7 +78,7 @@ pub(crate) fn dispatch_durable(
     if delivery.subscriptions.is_empty() {
         inbox.sessions.deliver(at, delivery, durable, age, tries, untaken);
     } else {
-        inbox.durable.push(Received { _untaken: untaken, ..Received::new(broker, at, delivery, durable, age, tries) });
+        inbox.durable.push(Received { untaken, ..Received::new(broker, at, delivery, durable, age, tries) });
     }
     Ok(())
 }

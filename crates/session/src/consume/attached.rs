@@ -64,7 +64,7 @@ pub(crate) struct Received {
     pub(crate) has_age: bool,
     /// The bookmark that has arrived before it.
     pub(crate) bookmark: Option<Box<Bookmark>>,
-    pub(crate) _untaken: Option<Untaken>,
+    pub(crate) untaken: Option<Untaken>,
 }
 
 /// A replay's positions in the archives of the hubs.
@@ -93,7 +93,7 @@ impl Received {
             is_durable,
             is_past: false,
             bookmark: None,
-            _untaken: None,
+            untaken: None,
             published: PublishTime::ago(measured_part.unwrap_or(age)),
             has_age: measured_part.is_none() && (is_durable || !age.is_zero()),
         }
@@ -214,6 +214,21 @@ impl ConsumerQueues {
             bookmark.covered.extend(covered);
         }
         queue.wake(contents);
+    }
+
+    /// The number and size of the events that wait for replays, and that a broker in this process counts.
+    pub(crate) fn untaken_by_replays(&self) -> (usize, usize) {
+        let queues: Vec<_> = self.0.lock().values().cloned().collect();
+        let (mut events, mut bytes) = (0, 0);
+        for queue in queues {
+            let contents = queue.lock();
+            let is_replay = contents.state.kind == Kind::Replay;
+            for received in contents.items.iter().filter(|it| is_replay && it.untaken.is_some()) {
+                events += 1;
+                bytes += received.delivery.event.as_bytes().len();
+            }
+        }
+        (events, bytes)
     }
 
     /// Records that a replay has received its whole history.

@@ -41,7 +41,7 @@ pub(super) struct Holding {
 /// The number of deliveries that a client has taken, and the time since which that is known not to have changed.
 #[derive(Clone, Copy)]
 pub(super) struct Stall {
-    delivered: u64,
+    taken: u64,
     since: Instant,
 }
 
@@ -161,13 +161,16 @@ impl Outbox {
     /// cannot be dropped, but the log has them for its next connection.
     pub(crate) fn reclaim_if_stalled(&self, now: Instant) {
         let mut state = self.state.lock();
-        let (delivered, has_undroppable) = (state.delivered, state.undroppable_bytes() >= WINDOW_BYTES);
+        let (untaken, untaken_bytes) = state.inbox.as_ref().map_or((0, 0), |(inbox, _)| inbox.untaken_by_replays());
+        let delivered = state.delivered;
+        let taken = delivered.saturating_sub(untaken as u64);
+        let has_undroppable = state.undroppable_bytes() + untaken_bytes >= WINDOW_BYTES;
         if state.deliveries.finished || !has_undroppable && state.deliveries.queued().1 <= GUARANTEED_BYTES {
             state.stall = None;
             return;
         }
-        let since = state.stall.filter(|stall| stall.delivered == delivered).map_or(now, |stall| stall.since);
-        state.stall = Some(Stall { delivered, since });
+        let since = state.stall.filter(|stall| stall.taken == taken).map_or(now, |stall| stall.since);
+        state.stall = Some(Stall { taken, since });
         if now < since + STALL_TIMEOUT {
             return;
         }
