@@ -217,7 +217,7 @@ impl ReaderMemory {
     }
 
     /// The bytes that one reader may keep of the events that arrive without a read.
-    pub(crate) fn arrival_limit(&self) -> usize {
+    fn arrival_limit(&self) -> usize {
         self.deliveries.totals.part_of_free(1)
     }
 

@@ -25,6 +25,7 @@ use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A relay that has not caught up is queried after this long without a message.
@@ -66,6 +67,8 @@ pub(crate) struct Relay {
     answered: BTreeSet<BrokerId>,
     /// The sources that have been reported as unreachable in answer to that request.
     reported: BTreeSet<BrokerId>,
+    /// The sources that were absent at a pause. The client knows that, so the next report is not passed on.
+    absent_at_pause: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
     in_window: BTreeSet<BrokerId>,
     /// New events that are delivered early if the request gets no answer.
@@ -92,7 +95,7 @@ pub(crate) enum RelayState {
 
 #[derive(Debug, Default)]
 struct Held {
-    events: Vec<(EventId, Event, Charge)>,
+    events: Vec<(EventId, Event, Arc<Charge>)>,
     bytes: usize,
     dropped: u64,
 }
@@ -117,6 +120,7 @@ impl Relay {
     fn advance(&mut self, id: EventId, is_recent: bool) -> bool {
         self.offset.insert(id.origin, id.into());
         self.answered.insert(id.origin);
+        self.absent_at_pause.remove(&id.origin);
         if self.state == RelayState::CaughtUp || is_recent {
             self.in_window.insert(id.origin);
         }
@@ -346,6 +350,7 @@ impl Replays {
     fn pause_relay(&mut self, key: &Key, net: &mut Network) {
         if let Some(relay) = self.relay(key) {
             relay.state = RelayState::Paused;
+            relay.absent_at_pause.extend(relay.reported.difference(&relay.answered));
             send_cancellation(relay.number, net);
         }
     }
@@ -378,8 +383,10 @@ impl Replays {
             FeedItem::Unreachable(source) => {
                 relay.answered.remove(&source);
                 relay.reported.insert(source);
-                let gap = relay.unreachable(source);
-                self.report_absences(key, [gap], &mut net.cx);
+                if !relay.absent_at_pause.remove(&source) {
+                    let gap = relay.unreachable(source);
+                    self.report_absences(key, [gap], &mut net.cx);
+                }
             }
             FeedItem::Gap(gap @ FeedGap { after, until, .. }) => {
                 if !is_bookmark(after) {
@@ -520,7 +527,8 @@ impl Replays {
     /// replays that match it.
     pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
         let (keys, has_path) = (self.index.matches(event), net.interest.has_path_to_core());
-        let max_held_bytes = MAX_HELD_BYTES.min(net.cx.reader_memory.arrival_limit());
+        let bytes = event.as_bytes().len() + size_of::<(EventId, Event)>();
+        let mut shared_copy = None;
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
@@ -531,13 +539,13 @@ impl Replays {
                     }
                 }
                 RelayState::Overdue if is_from_site(id, net) => self.deliver_early(key, id, event, net),
-                RelayState::Requested | RelayState::Overdue if relay.held.bytes >= max_held_bytes => {
+                RelayState::Requested | RelayState::Overdue if relay.held.bytes >= MAX_HELD_BYTES => {
                     relay.held.dropped += 1
                 }
                 RelayState::Requested | RelayState::Overdue => {
-                    let bytes = event.as_bytes().len() + size_of::<(EventId, Event)>();
+                    let copy = || (id, event.unshared(), Arc::new(net.cx.reader_memory.charge(bytes)));
                     relay.held.bytes += bytes;
-                    relay.held.events.push((id, event.unshared(), net.cx.reader_memory.charge(bytes)));
+                    relay.held.events.push(shared_copy.get_or_insert_with(copy).clone());
                 }
             }
         }
