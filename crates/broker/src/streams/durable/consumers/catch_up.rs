@@ -129,10 +129,12 @@ impl CatchUp {
             && let Some(after) = self.queues.next_start(&cx.reader_memory)
         {
             let bytes = self.queues.read_size(after, &cx.reader_memory);
+            // The memory of the read itself must not exclude the queue for which it starts.
+            let takes_part = self.queues.read_test(after, &cx.reader_memory);
             let number = journal.start_read(ReadOwner::Consumers, After::Position(after), bytes, cx);
             let overdue_at = cx.now + DISK_RETRY_DELAY;
             self.starts.insert(number, after);
-            self.queues.begin_read(number, after, &cx.reader_memory);
+            self.queues.begin_read(number, takes_part);
             self.current = Some(Read { number, after, overdue_at });
             schedule.add(overdue_at, Task::ReadOverdue, cx);
         }

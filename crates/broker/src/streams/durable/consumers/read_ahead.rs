@@ -38,7 +38,7 @@ pub(super) struct ReadAhead {
 }
 
 #[derive(Debug)]
-struct Queue {
+pub(super) struct Queue {
     filter: Arc<PeerFilter>,
     /// The gaps and matching events after the consumer's offset, up to `upto`.
     entries: VecDeque<Arc<Queued>>,
@@ -130,8 +130,8 @@ impl ReadAhead {
         let idle = || self.queues.values().filter(|queue| queue.read.is_none());
         let (_, after) = idle().filter_map(rank).min()?;
         // The backlogs of absent consumers may begin a little earlier, and would otherwise need another scan.
-        let (near, has_room) =
-            (Position { number: after.number.saturating_sub(MAX_LEAD), ..after }..after, self.room_test(memory));
+        let near = Position { number: after.number.saturating_sub(MAX_LEAD), ..after }..after;
+        let has_room = self.room_test(memory);
         let earlier = idle().filter(|queue| !is_fair_turn && !queue.is_claimed && has_room(queue));
         earlier.map(|queue| queue.upto).filter(|upto| near.contains(upto)).min().or(Some(after))
     }
@@ -145,7 +145,7 @@ impl ReadAhead {
     }
 
     /// Returns the test of whether a queue takes part in a read that starts after a position.
-    fn read_test(&self, after: Position, memory: &ReaderMemory) -> impl Fn(&Queue) -> bool + use<> {
+    pub(super) fn read_test(&self, after: Position, memory: &ReaderMemory) -> impl Fn(&Queue) -> bool + use<> {
         let has_room = self.room_test(memory);
         let reach = after..=Position { number: after.number.saturating_add(MAX_LEAD), ..after };
         move |queue| has_room(queue) && reach.contains(&queue.upto)
@@ -169,10 +169,9 @@ impl ReadAhead {
         })
     }
 
-    /// Chooses the queues that take part in a read.
-    pub(super) fn begin_read(&mut self, read: u64, after: Position, memory: &ReaderMemory) {
+    /// Adds the queues that pass a [test](ReadAhead::read_test) to a read.
+    pub(super) fn begin_read(&mut self, read: u64, takes_part: impl Fn(&Queue) -> bool) {
         self.turn += 1;
-        let takes_part = self.read_test(after, memory);
         for queue in self.queues.values_mut() {
             if takes_part(queue) {
                 queue.read.get_or_insert(read);
@@ -221,6 +220,7 @@ impl ReadAhead {
         let portion = memory.portion();
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
         let (mut end, mut additions, mut places) = (None, 0, Vec::new());
+        let mut remaining = queues.len();
         while additions < MAX_ADDITIONS
             && let Some(entry) = entries.pop_front()
         {
@@ -251,7 +251,11 @@ impl ReadAhead {
                 if queue.bytes >= portion {
                     queue.upto = queued.entry.at;
                     queue.read = None;
+                    remaining -= 1;
                 }
+            }
+            if remaining == 0 {
+                entries.clear();
             }
         }
         let mut served = Vec::new();
@@ -292,7 +296,7 @@ mod tests {
         let (after, event) = (ahead.next_start(memory).expect("a consumer waits").number, Some(event(0)));
         let entry = Entry { at: at(0), stored: Time(0), record: LogRecord::Published { publisher: None }, event };
         let entries = &mut (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
-        ahead.begin_read(1, at(after), memory);
+        ahead.begin_read(1, ahead.read_test(at(after), memory));
         ahead.distribute(1, entries, |_| Vec::new(), memory);
         after
     }

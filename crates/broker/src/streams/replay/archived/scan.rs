@@ -35,7 +35,7 @@ impl Replays {
         let start = before(net.cx.uptime(), replay.reach(net.cx.now));
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
         reading.at = reading.at.or_else(|| self.archive.position_at(start));
-        let Some(items) = reading.at.and_then(|at| self.archive.in_memory(at)) else {
+        let Some(at) = reading.at.filter(|at| self.archive.in_memory(*at).is_some()) else {
             let read = base.journal.start_read(
                 ReadOwner::ArchiveScan,
                 reading.at.map_or(After::Ran(start), After::Position),
@@ -46,10 +46,19 @@ impl Replays {
             self.scans.insert(read, (key.clone(), self.archive.last()));
             return;
         };
-        let items =
-            items.filter(|item| item.event.as_ref().is_none_or(|event| replay.accepts(event))).cloned().collect();
-        if self.visit_all(key, items, self.archive.last(), base, net) {
+        if self.visit_all(key, self.archive.last(), Self::walk_memory(key, at), base, net) {
             self.end_scan(key, base, net);
+        }
+    }
+
+    /// Returns the source of a replay's entries in memory after a position. It looks only as far as the replay gets.
+    fn walk_memory(key: &Key, mut after: Position) -> impl FnMut(&Replays) -> Option<Item> {
+        move |replays| {
+            let replay = replays.replays.get(key)?;
+            let is_wanted = |item: &&Item| item.event.as_ref().is_none_or(|event| replay.accepts(event));
+            let item = replays.archive.in_memory(after)?.find(is_wanted)?;
+            after = item.at;
+            Some(item.clone())
         }
     }
 
@@ -87,8 +96,15 @@ impl Replays {
     }
 
     /// Visits the entries up to a position while the replay has room, and returns whether it has visited all.
-    fn visit_all(&mut self, key: &Key, items: Vec<Item>, end: Position, base: &mut Base, net: &mut Network) -> bool {
-        for item in items {
+    fn visit_all(
+        &mut self,
+        key: &Key,
+        end: Position,
+        mut next: impl FnMut(&Replays) -> Option<Item>,
+        base: &mut Base,
+        net: &mut Network,
+    ) -> bool {
+        while let Some(item) = next(self) {
             if !self.replays.get(key).is_some_and(|replay| replay.can_read()) {
                 return false;
             }
@@ -164,7 +180,8 @@ impl Replays {
             }
             self.move_scan(&key, until);
         }
-        self.visit_all(&key, found.entries.into_iter().filter_map(Item::of).collect(), end, base, net);
+        let mut items = found.entries.into_iter().filter_map(Item::of);
+        self.visit_all(&key, end, |_| items.next(), base, net);
         self.resume_replay(&key, base, net);
     }
 
