@@ -43,6 +43,7 @@ pub type Untaken = Box<dyn std::fmt::Debug + Send + Sync>;
 pub struct Account {
     limit: Option<u64>,
     resident: AtomicU64,
+    least_resident: AtomicU64,
     has_grown: tokio::sync::Notify,
     buffered: AtomicUsize,
     live: AtomicUsize,
@@ -68,7 +69,8 @@ impl Account {
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
         let (resident, has_grown, buffered, live, input) = Default::default();
         let in_flight = AtomicUsize::new(0);
-        Account { limit, resident, has_grown, buffered, live, in_flight, leases, parent: None, input }
+        let least_resident = AtomicU64::new(u64::MAX);
+        Account { limit, resident, least_resident, has_grown, buffered, live, in_flight, leases, parent: None, input }
     }
 
     /// The account from which a new connection leases room for its input.
@@ -90,8 +92,14 @@ impl Account {
         self.resident.load(Ordering::Relaxed)
     }
 
+    /// The lowest measurement so far, which estimates the memory of the idle process.
+    pub fn least_resident(&self) -> u64 {
+        self.least_resident.load(Ordering::Relaxed).min(self.resident())
+    }
+
     /// Records a measurement of the resident memory.
     pub fn set_resident(&self, bytes: u64) {
+        self.least_resident.fetch_min(bytes, Ordering::Relaxed);
         if self.resident.swap(bytes, Ordering::Relaxed) < bytes {
             self.has_grown.notify_one();
         }

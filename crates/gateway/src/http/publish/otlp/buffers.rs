@@ -20,7 +20,10 @@ use tokio::time::timeout;
 
 /// All requests together may take the limit divided by this.
 const SHARE_DIVISOR: u64 = 16;
-/// Without a limit, they may take twice `max_unpacked_size`, and at least this.
+/// Without a limit, they may take this multiple of `max_unpacked_size`. A sender can hold half of the share and its
+/// oldest request, so twice that size would leave nothing to the others.
+const DEFAULT_SHARE_FACTOR: usize = 3;
+/// The smallest share without a limit.
 const MIN_DEFAULT_SHARE: usize = 128 << 20;
 /// A long body is read in blocks, because a buffer that doubles leaves copies with the allocator.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -84,7 +87,7 @@ impl Buffers {
     fn reserve(&self, sender: Sender, memory_limit: Option<u64>, max_bytes: usize) -> Reservation {
         let share = match memory_limit {
             Some(limit) => usize::try_from(limit / SHARE_DIVISOR).unwrap_or(usize::MAX),
-            None => max_bytes.saturating_mul(2).max(MIN_DEFAULT_SHARE),
+            None => max_bytes.saturating_mul(DEFAULT_SHARE_FACTOR).max(MIN_DEFAULT_SHARE),
         };
         Reservation { all: Arc::clone(&self.held), sender, number: None, bytes: 0, max_bytes, share }
     }
@@ -111,7 +114,12 @@ impl Reservation {
             return Ok((last.into(), self));
         }
         blocks.push(last);
-        Ok((blocks.concat().into(), self))
+        // Each block is freed as soon as it is copied, because the body is charged only once.
+        let mut whole = Vec::with_capacity(self.bytes);
+        for block in blocks {
+            whole.extend_from_slice(&block);
+        }
+        Ok((whole.into(), self))
     }
 
     /// The setting `max_unpacked_size`.
@@ -209,12 +217,26 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_two_of_the_largest_requests_fit() {
+    fn without_a_limit_three_of_the_largest_requests_fit() {
         let all = Buffers::default();
         let max_bytes = 100 << 20;
-        let mut requests = [1, 2, 3]
+        let mut requests = [1, 2, 3, 4]
             .map(|host| Sender::Anonymous(Some([127, 0, 0, host].into())))
             .map(|sender| all.reserve(sender, None, max_bytes));
-        assert_eq!(requests.each_mut().map(|request| request.grow(max_bytes).is_ok()), [true, true, false]);
+        assert_eq!(requests.each_mut().map(|request| request.grow(max_bytes).is_ok()), [true, true, true, false]);
+    }
+
+    #[test]
+    fn without_a_limit_one_user_leaves_room_for_the_others() {
+        let all = Buffers::default();
+        let max_bytes = 64 << 20;
+        let [mut oldest, mut second, mut third, mut other] =
+            ["ann", "ann", "ann", "bob"].map(|user| all.reserve(Sender::User(user.to_owned()), None, max_bytes));
+        oldest.grow(1).unwrap();
+        second.grow(max_bytes).unwrap();
+        third.grow(max_bytes / 2 - 1).unwrap();
+        assert!(third.grow(1).unwrap_err().is_deferred());
+        oldest.grow(max_bytes - 1).unwrap();
+        other.grow(max_bytes / 2).unwrap();
     }
 }

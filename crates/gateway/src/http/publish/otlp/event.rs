@@ -7,6 +7,7 @@ use super::messages::{Kind, LogRecord, Resource, Scope};
 use super::{MAX_RECORD_BYTES, check_size, too_large};
 use crate::http::publish::reader::Parsed;
 use crate::problem::Problem;
+use axum::http::StatusCode;
 use data_encoding::HEXLOWER;
 use enroute_filter::{JsonEvents, JsonReader, Limit, Timestamp};
 use enroute_protocol::attribute::ENROUTE_PREFIX;
@@ -15,6 +16,7 @@ use enroute_session::memory::Account;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 const TIME: &str = "time";
 const OBSERVED_TIME: &str = "observed_time";
@@ -93,15 +95,21 @@ impl Converter {
     }
 
     /// Refuses an object whose reading would take the process beyond `memory_limit`.
+    ///
+    /// The refusal is deferred if the object would fit into an idle process.
     fn check_memory(&self, members: usize, bytes: usize) -> Result<(), Problem> {
         let Some(limit) = self.account.limit() else { return Ok(()) };
         let needed = (members * READ_BYTES_PER_MEMBER + bytes * READ_BYTES_PER_BYTE) as u64;
-        if needed > limit.saturating_sub(self.account.resident()).max(limit / RECORD_DIVISOR) {
-            let detail =
-                format!("the record's {members} values need about {needed} bytes, and would exceed memory_limit");
-            return Err(Problem::out_of_memory(detail).hint("log fewer values in one record, or raise memory_limit"));
+        let fits_beside = |resident: u64| needed <= limit.saturating_sub(resident).max(limit / RECORD_DIVISOR);
+        if fits_beside(self.account.resident()) {
+            return Ok(());
         }
-        Ok(())
+        let detail = format!("the record's {members} values need about {needed} bytes, and would exceed memory_limit");
+        if fits_beside(self.account.least_resident()) {
+            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_memory", detail);
+            return Err(problem.hint("retry, because nothing was published").deferred_by(Duration::from_secs(1)));
+        }
+        Err(Problem::out_of_memory(detail).hint("log fewer values in one record, or raise memory_limit"))
     }
 }
 
@@ -258,5 +266,17 @@ mod tests {
         assert!(!refuses(Some(32), 10, 20_000));
         assert!(!refuses(Some(32), 32, 10_000));
         assert!(!refuses(None, 1_000, 20_000));
+    }
+
+    #[test]
+    fn only_a_record_that_would_fit_an_idle_process_is_told_to_retry() {
+        let account = Arc::new(Account::new(Some(32 << 20)));
+        let converter = Converter::new(Arc::clone(&account));
+        account.set_resident(10 << 20);
+        account.set_resident(25 << 20);
+        assert!(converter.check_memory(20_000, 0).unwrap_err().is_deferred());
+        assert!(converter.check_memory(40_000, 0).unwrap_err().is_permanent());
+        account.set_resident(12 << 20);
+        converter.check_memory(20_000, 0).unwrap();
     }
 }

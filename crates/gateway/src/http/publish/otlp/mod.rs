@@ -200,6 +200,13 @@ async fn add_all(
             drop(turn);
             match parsed {
                 Ok(parsed) => batch.add_record(number, parsed).await?,
+                // A retry repeats the whole request, so it is asked for only if all earlier records were skipped.
+                Err(problem) if problem.is_deferred() && batch.skipped() + 1 == number => {
+                    if let Some(prepayment) = prepayment {
+                        prepayment.set_used(0);
+                    }
+                    return Err(problem.with("line", number));
+                }
                 Err(problem) => batch.add_invalid(number, problem).await?,
             }
             tokio::task::consume_budget().await;
