@@ -191,7 +191,7 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
             let first_needed = snapshot.snapshot.index() + 1;
             let note_sent = |bytes| self.feeds.note_delivered(self.target, bytes);
             let sent = snapshot::send(stream, vote, snapshot.snapshot, note_sent);
-            self.feeds.until_cut_off(first_needed, sent).await.inspect_err(|error| {
+            self.feeds.send_snapshot(self.target, first_needed, sent).await.inspect_err(|error| {
                 tracing::warn!(%error, address = self.address, "cannot send a snapshot; trying again");
             })
         };

@@ -64,7 +64,8 @@ impl<'a> Leading<'a> {
         }
         let required = commits.front().map_or(0, |(_, committed)| *committed).max(1);
         let length = metrics.last_log_index.map_or(0, |index| index + 1);
-        let too_slow = self.deficits.lock().too_slow();
+        let mut too_slow = self.deficits.lock().too_slow();
+        too_slow.extend(self.replica.feeds.cut_off_members());
         let mut state = Leadership { too_slow, settled: is_settled(metrics), ..Leadership::default() };
         for (id, matched) in metrics.replication.iter().flatten() {
             let answered = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
@@ -214,6 +215,7 @@ impl<'a> Leading<'a> {
             tokio::time::sleep(PACE_INTERVAL).await; // sleep: the sampling interval
             let Leadership { in_sync, lag, .. } = self.describe(&self.replica.metrics()).unwrap_or_default();
             let mut behind: Vec<ReplicaId> = lag.iter().map(|(id, _)| *id).filter(|id| !in_sync.contains(id)).collect();
+            feeds.forget_caught_up(&behind);
             // A member that is down receives nothing, whatever its link.
             behind.retain(|id| supervisor.view.reports().values().any(|it| it.id == Some(*id) && it.is_working()));
             let appended = store.raft.appended_bytes() - appended_before;

@@ -100,7 +100,8 @@ impl Store {
     /// latest snapshot. It never applies to the entries after `needed_after`.
     ///
     /// A member may be behind by the usual length of the Raft log and the size of a snapshot, so it can catch up over
-    /// any link that is faster than the traffic. While space is scarce, it may use only a part of what is left.
+    /// any link that is faster than the traffic. While space is scarce, it may use only a part of what is left, and may
+    /// need a much faster link.
     pub(crate) fn cutoff_index(&self, needed_after: u64) -> Option<u64> {
         let snapshot = self.files.purge_bounds()?.snapshot;
         let Disk { limits, monitor, .. } = self.files.disk();
