@@ -19,8 +19,8 @@ pub struct KeyedEvent {
     /// The party whose keys are kept apart from those of others. The broker's driver sets it, and a client cannot.
     #[serde(skip)]
     pub owner: String,
-    /// The client's own owner, if `owner` is an import that the key names. The import shares that owner's part of the
-    /// memory, and the key may be stored under either. Only this project's driver sets it, and it may change.
+    /// The client's own owner, if `owner` is an import that the key names. Imports share the empty owner's part of the
+    /// memory, and the key is looked up under both. Only this project's driver sets it, and it may change.
     #[doc(hidden)]
     #[serde(skip)]
     pub former_owner: Option<Arc<str>>,

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const KEY_LIFETIME: Duration = Duration::from_secs(600);
 /// The most keys of a broker. It limits checkpoints, and the memory of a broker without a limit.
@@ -32,8 +32,8 @@ const MAX_KEYS: usize = 1_000_000;
 /// The estimated memory of a key and of an owner, including spare room and their part of a checkpoint.
 const KEY_BYTES: usize = 160;
 const OWNER_BYTES: usize = 320;
-/// The most imports that have their own queues. The keys of further ones are those of their host.
-const MAX_IMPORTS: usize = 32;
+/// The number of owners under which the keys of all imports are stored. Stored keys depend on it.
+const IMPORT_OWNERS: u64 = 32;
 /// An index never shrinks, so it is rebuilt when half of its keys have gone, unless it has never had this many.
 const MIN_REBUILT_KEYS: usize = 4_096;
 
@@ -57,6 +57,11 @@ impl KeyRecord {
     pub(crate) fn new(owner: &str, key: &str, fingerprint: u64, stored: Time) -> KeyRecord {
         KeyRecord { hash: (xxh3_64(owner.as_bytes()), xxh3_64(key.as_bytes())), fingerprint, stored }
     }
+
+    /// The same key under the fixed owner that the name of its import selects.
+    pub(crate) fn under_import_owner(self) -> KeyRecord {
+        KeyRecord { hash: (import_owner(self.hash.0), self.hash.1), ..self }
+    }
 }
 
 /// The keys that the broker remembers.
@@ -79,19 +84,27 @@ pub(super) struct KeyTable {
     evicted: u64,
 }
 
-/// The owners that the clients of another owner, their **host**, have named in their keys.
+/// The owners that the clients without a user, their **host**, have named in their keys.
 ///
 /// Clients can invent any number of them, so they compete with other owners only together with their host. When that
 /// sum has to give way, the imports together and the host keep equal parts.
 ///
-/// The log does not say which owners are imports. After a restart, each is an ordinary owner until its next key, so
-/// their number is limited.
+/// The log has only the hashes of owners. Imports therefore share [`IMPORT_OWNERS`] fixed ones, which recovery knows.
 #[derive(Clone, Debug, Default)]
 struct Imports {
-    host: u64,
     by_size: BySize,
     /// The number of their keys.
     len: usize,
+}
+
+/// The owner whose part the imports divide. Its name is empty.
+fn import_host() -> u64 {
+    xxh3_64(b"")
+}
+
+/// The fixed owner for an import whose name has this hash.
+fn import_owner(name: u64) -> u64 {
+    xxh3_64_with_seed(b"imports", name % IMPORT_OWNERS)
 }
 
 /// Tables are equal if they have the same keys.
@@ -138,17 +151,6 @@ impl KeyTable {
         self.evict_excess();
     }
 
-    fn admits_import(&self, owner: u64) -> bool {
-        self.imports.by_size.len() < MAX_IMPORTS || self.queues.get(&owner).is_some_and(|queue| queue.is_import)
-    }
-
-    fn note_import(&mut self, owner: u64, host: u64) {
-        if self.admits_import(owner) && self.queues.get(&owner).is_some_and(|queue| !queue.is_import) {
-            self.imports.host = host;
-            self.change(owner, |queue| queue.is_import = true);
-        }
-    }
-
     /// Forgets the keys that are too old at this running time.
     fn expire(&mut self, now: Time) {
         while let Some(&(_, owner)) = self.by_age.first()
@@ -169,16 +171,12 @@ impl KeyTable {
     /// Forgets the keys of lost events, so that a retry stores them again.
     pub(super) fn forget_range(&mut self, after: Position, until: Position) {
         let queues = std::mem::take(&mut self.queues);
-        let host = self.imports.host;
         *self = KeyTable { max_bytes: self.max_bytes, evicted: self.evicted, ..KeyTable::default() };
-        for (owner, mut queue) in queues {
+        for mut queue in queues.into_values() {
             while let Some((_, (key, at))) = queue.pop() {
                 if at <= after || until < at {
                     self.push(key, at);
                 }
-            }
-            if queue.is_import {
-                self.note_import(owner, host);
             }
         }
     }
@@ -209,10 +207,10 @@ impl KeyTable {
         let Some(&(.., largest_import)) = self.imports.by_size.first() else {
             return largest.map(|&(.., owner)| owner);
         };
-        let host_len = self.len_of(self.imports.host);
+        let host_len = self.len_of(import_host());
         match largest {
             Some(&(Reverse(len), _, owner)) if len > host_len + self.imports.len => Some(owner),
-            _ if host_len > self.imports.len => Some(self.imports.host),
+            _ if host_len > self.imports.len => Some(import_host()),
             _ => Some(largest_import),
         }
     }
@@ -248,6 +246,8 @@ impl KeyTable {
             self.by_age.remove(&(oldest, owner));
             self.len -= queue.len();
             self.imports.len -= if queue.is_import { queue.len() } else { 0 };
+        } else {
+            queue.is_import = (0..IMPORT_OWNERS).any(|number| import_owner(number) == owner);
         }
         let result = change(queue);
         if let Some(oldest) = queue.oldest_position() {
@@ -295,15 +295,5 @@ impl Journal {
             return Err(RejectionKind::KeyReused.refusal("this idempotency key has been used for other content"));
         }
         Ok(Some(at))
-    }
-
-    /// Whether a key can be stored under an import. If not, it is stored under the import's host.
-    pub(crate) fn admits_import(&self, key: &KeyRecord) -> bool {
-        self.ledger.keys.admits_import(key.hash.0)
-    }
-
-    /// Records that the owner of a key is an import of the owner of `at_host`. All imports must have the same host.
-    pub(crate) fn note_import(&mut self, key: &KeyRecord, at_host: &KeyRecord) {
-        self.ledger.keys.note_import(key.hash.0, at_host.hash.0);
     }
 }

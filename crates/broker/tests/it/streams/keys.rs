@@ -180,11 +180,25 @@ fn invented_imports_displace_no_other_owner_and_their_keys_are_recognised_after_
         assert_eq!([0, 1].map(|_| publish(&mut world, broker, imported(x)).1), [false, true]);
     }
     assert!((1..=60).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
-    world.kill(broker);
-    world.config_ext.key_bytes = Some(80_000);
-    world.start("a");
-    assert!((1..=60).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
-    assert!([1, 32, 290, 300].into_iter().all(|x| publish(&mut world, broker, imported(x)).1));
+    // Recovery replays the entries after the checkpoint into a full table, and each run adds new names.
+    for last in [340, 380, 420] {
+        for x in last - 39..=last {
+            publish(&mut world, broker, imported(x));
+        }
+        world.kill(broker);
+        world.start("a");
+        assert!((1..=60).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1), "{last}");
+        assert!(publish(&mut world, broker, imported(last)).1, "{last}");
+    }
+}
+
+#[test]
+fn a_key_is_found_under_the_name_of_its_import() {
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
+    // Release 0.1.5 stored it so.
+    let (first, _) = publish(&mut world, broker, keyed("import 1", 1, 0));
+    assert_eq!(publish(&mut world, broker, imported(1)), (first, true));
 }
 
 #[test]

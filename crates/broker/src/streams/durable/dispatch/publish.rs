@@ -110,7 +110,9 @@ impl Durables {
         lower.journal.check_log()?;
         let former = former_owner.map(|owner| KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime()));
         let key = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
-        for candidate in [key].into_iter().chain(former) {
+        let imported = former.is_some().then_some(key.under_import_owner());
+        // Release 0.1.5 stored the key of an import under its name, and earlier ones under the client's own owner.
+        for candidate in imported.into_iter().chain([key]).chain(former) {
             let Some(at) = lower.journal.find_key(&candidate, &mut net.cx)? else { continue };
             self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
             return Ok(());
@@ -123,12 +125,9 @@ impl Durables {
         lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
         self.retention.check_event(&event, &mut self.sets, lower.journal, &mut net.cx)?;
         let names = self.subscriptions.add_to_backlog(&event, lower.journal, &net.cx);
-        let record = LogRecord::PublishedOnce(former.filter(|_| !lower.journal.admits_import(&key)).unwrap_or(key));
+        let record = LogRecord::PublishedOnce(imported.unwrap_or(key));
         let action = OnCommit::Publish(client, request, event.unshared(), names);
         stores!(self).append_published(&record, &event, action, lower.journal, net);
-        if let Some(at_host) = &former {
-            lower.journal.note_import(&key, at_host);
-        }
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Queue {
     chunks: VecDeque<Chunk>,
     first_number: u32,
     len: usize,
-    /// Whether the owner is known to be an [import](super::Imports).
+    /// Whether the owner is one of those of the [imports](super::Imports).
     pub(super) is_import: bool,
 }
 

@@ -3,7 +3,6 @@ use super::super::pieces::Pieces;
 use super::*;
 use crate::common::Checkpoint;
 
-const ANONYMOUS: u64 = 0;
 const USER: u64 = 1;
 
 fn at(number: u64) -> Position {
@@ -38,10 +37,9 @@ impl KeyTable {
         }
     }
 
-    fn add_to_import(&mut self, owner: u64, number: u64) {
-        let (key, at) = entry(if self.admits_import(owner) { owner } else { ANONYMOUS }, number);
-        self.insert(key, at);
-        self.note_import(owner, ANONYMOUS);
+    fn add_to_import(&mut self, name: u64, number: u64) {
+        let (key, at) = entry(name, number);
+        self.insert(key.under_import_owner(), at);
     }
 }
 
@@ -123,7 +121,7 @@ fn a_key_that_was_used_again_has_its_latest_event() {
 
 #[test]
 fn any_number_of_imports_takes_only_the_part_of_their_host() {
-    for imports in [1, 2, MAX_IMPORTS as u64, 5_000] {
+    for imports in [1, 2, IMPORT_OWNERS, 5_000] {
         let mut table = limited(1_000);
         table.add(USER, 0..450);
         for number in 450..5_000 {
@@ -131,21 +129,26 @@ fn any_number_of_imports_takes_only_the_part_of_their_host() {
             if number == 3_000 {
                 table.forget_range(at(2_990), at(3_000));
             }
+            if number == 4_000 {
+                let restored = KeyTable::decode(&checkpoint(&table).to_bytes()).unwrap().0;
+                table = KeyTable { max_bytes: table.max_bytes, ..restored };
+            }
         }
         assert_eq!(table.len_of(USER), 450, "{imports}");
-        assert!(table.queues.len() <= MAX_IMPORTS + 2);
+        assert!(table.queues.len() <= IMPORT_OWNERS as usize + 1);
     }
 }
 
 #[test]
 fn a_busy_import_leaves_other_imports_and_its_host_their_keys() {
     let mut table = limited(1_000);
-    table.add(ANONYMOUS, 0..400);
+    let owners = [import_host(), import_owner(100), import_owner(101)];
+    table.add(import_host(), 0..400);
     (400..500).for_each(|number| table.add_to_import(100, number));
     (500..5_000).for_each(|number| table.add_to_import(101, number));
-    assert_eq!([ANONYMOUS, 100].map(|owner| table.len_of(owner)), [400, 100]);
-    table.add(ANONYMOUS, 5_000..10_000);
-    assert_eq!([ANONYMOUS, 100, 101].map(|owner| table.len_of(owner)), [497, 100, 397]);
+    assert_eq!(owners.map(|owner| table.len_of(owner)), [400, 100, 494]);
+    table.add(import_host(), 5_000..10_000);
+    assert_eq!(owners.map(|owner| table.len_of(owner)), [497, 100, 397]);
 }
 
 #[test]
