@@ -1,5 +1,8 @@
 //! The protocol core of an Enroute broker, without sockets, a clock or async code.
 //!
+//! Brokers exchange covering filters and advertisements as in SIENA, but route events by destination.
+//! `docs/design/papers.md` in the repository leads from each idea of SIENA, Enindex and PPSMTBOAD to its code.
+//!
 //! A [`Broker`] handles one [`Input`] at a time, each with its timestamp, and returns the actions to take as
 //! [outputs](output::Output). The same inputs at the same times give the same outputs. `enroute-node` drives it over
 //! libp2p, and `netsim` in virtual time.

@@ -1,5 +1,8 @@
 //! Decides whether filters cover or overlap each other, so that brokers can announce fewer of them.
 //!
+//! The forest comes from SIENA's poset of filters, and its index from the predicate trees of PPSMTBOAD.
+//! `docs/design/papers.md` in the repository leads from each idea of those papers to its code.
+//!
 //! Filter `f` **covers** `g` if every event that matches `g` also matches `f`. A broker that has announced `f` need not
 //! announce `g`. Two filters **overlap** if some event could match both. A publisher that advertises `f` is irrelevant
 //! to a subscriber of `g` unless they overlap. [`covers`] and [`overlaps`] compare conjunctions, [`filter_covers`] and

@@ -1,5 +1,7 @@
 //! Finds the subscriptions that match an event.
 //!
+//! `docs/design/papers.md` in the repository leads from each idea of the papers Enindex and PPSMTBOAD to its code.
+//!
 //! A subscription is a [`Filter`](enroute_filter::Filter) with an id and an owner. In a broker, the owners are clients
 //! and other brokers. There are two engines with the same methods: `matches` returns the matching subscriptions, and
 //! `interested` returns their owners.

@@ -1,4 +1,5 @@
-//! Matches a batch of events on several threads.
+//! Matches a batch of events on several threads, for programs that use this crate alone. A broker keeps its threads
+//! between batches, in `common/match_pool.rs` of `enroute-broker`.
 
 use crate::Scratch;
 use enroute_filter::Event;

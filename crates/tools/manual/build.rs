@@ -4,13 +4,26 @@ use std::path::Path;
 use std::{env, fs, io};
 
 const REPOSITORY: &str = "../../..";
+/// The READMEs, and the folder of the manual.
+const SOURCES: &[&str] = &[
+    "README.md",
+    "crates/client/README.md",
+    "crates/covering/README.md",
+    "crates/enroute/README.md",
+    "crates/filter/README.md",
+    "crates/log/README.md",
+    "crates/matcher/README.md",
+    "crates/node/README.md",
+    "crates/tools/baselines/README.md",
+    "docs",
+];
 const PRELUDE: &str = "use enroute::*;
 use std::time::Duration;
 async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>>";
 
 fn main() -> io::Result<()> {
     let mut source = String::new();
-    for name in ["README.md", "docs"] {
+    for name in SOURCES {
         let path = Path::new(REPOSITORY).join(name);
         println!("cargo::rerun-if-changed={}", path.display());
         let found = doctests(&path)?;
