@@ -152,3 +152,28 @@ fn replays_at_a_leaf_behind_a_slow_uplink() {
     start_replays(&mut world, leaf);
     check_catch_up(&mut world, leaf);
 }
+
+#[test]
+fn a_relay_that_pauses_reports_an_absent_source_once() {
+    let mut world = limited_world();
+    let [hub, absent] = ["hub", "absent"].map(|name| world.start_with_log(name));
+    let leaf = world.start_leaf_with_log("leaf");
+    world.link(hub, absent);
+    world.attach(leaf, hub);
+    world.advance(SETTLE_TIME);
+    world.publish_in(Mode::Durable, absent, -1);
+    world.advance(SETTLE_TIME);
+    world.kill(absent);
+    world.advance(10 * SETTLE_TIME);
+    let since = Duration::from_secs(3_600);
+    world.command(leaf, 0, Command::Replay { name: "past".into(), filter: parse("x >= 0"), since, after: vec![] });
+    world.advance(10 * SETTLE_TIME);
+    assert_eq!(world.gaps(leaf, 0).len(), 1);
+    publish_backlogs(&mut world, hub);
+    for _ in 0..100 {
+        world.take_deliveries(leaf, 0);
+        world.advance(SECOND);
+    }
+    assert!(world.consumed(leaf, 0).len() * EVENT_BYTES > 4 * SHARE);
+    assert_eq!(world.gaps(leaf, 0).len(), 1);
+}
