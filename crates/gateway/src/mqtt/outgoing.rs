@@ -13,6 +13,7 @@ use super::packet::{Packet, Publish, QoS, ack_2};
 use super::session::Session;
 use super::shared::Ticket;
 use super::stored::{self, OutboundEntry};
+use enroute_session::memory::IDLE_CAPACITY;
 use enroute_session::{ClientError, SessionChange};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
@@ -26,6 +27,8 @@ const SEQUENCE_IDS: u16 = 1 << 15;
 const MAX_IN_FLIGHT: usize = 1 << 13;
 /// The window of a persistent session while memory is short. Clients are used to it, because it is Mosquitto's default.
 const MIN_IN_FLIGHT: usize = 20;
+/// That window also ends at this size.
+const MIN_IN_FLIGHT_BYTES: usize = 128 << 10;
 /// Sending pauses once the unacknowledged messages reach this size.
 const MAX_IN_FLIGHT_BYTES: usize = 4 << 20;
 /// Limits on one pinned message and on all of them, which the broker's limits on entries impose.
@@ -123,12 +126,12 @@ impl Outgoing {
 
     /// Returns whether the client has enough messages to go on, and a stored queue would keep further ones.
     pub(super) fn can_leave_rest_queued(&self) -> bool {
-        self.session.is_some() && self.messages.len() >= MIN_IN_FLIGHT
+        self.session.is_some() && (self.messages.len() >= MIN_IN_FLIGHT || self.bytes >= MIN_IN_FLIGHT_BYTES)
     }
 
-    /// Returns the size of the messages that the client has not acknowledged.
+    /// Returns the memory of the messages that the client has not acknowledged.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.messages.len() * size_of::<Message>()
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -229,6 +232,10 @@ impl Outgoing {
             self.change.remove.push(stored::key(stored::OUTBOUND, id));
         }
         self.settle(source);
+        if self.messages.is_empty() && self.unsent.is_empty() {
+            self.messages.shrink_to(IDLE_CAPACITY);
+            self.unsent.shrink_to(IDLE_CAPACITY);
+        }
     }
 
     /// Removes a message from its queue, unless another copy of it is unacknowledged.
@@ -342,4 +349,25 @@ fn size(publish: &Publish) -> usize {
         user.chain(texts).sum::<usize>() + properties.correlation_data.as_ref().map_or(0, |data| data.len())
     });
     publish.topic.len() + publish.payload.len() + properties
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledged_backlog_leaves_no_large_table_behind() {
+        let mut outgoing = Outgoing::new(None, 512);
+        let (qos, topic, payload) = (QoS::AtLeastOnce, "jobs".into(), "1".into());
+        let publish = Publish { dup: false, retain: false, qos, topic, packet_id: None, payload, properties: None };
+        while outgoing.has_room() {
+            outgoing.push(publish.clone(), Source::Memory, false);
+        }
+        assert!(outgoing.bytes() > 512 * size_of::<Publish>());
+        while let Some(sent) = outgoing.pop() {
+            outgoing.on_acknowledged(sent.packet_id.unwrap());
+        }
+        assert_eq!(outgoing.bytes(), 0);
+        assert!(outgoing.messages.capacity() < 2 * IDLE_CAPACITY);
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::client::unexpected;
 use crate::connection::request::Request;
-use crate::memory::Untaken;
+use crate::memory::{IDLE_CAPACITY, Untaken};
 use crate::{Client, ClientError, Response};
 use enroute_filter::Event;
 use enroute_protocol::session_delivery::{REDELIVERY, WITHHELD};
@@ -290,6 +290,9 @@ impl StoredSession {
                 return Some(interruption);
             }
             let Waiting { message, is_withheld, .. } = state.messages.pop_front()?;
+            if state.messages.is_empty() {
+                state.messages.shrink_to(IDLE_CAPACITY);
+            }
             if is_withheld && self.is_shared {
                 drop(state);
                 let reason = "the shared session has events that this client's access rule does not permit";

@@ -112,6 +112,9 @@ impl AttachedFeed {
         if self.attached.kind.shares_events() {
             contents.state.held.insert((received.broker, received.at));
         }
+        if received.untaken.is_some() && contents.items.is_empty() {
+            contents.items.shrink_to(crate::memory::IDLE_CAPACITY);
+        }
         drop(contents);
         Poll::Ready(Some(Ok(self.accept(received))))
     }

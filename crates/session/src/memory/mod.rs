@@ -20,6 +20,10 @@ pub const WINDOW_BYTES: usize = 64 << 10;
 /// While memory is short, a client is disconnected if it holds [`WINDOW_BYTES`] and has taken nothing for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The capacity that an empty queue of deliveries keeps, so that a reader frees the room of its backlog.
+#[doc(hidden)]
+pub const IDLE_CAPACITY: usize = 32;
+
 /// The largest share of input. Without a limit, each connection has its own, so that none waits for another.
 const MAX_INPUT_BYTES: usize = 32 << 20;
 /// The share of input is the limit divided by this, and so is that of the events that a gateway has in flight.

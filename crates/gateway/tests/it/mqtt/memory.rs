@@ -1,6 +1,6 @@
 //! The broker's account of memory, and its behaviour at `memory_limit`.
 
-use super::client::{Client, ack, id, message, persistent, will, with_qos};
+use super::client::{Client, id, message, persistent, will, with_qos};
 use crate::site::{Site, Stream, soon};
 use enroute_filter::Event;
 use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
@@ -163,29 +163,32 @@ async fn the_events_of_stalled_clients_stay_in_the_account_and_arrive_later() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_stays_in_its_queue_while_unacknowledged_messages_fill_their_share() {
+    tokio::join!(check_window_of_a_full_share(10, 20), check_window_of_a_full_share(50_000, 3));
+}
+
+async fn check_window_of_a_full_share(payload_bytes: usize, window: usize) {
     const LIMIT: u64 = 1 << 34;
-    const WINDOW: usize = 20;
+    let payload = |number: usize| format!("{number:0payload_bytes$}");
     let directory = TempDir::new("memory");
     let site = Site::of(limited(Some(LIMIT), &directory), MQTT).await;
     let mut device = Client::connect(&site, persistent("device")).await.0;
     device.subscribe("jobs", with_qos(QoS::AtLeastOnce)).await;
     device.disconnect().await;
     let mut publisher = Client::new(&site, "publisher").await;
-    for number in 0..3 * WINDOW {
-        publisher.publish(message("jobs", &number.to_string(), QoS::AtLeastOnce)).await;
+    for number in 0..3 * window {
+        publisher.publish(message("jobs", &payload(number), QoS::AtLeastOnce)).await;
     }
     let mut others = Charge::new(site.node.memory());
     others.set((LIMIT / 8) as usize);
 
     let mut device = Client::connect(&site, persistent("device")).await.0;
-    for number in 0..WINDOW {
-        assert_eq!(device.message().await.payload, number.to_string());
+    for number in 0..window {
+        assert_eq!(device.message().await.payload, payload(number));
     }
     device.ping().await;
     drop(others);
-    device.send(Packet::PublishAck(ack(id(1)))).await;
-    for number in WINDOW..3 * WINDOW {
-        assert_eq!(device.message().await.payload, number.to_string());
+    for number in window..3 * window {
+        assert_eq!(device.message().await.payload, payload(number));
     }
 }
 

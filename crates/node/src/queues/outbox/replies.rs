@@ -2,7 +2,7 @@
 
 use super::{INTERNAL_REQUEST, WriteBatch};
 use enroute_broker::{Receipt, RequestId};
-use enroute_session::memory::Untaken;
+use enroute_session::memory::{IDLE_CAPACITY, Untaken};
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;
@@ -83,7 +83,15 @@ impl ReplyQueue {
     /// Takes the oldest frame if it is a durable delivery.
     pub(super) fn pop_delivery(&mut self) -> Option<QueuedFrame> {
         let is_delivery = |queued: &mut QueuedFrame| matches!(queued.frame, ServerFrame::DurableDelivery { .. });
-        self.waiting.pop_front_if(is_delivery)
+        let queued = self.waiting.pop_front_if(is_delivery)?;
+        self.shrink_if_empty();
+        Some(queued)
+    }
+
+    fn shrink_if_empty(&mut self) {
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(IDLE_CAPACITY);
+        }
     }
 
     pub(super) fn is_at_shareable_delivery(&self) -> bool {
@@ -118,6 +126,9 @@ impl ReplyQueue {
                 _ => batch.answered += 1,
             }
             frame.encode(&mut batch.replies)?;
+        }
+        if deliveries > 0 {
+            self.shrink_if_empty();
         }
         // Most clients of a gateway get a few replies and no more. The queue of a busy one has grown, and stays.
         if is_in_process && batch.answered > 0 && self.waiting.is_empty() && self.waiting.capacity() <= FEW_FRAMES {
