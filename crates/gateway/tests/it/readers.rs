@@ -19,7 +19,11 @@ async fn with_backlog(directory: &TempDir) -> Site {
     let publisher = site.node.client().await.unwrap();
     let note = "x".repeat(EVENT_BYTES);
     let event = |n: usize| Event::builder().attribute("n", n as i64).attribute("note", note.as_str()).build().unwrap();
-    futures::future::try_join_all((0..EVENTS).map(|n| publisher.publish_as(Mode::Durable, event(n)))).await.unwrap();
+    let mut receipts = Vec::new();
+    for n in 0..EVENTS {
+        receipts.push(publisher.publish_as_nowait(Mode::Durable, event(n)).await.unwrap());
+    }
+    futures::future::try_join_all(receipts).await.unwrap();
     site.gateway.shutdown().await;
     site.node.shutdown().await;
     drop(site);
