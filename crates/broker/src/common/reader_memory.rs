@@ -235,10 +235,11 @@ impl ReaderMemory {
 
 /// The deliveries.
 impl ReaderMemory {
-    /// Counts a delivery to a client, and replaces its event with the shared copy. Returns no token if the driver would
-    /// not return it.
+    /// Counts a delivery to a client, and replaces its event with the shared copy. Returns no token if the delivery is
+    /// not counted.
     pub(crate) fn count(&mut self, reader: ReaderId, delivery: &mut Delivery) -> Option<(DeliveryToken, Room)> {
-        if !self.is_counting {
+        // Without a limit, only replays gain from the shared copy, and counting slows a large catch-up.
+        if !self.is_counting || !self.is_limited() && matches!(reader, ReaderId::Consumer(..)) {
             return None;
         }
         let own_bytes = DELIVERY_BYTES + size_of_val(&*delivery.subscriptions);
