@@ -46,7 +46,7 @@ struct Held {
     last_number: u64,
 }
 
-/// Anonymous callers are told apart by their addresses, because a gateway without users has no other callers.
+/// Anonymous callers are identified by their addresses, because a gateway without users has no other callers.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Sender {
     User(String),
