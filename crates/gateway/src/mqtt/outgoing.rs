@@ -358,8 +358,15 @@ mod tests {
     #[test]
     fn an_acknowledged_backlog_leaves_no_large_table_behind() {
         let mut outgoing = Outgoing::new(None, 512);
-        let (qos, topic, payload) = (QoS::AtLeastOnce, "jobs".into(), "1".into());
-        let publish = Publish { dup: false, retain: false, qos, topic, packet_id: None, payload, properties: None };
+        let publish = Publish {
+            dup: false,
+            retain: false,
+            qos: QoS::AtLeastOnce,
+            topic: "jobs".into(),
+            packet_id: None,
+            payload: "1".into(),
+            properties: None,
+        };
         while outgoing.has_room() {
             outgoing.push(publish.clone(), Source::Memory, false);
         }
