@@ -45,6 +45,7 @@
 //!
 //! On request, it checks that all tables equal those of a fresh build, or that they are empty.
 
+mod compat;
 mod experiment;
 #[doc(hidden)]
 pub mod fleet;
@@ -56,6 +57,7 @@ mod scenario;
 mod wire;
 mod world;
 
+pub use compat::step::Step;
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 #[doc(hidden)]
@@ -91,8 +93,7 @@ pub use scenario::reader::ReaderKind;
 pub use scenario::recording::read_events;
 pub use scenario::run::Run;
 pub use scenario::script::{Actions, Script};
-pub use scenario::step::{Step, Stream};
-pub use scenario::step_ext::{Damage, SeekTarget, StepExt};
+pub use scenario::step::{Damage, SeekTarget, StepExt, Stream};
 pub use scenario::topology::{Shape, Topology};
 pub use scenario::traffic::{Domain, Traffic, read_event, read_filter};
 pub use scenario::{Audience, BoundPlan, ClientPlan, ClonePlan, LeafPlan, Scenario, Times};

@@ -10,7 +10,7 @@ use crate::trial::{Act, Trial};
 use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, Step};
+use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, StepExt as Step};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -141,7 +141,7 @@ impl Run {
         if let Step::Later { after_ms, step } = step {
             let changes = match Change::of_step(&step, &script.names) {
                 Some(change) => vec![change],
-                None => script.read(number, *step)?.filter_map(Change::of_action).collect(),
+                None => script.expand(number, *step)?.filter_map(Change::of_action).collect(),
             };
             self.deferred.insert((self.due + Duration::from_millis(after_ms), number), changes);
             return Ok(());
@@ -155,7 +155,7 @@ impl Run {
             Some(change) => self.change(change).await?,
             None if step == (Step::Settle { within_ms: None }) => self.settle(number, None).await?,
             None => {
-                for action in script.read(number, step)? {
+                for action in script.expand(number, step)? {
                     self.play_deferred(Some(Instant::now())).await?;
                     self.play(number, action).await?;
                 }

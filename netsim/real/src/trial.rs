@@ -4,7 +4,7 @@
 
 use crate::log::Reader;
 use crate::random::RandomFaults;
-use enroute_netsim::{Scenario, ScenarioError, Step, StepExt, read_text, wrong_step};
+use enroute_netsim::{Scenario, ScenarioError, StepExt as Step, read_text, wrong_step};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -76,9 +76,7 @@ impl Act {
 
     /// Its name, and all its fields as JSON.
     pub(crate) fn describe(&self) -> (String, String) {
-        let extension = self.step().and_then(Step::extension);
-        let json =
-            extension.as_ref().map_or_else(|| serde_json::to_string(self), serde_json::to_string).unwrap_or_default();
+        let json = serde_json::to_string(self).unwrap_or_default();
         let fields: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
         (fields["do"].as_str().unwrap_or_default().to_owned(), json)
     }
@@ -93,17 +91,14 @@ pub struct Trial {
 }
 
 impl From<Scenario> for Trial {
-    fn from(mut scenario: Scenario) -> Trial {
-        let acts = std::mem::take(&mut scenario.steps).into_iter().map(Act::Step).collect();
-        Trial { scenario, acts }
+    fn from(scenario: Scenario) -> Trial {
+        let acts = scenario.each_step().map(Act::Step).collect();
+        Trial { scenario: scenario.with_steps([]), acts }
     }
 }
 
 /// The names of the faults in a scenario file.
 const FAULTS: [&str; 8] = ["freeze", "thaw", "silence", "silence-clients", "log", "disk", "clock", "random-faults"];
-
-/// The names of the extension steps that real brokers know.
-const EXTENSIONS: [&str; 3] = ["stop", "configure", "choose-links"];
 
 impl Trial {
     /// Reads a scenario from a file.
@@ -133,16 +128,13 @@ impl Trial {
             // The simulator's parser reports errors with their lines.
             return Ok(Scenario::parse(text)?.into());
         };
-        let extends = |name: &str| EXTENSIONS.contains(&name);
-        let wrong = wrong_step::<Fault>(text, names_fault)
-            .or_else(|| wrong_step::<StepExt>(text, extends))
-            .or_else(|| wrong_step::<Step>(text, |name| !names_fault(name) && !extends(name)));
+        let wrong =
+            wrong_step::<Fault>(text, names_fault).or_else(|| wrong_step::<Step>(text, |name| !names_fault(name)));
         wrong.map_or(Ok(()), Err)?;
         let mut acts = Vec::new();
         for step in std::mem::take(steps) {
             acts.push(match step.get("do").and_then(toml::Value::as_str) {
                 Some(name) if names_fault(name) => Act::Fault(step.try_into()?),
-                Some(name) if extends(name) => Act::Step(step.try_into::<StepExt>()?.into()),
                 _ => Act::Step(step.try_into()?),
             });
         }
@@ -151,7 +143,7 @@ impl Trial {
 
     /// The scenario with the steps that the simulator also knows.
     pub(crate) fn without_faults(&self) -> Scenario {
-        Scenario { steps: self.acts.iter().filter_map(Act::step).cloned().collect(), ..self.scenario.clone() }
+        self.scenario.clone().with_steps(self.acts.iter().filter_map(Act::step).cloned())
     }
 
     /// The scenario's random seed.

@@ -3,7 +3,7 @@
 use crate::network::Change;
 use crate::trial::{Act, Trial};
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, LinkPlan, LinkSettings, Scenario, Script, Step, Times};
+use enroute_netsim::{Action, LinkPlan, LinkSettings, Scenario, Script, StepExt as Step, Times};
 use std::collections::BTreeMap;
 
 /// Names the first feature of a scenario that real brokers do not support, if there is one.
@@ -12,8 +12,9 @@ pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
         // The caller reports an invalid scenario.
         let mut script = Script::new(&trial.without_faults(), trial.seed()).ok()?;
         trial.acts.iter().enumerate().find_map(|(number, act)| {
-            let step = act.step().map(undeferred).filter(|step| Change::of_step(step, &script.names).is_none())?;
-            let action = script.read(number, step.clone()).ok()?.next();
+            let step =
+                act.step().map(Step::undeferred).filter(|step| Change::of_step(step, &script.names).is_none())?;
+            let action = script.expand(number, step.clone()).ok()?.next();
             let name = step.name();
             let fields =
                 if name == "configure" { " with fields other than metered and keep_unwanted_local" } else { "" };
@@ -22,15 +23,10 @@ pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
     })
 }
 
-/// The step itself, or the one that it schedules.
-fn undeferred(step: &Step) -> &Step {
-    if let Step::Later { step, .. } = step { step } else { step }
-}
-
 /// Describes the fields of a scenario that real brokers accept but do not follow.
 pub fn warnings(trial: &Trial) -> Vec<String> {
     let is_uneven = |step: &Step| matches!(step, Step::Slow { control_us, events_us, .. } if control_us != events_us);
-    let uneven = trial.acts.iter().filter_map(Act::step).map(undeferred).any(is_uneven);
+    let uneven = trial.acts.iter().filter_map(Act::step).map(Step::undeferred).any(is_uneven);
     let slow = "a real link is one connection, so `slow` adds the longer of control_us and events_us to all of it";
     let ignored = ignored_settings(&trial.scenario).map(|name| format!("real brokers ignore {name}"));
     ignored.chain(uneven.then(|| slow.to_owned())).collect()

@@ -5,7 +5,8 @@ use crate::oracle::paths::parts;
 use crate::report::findings::join;
 use crate::report::latency::Subscriber;
 use crate::report::print::{milliseconds, table};
-use crate::{Delays, Histogram, Report, Run, Scenario, ScenarioError, Step, World};
+use crate::scenario::Step;
+use crate::{Delays, Histogram, Report, Run, Scenario, ScenarioError, World};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::cmp::Reverse;
@@ -118,10 +119,10 @@ impl Ranking {
     ) -> Result<Ranking, ScenarioError> {
         let cases = cases(&Run::new(scenario.clone(), seed)?.world, brokers);
         // The expected counts hold only for the intact network.
-        scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
-        let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
-        let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
-        let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
+        scenario.edit_steps(|steps| steps.retain(|step| !matches!(step, Step::Expect { .. })));
+        let settled = scenario.each_step().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
+        let publishes = |step: Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
+        let place = scenario.each_step().skip(settled).position(publishes).map(|place| place + settled);
         let place = place
             .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
         let (whole, intact) = run(&scenario, seed, None)?;

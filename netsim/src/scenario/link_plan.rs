@@ -160,7 +160,7 @@ mod tests {
             ("null", None),
         ] {
             let step = serde_json::from_str(&format!(r#"{{"do":"slow","link":["a","b"],"bandwidth":{written}}}"#));
-            assert!(matches!(step, Ok(crate::Step::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
+            assert!(matches!(step, Ok(crate::StepExt::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
         }
     }
 

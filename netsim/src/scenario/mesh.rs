@@ -2,17 +2,17 @@
 
 use super::error::ensure;
 use super::link_plan::MAX_DELAY_US;
+use crate::scenario::Step;
 use crate::world::network::mesh::MeshPlan;
-use crate::{Names, Scenario, ScenarioError, Settings, Step, StepExt};
+use crate::{Names, Scenario, ScenarioError, Settings};
 use enroute_broker::Placement;
 use enroute_broker::mesh::LinkLimits;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan of a scenario that begins with that step.
 pub(super) fn plan(scenario: &Scenario, settings: &Settings, names: &Names) -> Result<Option<MeshPlan>, ScenarioError> {
-    let first = scenario.steps.first().and_then(Step::extension);
-    let Some(StepExt::ChooseLinks { regions, split, between_us, firewalled, fixed, min_links, max_links }) = first
-    else {
+    let first = scenario.each_step().next();
+    let Some(Step::ChooseLinks { regions, split, between_us, firewalled, fixed, min_links, max_links }) = first else {
         return Ok(None);
     };
     let is_plain = !scenario.settled && !scenario.links.self_dials && scenario.clones.is_empty();

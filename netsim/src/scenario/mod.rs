@@ -11,7 +11,7 @@ mod merging;
 mod mesh;
 pub(crate) mod names;
 pub(crate) mod parse;
-mod playback;
+pub(crate) mod playback;
 pub(crate) mod population;
 mod publish;
 pub(crate) mod rates;
@@ -21,14 +21,13 @@ pub(crate) mod run;
 pub(crate) mod script;
 mod setup;
 pub(crate) mod step;
-pub(crate) mod step_ext;
 pub(crate) mod topology;
 pub(crate) mod traffic;
 pub(crate) mod units;
 
-use crate::{
-    Capacity, Domain, Leaves, Lines, LinkPlan, LinkSettings, Population, ScenarioError, Step, Topology, read_text,
-};
+pub(crate) use step::StepExt as Step;
+
+use crate::{Capacity, Domain, Leaves, Lines, LinkPlan, LinkSettings, Population, ScenarioError, Topology, read_text};
 use enroute_broker::Config;
 use serde::{Deserialize, Serialize};
 use setup::MAX_CLIENTS;
@@ -110,8 +109,8 @@ pub struct Scenario {
     #[serde(default)]
     pub publish_on_answers: bool,
     /// The steps, in order. All brokers are started before the first one.
-    #[serde(default, rename = "step", with = "crate::scenario::step_ext")]
-    pub steps: Vec<Step>,
+    #[serde(default, rename = "step", with = "crate::compat")]
+    pub steps: Vec<crate::Step>,
     /// The directory of the file, against which other paths are resolved.
     #[serde(skip)]
     pub folder: PathBuf,

@@ -1,7 +1,7 @@
 //! Parses scenario files in common encodings, and adds line numbers to errors.
 
-use crate::scenario::step_ext::{self};
-use crate::{Scenario, ScenarioError, Step, StepExt};
+use crate::scenario::Step;
+use crate::{Scenario, ScenarioError};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use std::collections::BTreeMap;
@@ -84,22 +84,8 @@ pub(crate) fn parse(text: &str) -> Result<Scenario, ScenarioError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     match toml::from_str::<Scenario>(text) {
         Ok(scenario) => Ok(Scenario { lines: Lines::of(text), ..scenario }),
-        Err(error) => Err(invalid_step(text).unwrap_or(ScenarioError::Syntax(error))),
+        Err(error) => Err(wrong_step::<Step>(text, |_| true).unwrap_or(ScenarioError::Syntax(error))),
     }
-}
-
-/// The error of an invalid step, with its line.
-fn invalid_step(text: &str) -> Option<ScenarioError> {
-    let is_extension = |name: &str| step_ext::NAMES.contains(&name);
-    let mut error = wrong_step::<Step>(text, |name| !is_extension(name));
-    // Serde's list of the known steps ends with the last released one.
-    if let Some(ScenarioError::At { error, .. }) = &mut error
-        && let ScenarioError::Value { what } = &mut **error
-        && what.ends_with("`check-empty`")
-    {
-        what.extend(step_ext::NAMES.map(|name| format!(", `{name}`")));
-    }
-    error.or_else(|| wrong_step::<StepExt>(text, is_extension))
 }
 
 /// The error of the first invalid step, with its line. `is_one` selects by name the steps that must parse as `T`.

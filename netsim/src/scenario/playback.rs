@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
 
-/// The parameters of [`crate::Step::Replay`].
+/// The parameters of [`crate::StepExt::Replay`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Playback {
     pub(crate) file: PathBuf,
@@ -31,7 +31,7 @@ const NO_VALUE: &str = "";
 const EVERY_EVENT: &str = "<every event>";
 
 /// Reads the clients by value, or the name of the only one.
-pub(super) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+pub(crate) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected the name of a client, or a table with a client for each value of `by`")]
     enum Written {

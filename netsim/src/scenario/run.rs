@@ -1,12 +1,14 @@
 //! Runs a scenario.
 
 use crate::report::usage::Usage;
+use crate::scenario::Step;
 use crate::scenario::setup::network;
-use crate::{Extended, Findings, Moment, Report, Scenario, ScenarioError, Script, Step, StepExt, World};
+use crate::{Extended, Findings, Moment, Report, Scenario, ScenarioError, Script, World};
 
 /// A scenario that is ready to run.
 pub struct Run {
     scenario: Scenario,
+    steps: Vec<Step>,
     seed: u64,
     pub(crate) world: World,
     script: Script,
@@ -25,16 +27,17 @@ impl Run {
         let script = Script::over(&scenario, &settings)?;
         let mut world = World::new(settings);
         world.net.transport.keep_alive_ms = scenario.times.keep_alive_ms;
-        for step in scenario.steps.iter().filter_map(Step::extension) {
-            if let StepExt::FailOver { broker, .. } = step {
-                world.hosts[script.names.broker(&broker)?].is_replicated = true;
+        let steps: Vec<Step> = scenario.each_step().collect();
+        for step in &steps {
+            if let Step::FailOver { broker, .. } = step {
+                world.hosts[script.names.broker(broker)?].is_replicated = true;
             }
         }
         script.mesh.iter().for_each(|plan| world.choose_links(plan.clone()));
         if scenario.publish_on_answers {
             world.publish_on_answers();
         }
-        Ok(Run { scenario, seed, world, script, injected: None })
+        Ok(Run { scenario, steps, seed, world, script, injected: None })
     }
 
     /// The network, for traces and progress.
@@ -71,7 +74,7 @@ impl Run {
 
     /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
-        let Run { mut scenario, seed, mut world, mut script, mut injected } = self;
+        let Run { scenario, steps, seed, mut world, mut script, mut injected } = self;
         match scenario.settled {
             true => world.start_settled(),
             false => world.start_all(),
@@ -82,21 +85,20 @@ impl Run {
         if scenario.settled {
             world.settle_if_recorded();
         }
-        let steps = std::mem::take(&mut scenario.steps);
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {
             moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
             if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
-                world.play(number, script.read(number, injected)?);
+                world.play(number, script.expand(number, injected)?);
             }
             match step {
                 Step::Settle { within_ms: None } => world.settle_at(number, None),
                 Step::Wait { .. } | Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) => {
                     world.metrics.extend_period(world.now);
-                    world.play(number, script.read(number, step)?);
+                    world.play(number, script.expand(number, step)?);
                     world.metrics.extend_period(world.now);
                 }
-                step => world.play(number, script.read(number, step)?),
+                step => world.play(number, script.expand(number, step)?),
             }
         }
         if !world.is_judged() {

@@ -2,6 +2,7 @@
 
 use super::error::ensure;
 use crate::oracle::recovery::RecoveryRules;
+use crate::scenario::Step;
 use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
 use crate::scenario::recording::Recording;
@@ -15,8 +16,8 @@ use crate::world::readers::ReaderPlan;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
-    Action, Names, Order, ReaderKind, Scenario, ScenarioError, Settings, Step, StepExt, Traffic, World, read_event,
-    read_filter, seeded,
+    Action, Names, Order, ReaderKind, Scenario, ScenarioError, Settings, Traffic, World, read_event, read_filter,
+    seeded,
 };
 use enroute_broker::attribute::TTL;
 use enroute_filter::{Event, Filter};
@@ -99,8 +100,8 @@ impl Script {
             seed: settings.seed,
             turn: 0,
         };
-        for (number, step) in scenario.steps.iter().enumerate() {
-            let read = script.read(number, step.clone()).map(drop);
+        for (number, step) in scenario.each_step().enumerate() {
+            let read = script.expand(number, step).map(drop);
             read.map_err(|error| scenario.lines.name_step(number, error))?;
         }
         script.traffic = traffic();
@@ -126,10 +127,8 @@ impl Script {
     ///
     /// # Errors
     /// If the step is invalid. [`Script::new`] has already validated the scenario's own steps.
-    pub fn read(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
-        if let Some(step) = step.extension() {
-            return Ok(Box::new(std::iter::once(self.read_extension(number, step)?)));
-        }
+    #[doc(hidden)]
+    pub fn expand(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
         let names = &self.names;
         // Most steps name a client, a link or a broker. The others ignore these indices.
         let client = step.client().map_or(Ok(0), |name| names.client(name))?;
@@ -184,7 +183,7 @@ impl Script {
             Step::Later { after_ms, step } => {
                 let is_fault = DEFERRABLE_STEPS.split(", ").any(|name| name == step.name());
                 ensure(is_fault, format!("`later` accepts only faults and repairs: {DEFERRABLE_STEPS}"))?;
-                let actions: Vec<Action> = self.read(number, *step)?.collect();
+                let actions: Vec<Action> = self.expand(number, *step)?.collect();
                 let order: Order = Box::new(move |world| world.play(number, actions));
                 simulator_only(move |world| world.plan(Duration::from_millis(after_ms), order))
             }
@@ -224,37 +223,29 @@ impl Script {
             }
             Step::CheckFresh => simulator_only(World::check_fresh),
             Step::CheckEmpty => simulator_only(World::check_empty),
-        };
-        Ok(Box::new(std::iter::once(action)))
-    }
-
-    fn read_extension(&mut self, number: usize, step: StepExt) -> Result<Action, ScenarioError> {
-        let client = step.client().map_or(Ok(0), |name| self.names.client(name))?;
-        let broker = step.broker().map_or(Ok(0), |name| self.names.broker(name))?;
-        Ok(match step {
-            StepExt::Produce { event, count, .. } => {
+            Step::Produce { event, count, .. } => {
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
                 simulator_only(move |world| world.produce(client, event, count))
             }
-            StepExt::SubscribeSince { filter, since_ms, .. } => {
+            Step::SubscribeSince { filter, since_ms, .. } => {
                 let (filter, since) = (self.filter(filter)?, Duration::from_millis(since_ms).min(MAX_REPLAY_AGE));
                 simulator_only(move |world| world.subscribe_since(client, filter, since))
             }
-            StepExt::ChangeFilter { name, filter, .. } => {
+            Step::ChangeFilter { name, filter, .. } => {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.change_filter(client, &name, filter))
             }
-            StepExt::Purge { name, .. } => simulator_only(move |world| world.purge(client, &name)),
-            StepExt::Seek { name, to, .. } => simulator_only(move |world| world.seek(client, &name, to)),
-            StepExt::CreateFromStart { name, filter, .. } => {
+            Step::Purge { name, .. } => simulator_only(move |world| world.purge(client, &name)),
+            Step::Seek { name, to, .. } => simulator_only(move |world| world.seek(client, &name, to)),
+            Step::CreateFromStart { name, filter, .. } => {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.create_from_start(client, &name, filter))
             }
-            StepExt::ConsumeByKey { name, filter, key, .. } => {
+            Step::ConsumeByKey { name, filter, key, .. } => {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.consume_by_key(client, &name, filter, &key))
             }
-            StepExt::SetRetention { segments, disk_segments, age_ms, policy, .. } => {
+            Step::SetRetention { segments, disk_segments, age_ms, policy, .. } => {
                 let retention = Retention {
                     max_segments: segments,
                     disk_segments,
@@ -263,19 +254,19 @@ impl Script {
                 };
                 simulator_only(move |world| world.set_retention(broker, retention))
             }
-            StepExt::PublishOnce { key, event, .. } => {
+            Step::PublishOnce { key, event, .. } => {
                 ensure((1..=255).contains(&key.len()), "an idempotency key must have 1 to 255 bytes")?;
                 let event = read_event(&event)?;
                 simulator_only(move |world| world.publish_once(client, &key, &event))
             }
-            StepExt::Retain { topic, delete, expiry_s, .. } => {
+            Step::Retain { topic, delete, expiry_s, .. } => {
                 check_topic(&topic)?;
                 simulator_only(move |world| world.retain(client, &topic, delete, expiry_s))
             }
-            StepExt::StartGateway { wanted_retained, site_client_ids, .. } => simulator_only(move |world| {
+            Step::StartGateway { wanted_retained, site_client_ids, .. } => simulator_only(move |world| {
                 world.start_gateway_with(broker, SiteSettings { wanted_retained, site_client_ids })
             }),
-            StepExt::ConnectDevice { device, clean, client_id, subscribe, .. } => {
+            Step::ConnectDevice { device, clean, client_id, subscribe, .. } => {
                 let was_clean = *self.devices.entry(device.clone()).or_insert(clean);
                 ensure(!device.is_empty(), "a device must have a name")?;
                 ensure(clean == was_clean, "a device must have the same value of `clean` in all its steps")?;
@@ -289,22 +280,22 @@ impl Script {
                     world.connect_device(&device, broker, clean, subscribe)
                 })
             }
-            StepExt::DisconnectDevice { device, abrupt } => {
+            Step::DisconnectDevice { device, abrupt } => {
                 self.check_device(&device)?;
                 simulator_only(move |world| world.disconnect_device(&device, abrupt))
             }
-            StepExt::PublishFromDevice { device, topic, event } => {
+            Step::PublishFromDevice { device, topic, event } => {
                 self.check_device(&device)?;
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
                 let event = message(event.to_builder(), &topic)?;
                 simulator_only(move |world| world.publish_from_device(&device, event))
             }
-            StepExt::EditSet { name, filter, .. } => {
+            Step::EditSet { name, filter, .. } => {
                 ensure((1..=255).contains(&name.len()), "the name of a filter must have 1 to 255 bytes")?;
                 let filter = filter.map(|text| self.filter(Some(text))).transpose()?;
                 simulator_only(move |world| world.edit_set(broker, &name, filter))
             }
-            StepExt::Configure {
+            Step::Configure {
                 keep_unwanted_local,
                 metered,
                 legacy,
@@ -325,10 +316,8 @@ impl Script {
                 };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }
-            StepExt::ExpectTombstones { count, .. } => {
-                simulator_only(move |world| world.expect_tombstones(broker, count))
-            }
-            StepExt::KeepPublishing { topic, mode, count, interval_ms, padding, ttl_s, .. } => {
+            Step::ExpectTombstones { count, .. } => simulator_only(move |world| world.expect_tombstones(broker, count)),
+            Step::KeepPublishing { topic, mode, count, interval_ms, padding, ttl_s, .. } => {
                 let mut content = Event::builder().attribute("padding", "x".repeat(padding.into()).as_str());
                 if let Some(ttl_s) = ttl_s {
                     content = content.attribute(TTL, i64::from(ttl_s));
@@ -336,55 +325,55 @@ impl Script {
                 let (event, interval) = (message(content, &topic)?, Duration::from_millis(interval_ms.into()));
                 simulator_only(move |world| world.keep_publishing(client, event, mode, count, interval))
             }
-            StepExt::StartReader { reader, kind, filter, from_start, .. } => {
+            Step::StartReader { reader, kind, filter, from_start, .. } => {
                 ensure(self.readers.insert(reader.clone(), kind).is_none(), "each reader must have its own name")?;
                 ensure(!from_start || kind.has_position(), "this kind of reader cannot have `from_start`")?;
                 let plan = ReaderPlan { name: reader.into(), kind, filter: read_filter(&filter)?, from_start };
                 simulator_only(move |world| world.start_reader(broker, plan))
             }
-            StepExt::ReconnectReader { reader, broker: to, after_ms } => {
+            Step::ReconnectReader { reader, broker: to, after_ms } => {
                 ensure(!self.reader(&reader)?.is_stored() || to.is_none(), "a stored subscription cannot move")?;
                 let (to, after) = (to.map(|_| broker), Duration::from_millis(after_ms.into()));
                 simulator_only(move |world| world.reconnect_reader(reader, to, after))
             }
-            StepExt::RewindReader { reader } => {
+            Step::RewindReader { reader } => {
                 ensure(self.reader(&reader)?.is_stored(), "only a stored subscription can be rewound")?;
                 simulator_only(move |world| world.rewind_reader(&reader))
             }
-            StepExt::StartWorkers { name, filter, key, .. } => {
+            Step::StartWorkers { name, filter, key, .. } => {
                 let is_new = self.readers.insert(name.clone(), crate::ReaderKind::Plain).is_none();
                 ensure(is_new, "each reader and each pool of workers must have its own name")?;
                 let filter = read_filter(&filter)?;
                 simulator_only(move |world| world.start_workers(broker, name.into(), filter, key))
             }
-            StepExt::CheckReaders {} => simulator_only(World::check_readers),
-            StepExt::ChooseLinks { .. } => {
+            Step::CheckReaders {} => simulator_only(World::check_readers),
+            Step::ChooseLinks { .. } => {
                 ensure(number == 0, "`choose-links` must be the first step")?;
                 simulator_only(|_| ())
             }
-            StepExt::CrashGateways { .. } | StepExt::CheckRegions { .. } if self.mesh.is_none() => {
+            Step::CrashGateways { .. } | Step::CheckRegions { .. } if self.mesh.is_none() => {
                 return Err(ScenarioError::value("this step needs a scenario that begins with `choose-links`"));
             }
-            StepExt::CrashGateways { count } => simulator_only(move |world| world.crash_gateways(count.into())),
-            StepExt::CheckRegions { idle_ms } => {
+            Step::CrashGateways { count } => simulator_only(move |world| world.crash_gateways(count.into())),
+            Step::CheckRegions { idle_ms } => {
                 simulator_only(move |world| world.check_regions(Duration::from_millis(idle_ms.into())))
             }
-            StepExt::MergeInexactly { .. } => simulator_only(|_| ()),
-            StepExt::CheckSets {} => simulator_only(World::check_sets),
-            StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
-            StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
-            StepExt::Stop { .. } => simulator_only(move |world| world.stop(broker)),
-            StepExt::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
-            StepExt::Sleep { ms, retired_by, .. } => {
+            Step::MergeInexactly { .. } => simulator_only(|_| ()),
+            Step::CheckSets {} => simulator_only(World::check_sets),
+            Step::CheckMqtt {} => simulator_only(World::check_mqtt),
+            Step::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
+            Step::Stop { .. } => simulator_only(move |world| world.stop(broker)),
+            Step::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
+            Step::Sleep { ms, retired_by, .. } => {
                 let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
                 simulator_only(move |world| world.sleep(broker, span, retired_by))
             }
-            StepExt::Suspend { ms, .. } => {
+            Step::Suspend { ms, .. } => {
                 simulator_only(move |world| world.suspend(broker, Duration::from_millis(ms.into())))
             }
-            StepExt::MeasureLinks {} => simulator_only(World::measure_links),
-            StepExt::CheckLinks {} => simulator_only(World::check_links),
-            StepExt::MeasureRecovery { within_ms, late_ms, together, unaffected, exempt } => {
+            Step::MeasureLinks {} => simulator_only(World::measure_links),
+            Step::CheckLinks {} => simulator_only(World::check_links),
+            Step::MeasureRecovery { within_ms, late_ms, together, unaffected, exempt } => {
                 let hosts = |names: Vec<String>| names.iter().map(|it| self.names.broker(it)).collect::<Result<_, _>>();
                 let rules = RecoveryRules {
                     within: Duration::from_millis(within_ms.into()),
@@ -395,25 +384,26 @@ impl Script {
                 };
                 simulator_only(move |world| world.measure_recovery(rules))
             }
-            StepExt::CheckRecovery {} => simulator_only(World::check_recovery),
-            StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
-            StepExt::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
-            StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),
-            StepExt::SkipIds { count, .. } => simulator_only(move |world| world.skip_ids(broker, count)),
-            StepExt::SetClock { offset_s, .. } => {
+            Step::CheckRecovery {} => simulator_only(World::check_recovery),
+            Step::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
+            Step::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
+            Step::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),
+            Step::SkipIds { count, .. } => simulator_only(move |world| world.skip_ids(broker, count)),
+            Step::SetClock { offset_s, .. } => {
                 let limit = MAX_CLOCK_OFFSET_S;
                 let message = format!("offset_s must be between -{limit} and {limit}, unless the scenario is signed");
                 ensure(self.is_signed || offset_s.unsigned_abs() <= limit, message)?;
                 simulator_only(move |world| world.set_clock(broker, offset_s))
             }
-            StepExt::FailOver { election_ms, frozen_ms, runs_ms, .. } => {
+            Step::FailOver { election_ms, frozen_ms, runs_ms, .. } => {
                 let times = [election_ms, frozen_ms, runs_ms];
                 let message = format!("election_ms, frozen_ms and runs_ms must not exceed {MAX_FAILOVER_MS}");
                 ensure(times.iter().all(|ms| *ms <= MAX_FAILOVER_MS), message)?;
                 let [election, frozen, runs] = times.map(Duration::from_millis);
                 simulator_only(move |world| world.fail_over(broker, Failover { election, frozen, runs }))
             }
-        })
+        };
+        Ok(Box::new(std::iter::once(action)))
     }
 
     fn reader(&self, name: &str) -> Result<ReaderKind, ScenarioError> {

@@ -1,44 +1,27 @@
 //! The steps of a scenario.
 
-use crate::{Chaos, Rate};
-use enroute_broker::Mode;
+use crate::{Chaos, Rate, ReaderKind};
+use enroute_broker::{Mode, RetentionPolicy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-/// The parameters of a `traffic` step.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Stream {
-    /// The duration.
-    pub seconds: f64,
-    /// Events per second, for all clients together.
-    pub rate: Rate,
-    /// The client or population from which each event's publisher is drawn. Default: all clients.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: Option<String>,
-    /// The event as a line of JSON. Default: an event with one of the population's topics, or a random event.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub event: Option<String>,
-    /// The delivery guarantee.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub mode: Mode,
-    /// Whether the events are evenly spaced instead of a Poisson process.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub even: bool,
-}
-
 /// A step of a scenario. Times are virtual.
+///
+/// [`Scenario::steps`](crate::Scenario::steps) holds each step as a [`Step`](crate::Step), which has variants for only
+/// some of them. `From` converts in both directions without a loss.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Step {
-    /// Wait until the network has converged, then run all checks.
+#[non_exhaustive]
+pub enum StepExt {
+    /// Waits until the network has converged, then runs all checks.
     Settle {
         /// The time limit, whose excess is a violation. Default: one minute after the last `later` step, and after
         /// the last delivery of a backlog.
         within_ms: Option<u64>,
     },
-    /// Let time pass.
+    /// Lets time pass.
     Wait {
         /// The milliseconds to wait.
         #[serde(default, skip_serializing_if = "crate::is_default")]
@@ -47,7 +30,7 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "crate::is_default")]
         us: u64,
     },
-    /// Add or replace a subscription.
+    /// Adds or replaces a subscription.
     Subscribe {
         /// The client's name.
         client: String,
@@ -59,17 +42,17 @@ pub enum Step {
         #[serde(default = "yes")]
         wait: bool,
     },
-    /// Withdraw a subscription, if it exists.
+    /// Withdraws a subscription, if it exists.
     Unsubscribe {
         /// The client's name.
         client: String,
         /// The subscription's name.
         name: String,
     },
-    /// Withdraw all subscriptions of all clients, delete the durable ones, and leave all groups.
+    /// Withdraws all subscriptions of all clients, deletes the durable ones, and leaves all groups.
     UnsubscribeAll,
-    /// Attach to a durable subscription at the client's broker, and create it if needed. The client attaches again
-    /// after a reconnect.
+    /// Attaches to a durable subscription at the client's broker, and creates it if needed. The client attaches
+    /// again after a reconnect.
     SubscribeDurably {
         /// The client's name.
         client: String,
@@ -81,7 +64,7 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "crate::is_default")]
         shared: bool,
     },
-    /// Acknowledge the events that a durable subscription has delivered since the client attached.
+    /// Acknowledges the events that a durable subscription has delivered since the client attached.
     Acknowledge {
         /// The client's name.
         client: String,
@@ -91,21 +74,21 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "crate::is_default")]
         but: usize,
     },
-    /// Look up the home of a durable subscription among the other brokers.
+    /// Looks up the home of a durable subscription among the other brokers.
     FindDurable {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
     },
-    /// Delete a durable subscription, even if it has consumers.
+    /// Deletes a durable subscription, even if it has consumers.
     Forget {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
     },
-    /// Join a queue group, or change the member's filter. Each event goes to one matching member.
+    /// Joins a queue group, or changes the member's filter. Each event goes to one matching member.
     Join {
         /// The client's name.
         client: String,
@@ -117,14 +100,14 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<String>,
     },
-    /// Leave a group, if the client is a member.
+    /// Leaves a group, if the client is a member.
     Leave {
         /// The client's name.
         client: String,
         /// The group's name.
         group: String,
     },
-    /// Make an advertisement.
+    /// Makes an advertisement.
     Advertise {
         /// The client's name.
         client: String,
@@ -133,26 +116,26 @@ pub enum Step {
         /// The filter. Default: a random filter.
         filter: Option<String>,
     },
-    /// Withdraw an advertisement, if it exists.
+    /// Withdraws an advertisement, if it exists.
     Unadvertise {
         /// The client's name.
         client: String,
         /// The advertisement's name.
         name: String,
     },
-    /// Disconnect a client, which withdraws its subscriptions and advertisements until it reconnects.
+    /// Disconnects a client, which withdraws its subscriptions and advertisements until it reconnects.
     Disconnect {
         /// The client's name.
         client: String,
     },
-    /// Reconnect a client, which restores its subscriptions and advertisements.
+    /// Reconnects a client, which restores its subscriptions and advertisements.
     Connect {
         /// The client's name.
         client: String,
     },
-    /// Reconnect all disconnected clients.
+    /// Reconnects all disconnected clients.
     ConnectAll,
-    /// Make a client stop reading for a while. Its queue drops the oldest delivery when it is full.
+    /// Makes a client stop reading for a while. Its queue drops the oldest delivery when it is full.
     StallClient {
         /// The client's name.
         client: String,
@@ -162,7 +145,7 @@ pub enum Step {
         #[serde(default = "queue")]
         queue: usize,
     },
-    /// Publish events.
+    /// Publishes events.
     Publish {
         /// The publisher. Default: all clients in turn.
         client: Option<String>,
@@ -178,14 +161,14 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "crate::is_default")]
         gap_us: u64,
     },
-    /// Send a request. Six of seven connections that receive it reply a few milliseconds later.
+    /// Sends a request. Six of seven connections that receive it reply a few milliseconds later.
     Request {
         /// The requester.
         client: String,
         /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
     },
-    /// Publish the events of a file in any format that `enroute pub` detects.
+    /// Publishes the events of a file in any format that `enroute pub` detects.
     Replay {
         /// The file, relative to the scenario's directory. It may be compressed with gzip.
         file: PathBuf,
@@ -213,33 +196,33 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         speed: Option<f64>,
     },
-    /// Publish for a while, at a rate that may change.
+    /// Publishes for a while, at a rate that may change.
     Traffic(Stream),
-    /// Schedule a fault or repair while the following steps run.
+    /// Schedules a fault or repair while the following steps run.
     Later {
         /// The delay in milliseconds.
         after_ms: u64,
         /// The fault or repair.
-        step: Box<Step>,
+        step: Box<StepExt>,
     },
-    /// Cut a link. Like all faults, this has no effect where it does not apply.
+    /// Cuts a link. Like all faults, this has no effect where it does not apply.
     Cut {
         /// The brokers at its ends.
         link: [String; 2],
     },
-    /// Repair a link, and end its slowness and flapping.
+    /// Repairs a link, and ends its slowness and flapping.
     Heal {
         /// The brokers at its ends.
         link: [String; 2],
     },
-    /// Heal all links.
+    /// Heals all links.
     HealAll,
-    /// Open a second connection over a link, as a broker does that has not noticed the other end's dial.
+    /// Opens a second connection over a link, as a broker does that has not noticed the other end's dial.
     DialAgain {
         /// The dialling broker and its neighbour.
         link: [String; 2],
     },
-    /// Slow a link down until it is healed. With different delays, control and events overtake each other.
+    /// Slows a link down until it is healed. With different delays, control and events overtake each other.
     Slow {
         /// The brokers at its ends.
         link: [String; 2],
@@ -254,14 +237,14 @@ pub enum Step {
         #[serde(default, deserialize_with = "super::units::rate")]
         bandwidth: Option<u64>,
     },
-    /// Block a link for a while without closing it.
+    /// Blocks a link for a while without closing it.
     Stall {
         /// The brokers at its ends.
         link: [String; 2],
         /// The duration in milliseconds.
         ms: u64,
     },
-    /// Cut and heal a link repeatedly while the following steps run. Healing the link stops this.
+    /// Cuts and heals a link repeatedly while the following steps run. Healing the link stops this.
     Flap {
         /// The brokers at its ends.
         link: [String; 2],
@@ -272,88 +255,624 @@ pub enum Step {
         /// The time between cuts, in milliseconds.
         up_ms: u64,
     },
-    /// Cut all links between groups. The brokers that are in no group form one more.
+    /// Cuts all links between groups. The brokers that are in no group form one more.
     Partition {
         /// Names of brokers.
         groups: Vec<Vec<String>>,
     },
-    /// Crash a broker.
+    /// Crashes a broker.
     Crash {
         /// Its name.
         broker: String,
     },
-    /// Start a crashed broker again.
+    /// Starts a crashed broker again.
     Restart {
         /// Its name.
         broker: String,
     },
-    /// Start all crashed brokers again.
+    /// Starts all crashed brokers again.
     RestartAll,
-    /// Block a broker's disk for a while, as if it were full or hanging.
+    /// Blocks a broker's disk for a while, as if it were full or hanging.
     FillDisk {
         /// The broker's name.
         broker: String,
         /// The duration in milliseconds.
         ms: u64,
     },
-    /// Make a broker's disk fail until the broker restarts.
+    /// Makes a broker's disk fail until the broker restarts.
     FailDisk {
         /// The broker's name.
         broker: String,
     },
-    /// Make one broker spoof another, and announce that the other has no links, publishers or subscribers.
+    /// Makes one broker spoof another, and announces that the other has no links, publishers or subscribers.
     Lie {
         /// The spoofing broker.
         broker: String,
         /// The spoofed broker.
         of: String,
     },
-    /// Run random actions.
+    /// Runs random actions.
     Chaos(Chaos),
-    /// Check the exact number of events that a client has received since the start.
+    /// Checks the exact number of events that a client has received since the start.
     Expect {
         /// The client's name.
         client: String,
         /// The number of events.
         received: u64,
     },
-    /// Check how many brokers have stopped because their identity is in use, and reset that count.
+    /// Checks how many brokers have stopped because their identity is in use, and resets that count.
     ExpectInUse {
         /// The number of brokers.
         brokers: u64,
     },
-    /// Check that all tables equal those of a fresh build. All temporary state must have expired.
+    /// Checks that all tables equal those of a fresh build. All temporary state must have expired.
     CheckFresh,
-    /// Check that no broker holds any filter.
+    /// Checks that no broker holds any filter.
     CheckEmpty,
+    /// Publishes durable events under the client's producer id, with consecutive sequence numbers.
+    ///
+    /// After a reconnect, the client resends every unacknowledged event. After a refusal, it waits for its next
+    /// `produce` step or reconnect.
+    #[non_exhaustive]
+    Produce {
+        /// The client. Its name is the producer id.
+        client: String,
+        /// The event as a line of JSON. Default: a random event.
+        event: Option<String>,
+        /// The number of events. Default: 1.
+        #[serde(default = "crate::one")]
+        count: u16,
+    },
+    /// Starts a replay: a subscription that also delivers earlier durable events. It resumes after a reconnect.
+    #[non_exhaustive]
+    SubscribeSince {
+        /// The client, which has one replay at a time.
+        client: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// The age of the oldest event to deliver, in milliseconds.
+        since_ms: u64,
+    },
+    /// Asks for a new filter on a durable subscription, without forcing the change.
+    #[non_exhaustive]
+    ChangeFilter {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+        /// The new filter. Default: a random filter.
+        filter: Option<String>,
+    },
+    /// Discards the backlog of a durable subscription.
+    #[non_exhaustive]
+    Purge {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+    },
+    /// Creates a durable subscription that starts with the oldest retained event, and attaches the client to it. If the
+    /// name is in use, the step has no effect.
+    #[non_exhaustive]
+    CreateFromStart {
+        /// The client.
+        client: String,
+        /// The durable subscription.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+    },
+    /// Attaches a client to a shared durable subscription with an ordering key. All its consumers must use the same
+    /// key.
+    #[non_exhaustive]
+    ConsumeByKey {
+        /// The client.
+        client: String,
+        /// The durable subscription.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// The attribute whose equal values are delivered in order.
+        key: String,
+    },
+    /// Sets the retention limits of a broker's log, in place of the scenario's `log_parts`.
+    #[non_exhaustive]
+    SetRetention {
+        /// The broker.
+        broker: String,
+        /// The size limit, in segments of ten entries. Default: no limit.
+        segments: Option<NonZeroUsize>,
+        /// The number of segments from which the disk is nearly full, so that unneeded ones are deleted. Default: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        disk_segments: Option<NonZeroUsize>,
+        /// The age limit, in milliseconds of running time. Default: no limit.
+        age_ms: Option<u64>,
+        /// The treatment of unacknowledged events. Default: `evict`.
+        #[serde(default)]
+        policy: RetentionPolicy,
+    },
+    /// Copies a broker's data directory, whether the broker runs or not.
+    #[non_exhaustive]
+    Backup {
+        /// The broker.
+        broker: String,
+        /// The name of the copy.
+        #[serde(default)]
+        name: String,
+        /// Whether this is a plain file copy. Unlike `enroute backup`, it leaves no mark that reveals a restore.
+        #[serde(default)]
+        plain: bool,
+    },
+    /// Stops a broker and replaces its data directory with a copy. Without such a copy, the step has no effect.
+    #[non_exhaustive]
+    Restore {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+        /// The name of the copy.
+        #[serde(default)]
+        name: String,
+    },
+    /// Stops a broker and destroys a part of its log. If the log has no such part, the broker only stops.
+    #[non_exhaustive]
+    DamageLog {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+        /// The damage.
+        damage: Damage,
+    },
+    /// Sets a broker's wall clock, which determines its next incarnation and its measured downtime.
+    #[non_exhaustive]
+    SetClock {
+        /// The broker.
+        broker: String,
+        /// The difference from the true time in seconds, at most 12 hours unless the scenario is `signed`. It is
+        /// negative for a clock that is behind.
+        offset_s: i32,
+    },
+    /// Turns the archive of a core broker on or off, and restarts the broker if it is running.
+    #[non_exhaustive]
+    SetArchive {
+        /// The broker.
+        broker: String,
+        /// The new value of its setting `archive`.
+        enabled: bool,
+    },
+    /// Stops a broker cleanly, and waits for its goodbye to arrive.
+    #[non_exhaustive]
+    Stop {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+    },
+    /// Stops a broker cleanly, waits, and starts it again. In a converged network, that must cause no gap.
+    #[non_exhaustive]
+    Sleep {
+        /// The broker.
+        broker: String,
+        /// The downtime, in milliseconds.
+        ms: u32,
+        /// A client that retires the broker after half of that time. Default: none.
+        retired_by: Option<String>,
+    },
+    /// Suspends a broker's machine, while the following steps go on. It loses its connections and keeps its memory.
+    #[non_exhaustive]
+    Suspend {
+        /// The broker.
+        broker: String,
+        /// The time until it wakes, in milliseconds. A crash, a stop or a failover wakes it earlier.
+        ms: u32,
+    },
+    /// Retires a broker, like `enroute fleet retire`. If that is refused, the step has no effect.
+    #[non_exhaustive]
+    Retire {
+        /// The client that asks.
+        client: String,
+        /// The absent broker.
+        broker: String,
+    },
+    /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
+    ///
+    /// The step has no effect unless the subscription is confirmed and has no other seek pending. A seek that a crash
+    /// interrupts is repeated after the restart.
+    #[non_exhaustive]
+    Seek {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+        /// The new position.
+        to: SeekTarget,
+    },
+    /// Starts measuring the use of links by durable subscriptions and replays. The network must be a tree.
+    #[non_exhaustive]
+    MeasureLinks {},
+    /// Stops measuring, and checks the bytes and the time that the deliveries took on links with a limited bandwidth.
+    #[non_exhaustive]
+    CheckLinks {},
+    /// Starts measuring how subscribers recover from a fault while publishing continues.
+    #[non_exhaustive]
+    MeasureRecovery {
+        /// The time after which no delivery may be late, in milliseconds.
+        within_ms: u32,
+        /// The latency above which a delivery is late, in milliseconds. Default: 2,000.
+        #[serde(default = "default::<2_000>")]
+        late_ms: u64,
+        /// The core brokers that were cut off together. They may get two copies of an event between them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        together: Vec<String>,
+        /// The brokers whose deliveries may never be late.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unaffected: Vec<String>,
+        /// The brokers whose deliveries may always be late.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        exempt: Vec<String>,
+    },
+    /// Stops measuring, and checks the latencies and the copies on links with a limited bandwidth. Use it after `settle`.
+    #[non_exhaustive]
+    CheckRecovery {},
+    /// Replaces the leader of a replicated broker. A successor recovers from the committed part of the log, while the
+    /// old leader runs on with its links and can commit nothing. The broker is replicated for the whole scenario.
+    #[non_exhaustive]
+    FailOver {
+        /// The broker.
+        broker: String,
+        /// The time until the successor starts, in milliseconds. Default: 500.
+        #[serde(default = "default::<500>")]
+        election_ms: u64,
+        /// The time for which the old leader is frozen first, in milliseconds. Default: 0.
+        #[serde(default)]
+        frozen_ms: u64,
+        /// The time for which it then runs, in milliseconds. With 0 it is killed. Default: 2,000.
+        #[serde(default = "default::<2_000>")]
+        runs_ms: u64,
+    },
+    /// Publishes a durable event with an idempotency key. Repeat the step to retry it.
+    #[non_exhaustive]
+    PublishOnce {
+        /// The client, which has keys of its own.
+        client: String,
+        /// The key, of 1 to 255 bytes.
+        key: String,
+        /// The event as a line of JSON.
+        event: String,
+    },
+    /// Publishes a retained message as a durable event. The client's broker needs no gateway.
+    #[non_exhaustive]
+    Retain {
+        /// The client.
+        client: String,
+        /// The topic.
+        topic: String,
+        /// Whether the message is empty, which deletes that of the topic.
+        #[serde(default)]
+        delete: bool,
+        /// The seconds after which the message expires.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expiry_s: Option<u32>,
+    },
+    /// Gives a broker an MQTT gateway for the rest of the scenario, so that it keeps sessions and retained messages.
+    #[non_exhaustive]
+    StartGateway {
+        /// The broker.
+        broker: String,
+        /// Whether a leaf has `retained = "wanted"`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        wanted_retained: bool,
+        /// Whether a leaf has `client_ids = "site"`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        site_client_ids: bool,
+    },
+    /// Connects an MQTT client to a broker, whose gateway starts if necessary. It leaves its old connection silently.
+    #[non_exhaustive]
+    ConnectDevice {
+        /// The client id.
+        device: String,
+        /// The broker.
+        broker: String,
+        /// Whether the device has a clean session with a will instead of a persistent one. All its steps must agree.
+        #[serde(default)]
+        clean: bool,
+        /// A client id that devices at other sites may have too. Such a device has a persistent session, and stays at
+        /// one leaf with `site_client_ids` or at core brokers. Default: a name that belongs to the whole network.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        client_id: Option<String>,
+        /// The topics that a persistent session adds to its subscriptions.
+        #[serde(default)]
+        subscribe: Vec<String>,
+    },
+    /// Takes a device offline until its next `connect-device` step.
+    #[non_exhaustive]
+    DisconnectDevice {
+        /// The client id.
+        device: String,
+        /// Whether the connection ends without DISCONNECT, so that a will is due.
+        #[serde(default)]
+        abrupt: bool,
+    },
+    /// Publishes a message with QoS 2, as soon as the device is connected.
+    #[non_exhaustive]
+    PublishFromDevice {
+        /// The client id.
+        device: String,
+        /// The topic.
+        topic: String,
+        /// The message's other attributes as a line of JSON. Default: a random event.
+        event: Option<String>,
+    },
+    /// Waits for sessions and retained messages to converge, and checks them. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckMqtt {},
+    /// Puts or removes a filter of a broker's filter set. The first edit creates the set and starts its workers.
+    #[non_exhaustive]
+    EditSet {
+        /// The broker.
+        broker: String,
+        /// The filter's name.
+        name: String,
+        /// The filter. Without one, the step removes the name.
+        filter: Option<String>,
+    },
+    /// Waits for the workers of all filter sets, and checks their matches. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckSets {},
+    /// Advances a broker's sequence number, as a long run of events without a subscriber would.
+    #[non_exhaustive]
+    SkipIds {
+        /// The broker.
+        broker: String,
+        /// The number of event ids to use up.
+        count: u32,
+    },
+    /// Changes a broker's settings, and restarts it if it is running.
+    #[non_exhaustive]
+    Configure {
+        /// The broker.
+        broker: String,
+        /// Whether a leaf has `keep_unwanted_local`.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        keep_unwanted_local: bool,
+        /// Whether it has the keep-alive interval of `link_profile = "metered"`.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        metered: bool,
+        /// Whether it has only the capabilities of release 0.1.2.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        legacy: bool,
+        /// The share of `memory_limit` for the events of tombstones. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tombstone_bytes: Option<usize>,
+        /// The share of `memory_limit` for the filters of other brokers. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        remote_filter_bytes: Option<usize>,
+        /// The share of `memory_limit` for idempotency keys. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key_bytes: Option<usize>,
+        /// The share of `memory_limit` for the events that readers hold ahead of their clients. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reader_bytes: Option<usize>,
+    },
+    /// Checks the number of tombstones in a broker's map of retained messages.
+    #[non_exhaustive]
+    ExpectTombstones {
+        /// The broker.
+        broker: String,
+        /// The number.
+        count: u64,
+    },
+    /// Publishes messages while the following steps run. It skips those that are due while the client is disconnected.
+    #[non_exhaustive]
+    KeepPublishing {
+        /// The client.
+        client: String,
+        /// The topic.
+        topic: String,
+        /// The delivery guarantee.
+        mode: Mode,
+        /// The number of messages.
+        count: u32,
+        /// The time between them, in milliseconds.
+        interval_ms: u32,
+        /// The bytes that are added to each.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        padding: u16,
+        /// Their time to live in seconds, which only the oracle of readers takes into account. Default: no limit.
+        ttl_s: Option<u32>,
+    },
+    /// Starts a reader: an application with one subscription, which reconnects and acknowledges by itself. Its oracle
+    /// excuses no lost durable event, so the scenario must keep all logs intact.
+    #[non_exhaustive]
+    StartReader {
+        /// A new name.
+        reader: String,
+        /// The broker.
+        broker: String,
+        /// The kind of its subscription.
+        kind: ReaderKind,
+        /// The filter.
+        filter: String,
+        /// Whether it starts with the oldest event. Plain subscriptions and clean sessions cannot.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        from_start: bool,
+    },
+    /// Disconnects a reader, which connects again while the following steps run.
+    #[non_exhaustive]
+    ReconnectReader {
+        /// The reader.
+        reader: String,
+        /// The broker to which it moves, unless its subscription is stored. Default: the same broker.
+        broker: Option<String>,
+        /// The longest time until it connects, in milliseconds. A start of its broker ends the wait.
+        #[serde(default)]
+        after_ms: u32,
+    },
+    /// Moves a reader's stored subscription to the oldest event, if its creation has been confirmed.
+    #[non_exhaustive]
+    RewindReader {
+        /// The reader.
+        reader: String,
+    },
+    /// Starts five workers that share a durable subscription, with three attempts and an acknowledgement timeout of two
+    /// seconds. Some of their jobs fail or time out. `check-readers` checks them.
+    #[non_exhaustive]
+    StartWorkers {
+        /// The broker.
+        broker: String,
+        /// A new name for the subscription.
+        name: String,
+        /// The filter.
+        filter: String,
+        /// The ordering key.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+    },
+    /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckReaders {},
+    /// Lets the core brokers choose their links as real ones do, for the whole scenario. It must be the first step. The
+    /// later broker of each link of the topology has the earlier one as a peer, and round trips are measured.
+    #[non_exhaustive]
+    ChooseLinks {
+        /// The brokers of each region.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        regions: BTreeMap<String, Vec<String>>,
+        /// Divides the other core brokers, in their order, into this many regions `r1`, `r2` and so on.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        split: usize,
+        /// The one-way delay that is added between regions, in microseconds. Default: 40,000.
+        #[serde(default = "default::<40_000>")]
+        between_us: u64,
+        /// The brokers that other regions cannot dial.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        firewalled: Vec<String>,
+        /// The brokers that have `mesh = false`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        fixed: Vec<String>,
+        /// The setting of that name. Default: 3.
+        #[serde(default = "default::<3>")]
+        min_links: u64,
+        /// The setting of that name. Default: 8.
+        #[serde(default = "default::<8>")]
+        max_links: u64,
+    },
+    /// Crashes brokers at the ends of active links between regions.
+    #[non_exhaustive]
+    CrashGateways {
+        /// The number of brokers. Default: 1.
+        #[serde(default = "crate::one")]
+        count: u16,
+    },
+    /// Checks that the links do not change for a while, that one link carries the traffic between two regions, and that
+    /// the events between the last two `settle` steps have entered each region about once.
+    #[non_exhaustive]
+    CheckRegions {
+        /// The idle time, in milliseconds. Default: 0.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        idle_ms: u32,
+    },
+    /// Lets all brokers announce broader filters than their clients have, for the whole scenario.
+    #[non_exhaustive]
+    MergeInexactly {
+        /// The brokers' `merge_filters`.
+        filters: NonZeroUsize,
+        /// Their `merge_false_interest`. Default: 0.01.
+        false_interest: Option<f64>,
+    },
 }
 
-impl Step {
+/// The position that a seek moves a durable subscription to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SeekTarget {
+    /// The oldest event that any broker retains.
+    Start,
+    /// The next event to be published.
+    End,
+    /// The durable event with this index, from 0, among all that have a receipt. If the broker's log does not have that
+    /// event, the subscription moves to the start.
+    Event(usize),
+}
+
+/// Damage to a broker's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Damage {
+    /// The later half of the newest segment is cut off, and `enroute log repair` records the gap.
+    Truncated,
+    /// The newest segment is missing, and `enroute log repair` records the gap.
+    LastSegmentMissing,
+    /// An older segment is missing, and `enroute log repair` records the gap.
+    SegmentMissing,
+    /// An older segment is corrupt. The broker starts normally and finds the damage when it reads the segment.
+    SegmentCorrupt,
+}
+
+/// The parameters of a `traffic` step.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Stream {
+    /// The duration.
+    pub seconds: f64,
+    /// Events per second, for all clients together.
+    pub rate: Rate,
+    /// The client or population from which each event's publisher is drawn. Default: all clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+    /// The event as a line of JSON. Default: an event with one of the population's topics, or a random event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
+    /// The delivery guarantee.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub mode: Mode,
+    /// Whether the events are evenly spaced instead of a Poisson process.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub even: bool,
+}
+
+impl StepExt {
     /// The step's name in a scenario file.
+    #[doc(hidden)]
     pub fn name(&self) -> String {
-        let step = self.extension().map_or_else(|| serde_json::to_value(self), serde_json::to_value).ok();
-        step.and_then(|step| Some(step.get("do")?.as_str()?.to_owned())).unwrap_or_default()
+        let fields = serde_json::to_value(self).unwrap_or_default();
+        fields["do"].as_str().unwrap_or_default().to_owned()
+    }
+
+    /// The step itself, or the one that it schedules.
+    #[doc(hidden)]
+    pub fn undeferred(&self) -> &StepExt {
+        if let StepExt::Later { step, .. } = self { step } else { self }
     }
 
     /// The client that the step uses.
     pub(crate) fn client(&self) -> Option<&String> {
         match self {
-            Step::Subscribe { client, .. }
-            | Step::Unsubscribe { client, .. }
-            | Step::SubscribeDurably { client, .. }
-            | Step::Acknowledge { client, .. }
-            | Step::Forget { client, .. }
-            | Step::FindDurable { client, .. }
-            | Step::Join { client, .. }
-            | Step::Leave { client, .. }
-            | Step::Request { client, .. }
-            | Step::Advertise { client, .. }
-            | Step::Unadvertise { client, .. }
-            | Step::Disconnect { client }
-            | Step::Connect { client }
-            | Step::StallClient { client, .. }
-            | Step::Expect { client, .. } => Some(client),
-            Step::Publish { client, .. } => client.as_ref(),
+            StepExt::Subscribe { client, .. }
+            | StepExt::Unsubscribe { client, .. }
+            | StepExt::SubscribeDurably { client, .. }
+            | StepExt::Acknowledge { client, .. }
+            | StepExt::Forget { client, .. }
+            | StepExt::FindDurable { client, .. }
+            | StepExt::Join { client, .. }
+            | StepExt::Leave { client, .. }
+            | StepExt::Request { client, .. }
+            | StepExt::Advertise { client, .. }
+            | StepExt::Unadvertise { client, .. }
+            | StepExt::Disconnect { client }
+            | StepExt::Connect { client }
+            | StepExt::StallClient { client, .. }
+            | StepExt::Expect { client, .. }
+            | StepExt::Produce { client, .. }
+            | StepExt::SubscribeSince { client, .. }
+            | StepExt::Purge { client, .. }
+            | StepExt::KeepPublishing { client, .. }
+            | StepExt::PublishOnce { client, .. }
+            | StepExt::Retain { client, .. }
+            | StepExt::Retire { client, .. }
+            | StepExt::Sleep { retired_by: Some(client), .. }
+            | StepExt::Seek { client, .. }
+            | StepExt::CreateFromStart { client, .. }
+            | StepExt::ConsumeByKey { client, .. }
+            | StepExt::ChangeFilter { client, .. } => Some(client),
+            StepExt::Publish { client, .. } => client.as_ref(),
             _ => None,
         }
     }
@@ -361,13 +880,13 @@ impl Step {
     /// The link that the step acts on.
     pub(crate) fn link(&self) -> Option<&[String; 2]> {
         match self {
-            Step::Cut { link }
-            | Step::Heal { link }
-            | Step::DialAgain { link }
-            | Step::Slow { link, .. }
-            | Step::Stall { link, .. }
-            | Step::Flap { link, .. } => Some(link),
-            Step::Later { step, .. } => step.link(),
+            StepExt::Cut { link }
+            | StepExt::Heal { link }
+            | StepExt::DialAgain { link }
+            | StepExt::Slow { link, .. }
+            | StepExt::Stall { link, .. }
+            | StepExt::Flap { link, .. } => Some(link),
+            StepExt::Later { step, .. } => step.link(),
             _ => None,
         }
     }
@@ -375,26 +894,50 @@ impl Step {
     /// The brokers that the step depends on.
     pub(crate) fn brokers(&self) -> Vec<&String> {
         match self {
-            Step::Crash { broker }
-            | Step::Restart { broker }
-            | Step::FillDisk { broker, .. }
-            | Step::FailDisk { broker } => vec![broker],
-            Step::Lie { broker, of } => vec![broker, of],
-            Step::Later { step, .. } => step.brokers(),
+            StepExt::Crash { broker }
+            | StepExt::Restart { broker }
+            | StepExt::FillDisk { broker, .. }
+            | StepExt::FailDisk { broker }
+            | StepExt::SetRetention { broker, .. }
+            | StepExt::Backup { broker, .. }
+            | StepExt::Stop { broker }
+            | StepExt::Configure { broker, .. }
+            | StepExt::ExpectTombstones { broker, .. }
+            | StepExt::StartReader { broker, .. }
+            | StepExt::StartWorkers { broker, .. }
+            | StepExt::ReconnectReader { broker: Some(broker), .. }
+            | StepExt::EditSet { broker, .. }
+            | StepExt::SetArchive { broker, .. }
+            | StepExt::Sleep { broker, .. }
+            | StepExt::Suspend { broker, .. }
+            | StepExt::Retire { broker, .. }
+            | StepExt::Restore { broker, .. }
+            | StepExt::DamageLog { broker, .. }
+            | StepExt::FailOver { broker, .. }
+            | StepExt::StartGateway { broker, .. }
+            | StepExt::ConnectDevice { broker, .. }
+            | StepExt::SkipIds { broker, .. }
+            | StepExt::SetClock { broker, .. } => vec![broker],
+            StepExt::Lie { broker, of } => vec![broker, of],
+            StepExt::Later { step, .. } => step.brokers(),
             _ => self.link().into_iter().flatten().collect(),
         }
     }
 }
 
-fn yes() -> bool {
+fn default<const VALUE: u64>() -> u64 {
+    VALUE
+}
+
+pub(crate) fn yes() -> bool {
     true
 }
 
-fn is_one(number: &u64) -> bool {
+pub(crate) fn is_one(number: &u64) -> bool {
     *number == 1
 }
 
 /// The default capacity of a stalled client's queue.
-fn queue() -> usize {
+pub(crate) fn queue() -> usize {
     64
 }

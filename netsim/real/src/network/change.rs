@@ -4,7 +4,7 @@ use super::Network;
 use crate::RealError;
 use crate::process::Profile;
 use crate::proxy::Slowness;
-use enroute_netsim::{Action, Names, Step, StepExt};
+use enroute_netsim::{Action, Names, StepExt as Step};
 use std::time::Duration;
 
 /// A link, or one of its directions.
@@ -64,17 +64,17 @@ impl Change {
             let slowness = Slowness { delay, bandwidth: *bandwidth, loss: None };
             return Some(Change::Slow(Way::both(names.link(link).ok()?), slowness));
         }
-        match step.extension()? {
-            StepExt::Stop { broker, .. } => Some(Change::Stop(names.broker(&broker).ok()?)),
-            StepExt::Configure {
-                broker,
+        match *step {
+            Step::Stop { ref broker, .. } => Some(Change::Stop(names.broker(broker).ok()?)),
+            Step::Configure {
+                ref broker,
                 keep_unwanted_local,
                 metered,
                 legacy: false,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
                 ..
-            } => Some(Change::Configure(names.broker(&broker).ok()?, Profile { metered, keep_unwanted_local })),
+            } => Some(Change::Configure(names.broker(broker).ok()?, Profile { metered, keep_unwanted_local })),
             _ => None,
         }
     }

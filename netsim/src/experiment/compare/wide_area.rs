@@ -18,8 +18,9 @@ use crate::experiment::compare::workload::{EventTrace, Links, Workload, Workload
 use crate::experiment::in_parallel;
 use crate::oracle::paths::Graph;
 use crate::report::print::table;
+use crate::scenario::Step;
 use crate::scenario::error::ensure;
-use crate::{ClientPlan, Scenario, ScenarioError, Shape, Step, Topology, seeded};
+use crate::{ClientPlan, Scenario, ScenarioError, Shape, Topology, seeded};
 use enroute_broker::Mode;
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
@@ -111,7 +112,7 @@ impl WideArea {
         }));
         steps.push(settle);
         let clients = [objects, people].concat();
-        Ok(Scenario { seed: self.seed, topology, settled: true, clients, steps, ..Scenario::default() })
+        Ok(Scenario { seed: self.seed, topology, settled: true, clients, ..Scenario::default() }.with_steps(steps))
     }
 
     fn point(&self, parties: usize) -> Result<Point, ScenarioError> {

@@ -1,7 +1,8 @@
 //! Brokers that sleep, retire and are replaced in schedules.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Random, Step, StepExt, Traffic, pick, seeded};
+use crate::scenario::Step;
+use crate::{Random, Traffic, pick, seeded};
 use enroute_broker::Mode;
 use rand::RngExt;
 
@@ -41,8 +42,8 @@ impl ScheduleBuilder {
     pub(super) fn prepare_replacements(&mut self) {
         if self.has_absences() {
             self.absences.may_retire = true;
-            let copy = |broker: &String| StepExt::Backup { broker: broker.clone(), name: BLANK.into(), plain: true };
-            self.steps.extend(self.brokers.iter().map(copy).map(Step::from));
+            let copy = |broker: &String| Step::Backup { broker: broker.clone(), name: BLANK.into(), plain: true };
+            self.steps.extend(self.brokers.iter().map(copy));
         }
     }
 
@@ -66,18 +67,18 @@ impl ScheduleBuilder {
             self.steps.push(Step::HealAll);
             self.settle_between();
             let retired_by = is_retired.then_some(client);
-            return self.steps.push(StepExt::Sleep { broker, ms: LONG_ABSENCE_MS, retired_by }.into());
+            return self.steps.push(Step::Sleep { broker, ms: LONG_ABSENCE_MS, retired_by });
         }
-        self.steps.push(StepExt::Stop { broker: broker.clone() }.into());
+        self.steps.push(Step::Stop { broker: broker.clone() });
         if has_replay {
-            self.steps.push(StepExt::SubscribeSince { client: client.clone(), filter, since_ms: 1_000_000 }.into());
+            self.steps.push(Step::SubscribeSince { client: client.clone(), filter, since_ms: 1_000_000 });
         }
         self.wait(ms.into());
         if is_retired || is_replaced {
-            self.steps.push(StepExt::Retire { client, broker: broker.clone() }.into());
+            self.steps.push(Step::Retire { client, broker: broker.clone() });
         }
         if is_replaced {
-            self.steps.push(StepExt::Restore { broker: broker.clone(), name: BLANK.into() }.into());
+            self.steps.push(Step::Restore { broker: broker.clone(), name: BLANK.into() });
         }
         self.steps.push(Step::Restart { broker });
     }

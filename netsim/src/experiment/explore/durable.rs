@@ -1,7 +1,8 @@
 //! Durable subscriptions and disk faults in schedules.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Step, pick};
+use crate::pick;
+use crate::scenario::Step;
 use rand::RngExt;
 
 /// The names of exclusive subscriptions, which the clients of a broker take over from each other.

@@ -1,7 +1,8 @@
 //! Failovers of replicated brokers in schedules.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Random, Step, StepExt, Traffic, pick, seeded};
+use crate::scenario::Step;
+use crate::{Random, Traffic, pick, seeded};
 use rand::RngExt;
 
 /// The name of the durable subscriptions that a successor creates.
@@ -38,10 +39,10 @@ impl ScheduleBuilder {
         let Some(client) = pick(&mut failovers.random, &self.clients) else { return };
         let election_ms = failovers.one_of([0, 300, 1_000]);
         let (frozen_ms, runs_ms) = (failovers.one_of([0, 0, 1_500]), failovers.one_of([0, 500, 2_000]));
-        let step = StepExt::FailOver { broker: broker_of(&client), election_ms, frozen_ms, runs_ms }.into();
+        let step = Step::FailOver { broker: broker_of(&client), election_ms, frozen_ms, runs_ms };
         if failovers.random.random_ratio(2, 3) {
             let (event, commit_ms) = (Some(failovers.traffic.event().to_json()), failovers.one_of([0, 2, 8]));
-            self.steps.push(StepExt::Produce { client, event, count: 4 }.into());
+            self.steps.push(Step::Produce { client, event, count: 4 });
             self.wait(commit_ms);
             return self.steps.push(step);
         }

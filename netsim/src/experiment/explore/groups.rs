@@ -1,7 +1,7 @@
 //! Queue groups in schedules.
 
 use super::schedule::ScheduleBuilder;
-use crate::Step;
+use crate::scenario::Step;
 use rand::RngExt;
 
 /// The group names, which all clients share.

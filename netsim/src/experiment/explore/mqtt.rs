@@ -2,7 +2,8 @@
 
 use super::schedule::{ScheduleBuilder, broker_of, traffic};
 use super::sites::SiteSteps;
-use crate::{LeafPlan, Random, Step, StepExt, Traffic, pick, seeded};
+use crate::scenario::Step;
+use crate::{LeafPlan, Random, Traffic, pick, seeded};
 use rand::RngExt;
 
 /// The devices with persistent sessions, and those with clean ones.
@@ -52,7 +53,7 @@ impl MqttSteps {
             }
             15..19 => {
                 let abrupt = self.random.random_bool(0.6);
-                draft.steps.push(StepExt::DisconnectDevice { device: device.into(), abrupt }.into());
+                draft.steps.push(Step::DisconnectDevice { device: device.into(), abrupt });
             }
             19..45 => self.publish(device, draft),
             45..60 => self.retain(draft),
@@ -88,8 +89,8 @@ impl MqttSteps {
         let (broker, clean) = (self.one_of(&self.gateways.clone()), CLEAN.contains(&device));
         let subscribe = TOPICS.into_iter().filter(|_| !clean && self.random.random_bool(0.4)).map(Into::into).collect();
         let step =
-            StepExt::ConnectDevice { device: device.into(), broker: broker.clone(), clean, client_id: None, subscribe };
-        draft.steps.push(step.into());
+            Step::ConnectDevice { device: device.into(), broker: broker.clone(), clean, client_id: None, subscribe };
+        draft.steps.push(step);
         broker
     }
 
@@ -123,7 +124,7 @@ impl MqttSteps {
 
     fn publish(&mut self, device: &str, draft: &mut ScheduleBuilder) {
         let (topic, event) = (self.one_of(&TOPICS).into(), Some(self.traffic.event().to_json()));
-        draft.steps.push(StepExt::PublishFromDevice { device: device.into(), topic, event }.into());
+        draft.steps.push(Step::PublishFromDevice { device: device.into(), topic, event });
     }
 
     /// Sometimes crashes a broker while a change is being stored, or just afterwards.
@@ -138,7 +139,7 @@ impl MqttSteps {
     fn retain(&mut self, draft: &mut ScheduleBuilder) {
         let Some(client) = pick(&mut self.random, &draft.clients) else { return };
         let (topic, delete) = (format!("t/{}", self.random.random_range(0..8)), self.random.random_ratio(1, 4));
-        draft.steps.push(StepExt::Retain { client: client.clone(), topic, delete, expiry_s: None }.into());
+        draft.steps.push(Step::Retain { client: client.clone(), topic, delete, expiry_s: None });
         self.interrupt(broker_of(&client), draft);
     }
 
@@ -146,7 +147,7 @@ impl MqttSteps {
     fn publish_once(&mut self, draft: &mut ScheduleBuilder) {
         let Some(client) = pick(&mut self.random, &draft.clients) else { return };
         let (key, event) = (format!("k{}", self.random.random_range(0..KEYS)), self.traffic.event().to_json());
-        let step = Step::from(StepExt::PublishOnce { client: client.clone(), key, event });
+        let step = Step::PublishOnce { client: client.clone(), key, event };
         draft.steps.push(step.clone());
         self.interrupt(broker_of(&client), draft);
         let earlier = pick(&mut self.random, &self.keyed).filter(|_| self.random.random_bool(0.6));
@@ -157,5 +158,5 @@ impl MqttSteps {
 
 /// Repairs the network, and checks the sessions and the retained messages.
 fn check(draft: &mut ScheduleBuilder) {
-    draft.steps.extend([Step::HealAll, Step::RestartAll, StepExt::CheckMqtt {}.into()]);
+    draft.steps.extend([Step::HealAll, Step::RestartAll, Step::CheckMqtt {}]);
 }

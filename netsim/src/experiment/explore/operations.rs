@@ -2,7 +2,8 @@
 //! steps.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Damage, Random, SeekTarget, Step, StepExt, Traffic, pick, seeded};
+use crate::scenario::Step;
+use crate::{Damage, Random, SeekTarget, Traffic, pick, seeded};
 use enroute_broker::RetentionPolicy;
 use rand::RngExt;
 use std::collections::BTreeSet;
@@ -89,26 +90,26 @@ impl ScheduleBuilder {
             Kind::Replay => {
                 let filter = Some(operations.traffic.broad_filter().to_string());
                 let since_ms = operations.one_of([0, 2_000, 20_000, 1_000_000]);
-                self.steps.push(StepExt::SubscribeSince { client, filter, since_ms }.into());
+                self.steps.push(Step::SubscribeSince { client, filter, since_ms });
             }
             Kind::ChangeFilter => self.change_filter(client),
             Kind::Purge => {
                 let name = operations.one_of(["g", "h", "j", KEYED, BACKFILLED]).to_owned();
-                self.steps.push(StepExt::Purge { client, name }.into());
+                self.steps.push(Step::Purge { client, name });
             }
             Kind::Seek => {
                 let name = operations.one_of(["g", "h", "j", KEYED, BACKFILLED]).to_owned();
                 let event = SeekTarget::Event(operations.random.random_range(0..20));
                 let to = operations.one_of([SeekTarget::Start, SeekTarget::End, event]);
-                self.steps.push(StepExt::Seek { client, name, to }.into());
+                self.steps.push(Step::Seek { client, name, to });
             }
             Kind::Backfill => {
                 let filter = Some(operations.traffic.broad_filter().to_string());
-                self.steps.push(StepExt::CreateFromStart { client, name: BACKFILLED.into(), filter }.into());
+                self.steps.push(Step::CreateFromStart { client, name: BACKFILLED.into(), filter });
             }
             Kind::OrderingKey => {
                 let (name, filter, key) = (KEYED.into(), Some("a IS NOT NULL".into()), "a".into());
-                self.steps.push(StepExt::ConsumeByKey { client, name, filter, key }.into());
+                self.steps.push(Step::ConsumeByKey { client, name, filter, key });
             }
             Kind::Retention => {
                 let segments = NonZeroUsize::new(operations.one_of([0, 2, 2, 4]));
@@ -116,32 +117,32 @@ impl ScheduleBuilder {
                 // Under `refuse`, a log that exceeds only its age limit keeps working.
                 let may_refuse = segments.is_none() && operations.random.random_bool(0.5);
                 let policy = if may_refuse { RetentionPolicy::Refuse } else { RetentionPolicy::Evict };
-                self.steps.push(StepExt::SetRetention { broker, segments, disk_segments: None, age_ms, policy }.into());
+                self.steps.push(Step::SetRetention { broker, segments, disk_segments: None, age_ms, policy });
             }
             Kind::FullLog => {
                 self.fill_log(&client);
             }
             _ if self.fault_percent == 0 => {}
             Kind::Restore if operations.backed_up.contains(&broker) && operations.random.random_bool(0.7) => {
-                self.stop_for(StepExt::Restore { broker: broker.clone(), name: String::new() }, &client);
+                self.stop_for(Step::Restore { broker: broker.clone(), name: String::new() }, &client);
             }
             Kind::Restore => {
                 let plain = operations.random.random_bool(0.5);
                 operations.backed_up.insert(broker.clone());
-                self.steps.push(StepExt::Backup { broker: broker.clone(), name: String::new(), plain }.into());
+                self.steps.push(Step::Backup { broker: broker.clone(), name: String::new(), plain });
                 if operations.random.random_bool(0.5) {
-                    self.stop_for(StepExt::Restore { broker, name: String::new() }, &client);
+                    self.stop_for(Step::Restore { broker, name: String::new() }, &client);
                 }
             }
             Kind::Clone => self.run_clone(&client),
             Kind::Damage => {
                 use Damage::{LastSegmentMissing, SegmentCorrupt, SegmentMissing, Truncated};
                 let damage = operations.one_of([Truncated, LastSegmentMissing, SegmentMissing, SegmentCorrupt]);
-                self.stop_for(StepExt::DamageLog { broker, damage }, &client);
+                self.stop_for(Step::DamageLog { broker, damage }, &client);
             }
             Kind::Clock => {
                 let offset_s = operations.one_of([-3_600, -30, 0, 30, 3_600]);
-                self.stop_for(StepExt::SetClock { broker, offset_s }, &client);
+                self.stop_for(Step::SetClock { broker, offset_s }, &client);
             }
         }
     }
@@ -149,7 +150,7 @@ impl ScheduleBuilder {
     fn produce(&mut self, client: String) {
         let event = Some(self.operations.traffic.event().to_json());
         let count = self.operations.random.random_range(1..=4);
-        self.steps.push(StepExt::Produce { client: client.clone(), event, count }.into());
+        self.steps.push(Step::Produce { client: client.clone(), event, count });
         if self.operations.random.random_ratio(1, 6) {
             // The connection ends before the receipts arrive, so the producer resends.
             self.steps.extend([Step::Disconnect { client: client.clone() }, Step::Connect { client }]);
@@ -159,9 +160,8 @@ impl ScheduleBuilder {
     /// A full log holds back its sources, so the network cannot converge until the policy changes again.
     fn fill_log(&mut self, client: &str) {
         let (broker, segments) = (broker_of(client), NonZeroUsize::new(2));
-        let limit = |policy| {
-            StepExt::SetRetention { broker: broker.clone(), segments, disk_segments: None, age_ms: None, policy }.into()
-        };
+        let limit =
+            |policy| Step::SetRetention { broker: broker.clone(), segments, disk_segments: None, age_ms: None, policy };
         self.steps.push(limit(RetentionPolicy::Refuse));
         for _ in 0..self.operations.random.random_range(2..8) {
             let Some(publisher) = pick(&mut self.operations.random, &self.clients) else { break };
@@ -182,7 +182,7 @@ impl ScheduleBuilder {
         let drawn = self.operations.traffic.filter();
         let is_wider = self.operations.random.random_ratio(1, 3);
         let filter = Some(if is_wider { format!("({current}) OR ({drawn})") } else { drawn.to_string() });
-        self.steps.push(StepExt::ChangeFilter { client, name: (*name).to_owned(), filter }.into());
+        self.steps.push(Step::ChangeFilter { client, name: (*name).to_owned(), filter });
     }
 
     /// Publishes durable events, so that a fault has something to lose. Sometimes a partition holds the later ones
@@ -205,9 +205,9 @@ impl ScheduleBuilder {
     }
 
     /// Stops a client's broker, applies a fault to it, and starts it again.
-    fn stop_for(&mut self, fault: StepExt, client: &str) {
+    fn stop_for(&mut self, fault: Step, client: &str) {
         self.publish_durably(client);
-        self.steps.extend([Step::Crash { broker: broker_of(client) }, fault.into()]);
+        self.steps.extend([Step::Crash { broker: broker_of(client) }, fault]);
         let downtime_ms = self.operations.one_of([5, 100, 1_000, 15_000, 90_000]);
         self.wait(downtime_ms);
         self.steps.push(Step::Restart { broker: broker_of(client) });
@@ -215,8 +215,8 @@ impl ScheduleBuilder {
 
     fn run_clone(&mut self, client: &str) {
         let broker = broker_of(client);
-        let copy = |name: &str| StepExt::Backup { broker: broker.clone(), name: name.into(), plain: true }.into();
-        let restore = |name: &str| StepExt::Restore { broker: broker.clone(), name: name.into() };
+        let copy = |name: &str| Step::Backup { broker: broker.clone(), name: name.into(), plain: true };
+        let restore = |name: &str| Step::Restore { broker: broker.clone(), name: name.into() };
         self.steps.push(copy("clone"));
         self.publish_durably(client);
         self.steps.extend([Step::Crash { broker: broker.clone() }, copy("original")]);

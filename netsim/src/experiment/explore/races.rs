@@ -1,7 +1,8 @@
 //! Races: tightly timed sequences of actions that are harmless when they happen far apart.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Step, pick};
+use crate::pick;
+use crate::scenario::Step;
 use rand::RngExt;
 
 impl ScheduleBuilder {

@@ -3,7 +3,8 @@
 //! The sources link to `near`, and the readers to `far`. Between those two lie the limited link and a standby path.
 
 use super::slow_links::one_of;
-use crate::{ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, Shape, Step, StepExt, Topology, seeded};
+use crate::scenario::Step;
+use crate::{ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, Shape, Topology, seeded};
 use enroute_broker::Mode;
 use rand::RngExt;
 
@@ -72,16 +73,16 @@ pub(super) fn recovery_schedule(seed: u64) -> Scenario {
         random,
     };
     let leaf_plans = generator.leaves();
-    Scenario {
+    let scenario = Scenario {
         name: format!("recovery from {:?} with seed {seed}", generator.fault),
         seed,
         topology: generator.topology(!leaf_plans.is_empty()),
         leaf_plans,
         links: LinkSettings { delay_us: [200, 5_000], ..LinkSettings::default() },
         clients: generator.clients(),
-        steps: generator.steps(),
         ..Scenario::default()
-    }
+    };
+    scenario.with_steps(generator.steps())
 }
 
 impl Generator {
@@ -147,16 +148,14 @@ impl Generator {
         let gap_us = size * 1_000_000 / rate;
         let interval_ms = (gap_us * TOPICS * self.sources.len() as u64).div_ceil(1_000);
         let mode = one_of(&mut self.random, &[Mode::Reliable, Mode::Durable]);
-        let publish = |source: &str, topic, count: u64, interval_ms: u64| {
-            Step::from(StepExt::KeepPublishing {
-                client: client_at(source),
-                topic: format!("t{topic}"),
-                mode,
-                count: count as u32,
-                interval_ms: interval_ms as u32,
-                padding: (size - overhead) as u16,
-                ttl_s: None,
-            })
+        let publish = |source: &str, topic, count: u64, interval_ms: u64| Step::KeepPublishing {
+            client: client_at(source),
+            topic: format!("t{topic}"),
+            mode,
+            count: count as u32,
+            interval_ms: interval_ms as u32,
+            padding: (size - overhead) as u16,
+            ttl_s: None,
         };
         let mut steps = vec![SETTLE];
         if self.fault != Fault::ColdStart {
@@ -170,17 +169,17 @@ impl Generator {
         if self.fault != Fault::ColdStart {
             steps.push(wait(CALM_MS));
         }
-        steps.push(self.rules().into());
+        steps.push(self.rules());
         if self.fault == Fault::Burst {
             let count = self.outage_ms * 1_000 / gap_us / TOPICS;
             steps.extend((0..TOPICS).map(|topic| publish(&self.sources[0], topic, count, 0)));
         }
         steps.extend(self.fault_steps());
-        steps.extend([wait(self.deadline_ms() + CALM_MS), Step::HealAll, SETTLE, StepExt::CheckRecovery {}.into()]);
+        steps.extend([wait(self.deadline_ms() + CALM_MS), Step::HealAll, SETTLE, Step::CheckRecovery {}]);
         steps
     }
 
-    fn rules(&self) -> StepExt {
+    fn rules(&self) -> Step {
         let (first, others) = self.readers.split_at(1);
         let is_alone = matches!(self.fault, Fault::CutReader | Fault::StalledReader);
         let is_slow = self.fault == Fault::SlowReader;
@@ -189,7 +188,7 @@ impl Generator {
             _ if is_alone || is_slow => others,
             _ => &self.readers[..],
         };
-        StepExt::MeasureRecovery {
+        Step::MeasureRecovery {
             within_ms: (self.outage_ms + self.deadline_ms()) as u32,
             late_ms: 2_000,
             // Two readers have no copy to spare for the events that are lost in flight.
@@ -209,7 +208,7 @@ impl Generator {
             Fault::Cut => cut("near"),
             Fault::Failover => vec![Step::Cut { link: to_far("near") }, outage],
             Fault::SourceRestart => {
-                vec![StepExt::Stop { broker: self.sources[0].clone() }.into(), outage, Step::RestartAll]
+                vec![Step::Stop { broker: self.sources[0].clone() }, outage, Step::RestartAll]
             }
             Fault::Staggered => {
                 let half = self.outage_ms / 2;

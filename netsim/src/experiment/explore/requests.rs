@@ -1,7 +1,7 @@
 //! Requests in schedules.
 
 use super::schedule::ScheduleBuilder;
-use crate::Step;
+use crate::scenario::Step;
 use rand::RngExt;
 
 impl ScheduleBuilder {

@@ -8,10 +8,10 @@ use super::failovers::Failovers;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
 use super::uploads::Uploads;
-use crate::StepExt;
+use crate::scenario::Step;
 use crate::{
-    ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
-    Traffic, pick, seeded,
+    ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Times, Topology, Traffic,
+    pick, seeded,
 };
 use enroute_broker::Mode;
 use rand::RngExt;
@@ -103,7 +103,7 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
     let log_parts =
         [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)].filter(|_| theme != Theme::Sets);
     let (grace_ms, narrowing_ms) = (Some(draft.grace_ms), Some(draft.narrowing_ms));
-    Ok(Scenario {
+    let scenario = Scenario {
         name: format!("explored with seed {seed}"),
         seed,
         topology,
@@ -114,9 +114,9 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
         signed: draft.has_liars,
         clients,
         publish_on_answers,
-        steps,
         ..Scenario::default()
-    })
+    };
+    Ok(scenario.with_steps(steps))
 }
 
 /// A generator of filters and events. A third of the seeds use expressions and arrays in all their generators.
@@ -345,12 +345,12 @@ impl ScheduleBuilder {
         let (mut steps, mut random) = (self.steps(), seeded(seed, "explored archives"));
         // A replica set cannot be a leaf. The comparison with a fresh build cannot rebuild the scopes of nested sources.
         let leaves = &self.brokers[self.core..];
-        steps.retain(|step| match step.extension() {
-            Some(StepExt::FailOver { broker, .. }) => !leaves.contains(&broker),
+        steps.retain(|step| match step {
+            Step::FailOver { broker, .. } => !leaves.contains(broker),
             _ => !matches!(step, Step::CheckFresh),
         });
         for broker in &self.brokers[..self.core] {
-            let set = |enabled| Step::from(StepExt::SetArchive { broker: broker.clone(), enabled });
+            let set = |enabled| Step::SetArchive { broker: broker.clone(), enabled };
             let is_enabled = random.random_bool(0.85);
             if random.random_bool(if is_enabled { 0.05 } else { 0.6 }) {
                 steps.insert(random.random_range(0..steps.len() / 2), set(!is_enabled));
@@ -393,7 +393,7 @@ impl ScheduleBuilder {
                 0..3 => {
                     let filter = self.random.random_ratio(5, 6).then(|| self.traffic.filter().to_string());
                     let name = self.name();
-                    self.steps.push(StepExt::EditSet { broker, name, filter }.into());
+                    self.steps.push(Step::EditSet { broker, name, filter });
                 }
                 3..6 => self.fault(),
                 choice => {
@@ -408,7 +408,7 @@ impl ScheduleBuilder {
                 }
             }
             if action % (ACTIONS_PER_SCHEDULE / 5) == 0 {
-                self.steps.extend([Step::HealAll, Step::RestartAll, StepExt::CheckSets {}.into()]);
+                self.steps.extend([Step::HealAll, Step::RestartAll, Step::CheckSets {}]);
             }
         }
         self.settle();

@@ -1,6 +1,7 @@
 //! Shrinks a failing schedule while it keeps the same violation.
 
-use crate::{Scenario, Step, StepExt};
+use crate::Scenario;
+use crate::scenario::Step;
 use enroute_broker::RetentionPolicy;
 use std::collections::BTreeSet;
 
@@ -60,8 +61,8 @@ impl<F: Fn(&Scenario) -> bool> Shrinker<F> {
 }
 
 /// The index from which a schedule only repairs, waits and checks.
-fn tail(scenario: &Scenario) -> usize {
-    scenario.steps.iter().rposition(|step| *step == Step::HealAll).unwrap_or(scenario.steps.len())
+fn tail(steps: &[Step]) -> usize {
+    steps.iter().rposition(|step| *step == Step::HealAll).unwrap_or(steps.len())
 }
 
 /// Whether a step is a repair that the following `settle` depends on.
@@ -78,10 +79,10 @@ fn is_for_settling(steps: &[Step], place: usize) -> bool {
 
 /// Whether a step lifts the limit of a full log. Without it, events would wait for ever and look lost.
 fn frees_log(steps: &[Step], place: usize) -> bool {
-    let Some(StepExt::SetRetention { broker: own, .. }) = steps[place].extension() else { return false };
-    let was_full = steps[..place].iter().rev().find_map(|step| match step.extension() {
-        Some(StepExt::SetRetention { broker, segments, policy, .. }) if broker == own => {
-            Some(segments.is_some() && policy == RetentionPolicy::Refuse)
+    let Step::SetRetention { broker: own, .. } = &steps[place] else { return false };
+    let was_full = steps[..place].iter().rev().find_map(|step| match step {
+        Step::SetRetention { broker, segments, policy, .. } if broker == own => {
+            Some(segments.is_some() && *policy == RetentionPolicy::Refuse)
         }
         _ => None,
     });
@@ -90,13 +91,14 @@ fn frees_log(steps: &[Step], place: usize) -> bool {
 
 /// The indices of the removable steps, including the final publications and the last check.
 fn steps(scenario: &Scenario) -> Vec<usize> {
-    let tail = tail(scenario);
+    let steps: Vec<Step> = scenario.each_step().collect();
+    let tail = tail(&steps);
     let may = |&place: &usize| match place < tail {
-        true => !is_for_settling(&scenario.steps, place) && !frees_log(&scenario.steps, place),
-        false => matches!(scenario.steps[place], Step::Publish { .. }),
+        true => !is_for_settling(&steps, place) && !frees_log(&steps, place),
+        false => matches!(steps[place], Step::Publish { .. }),
     };
-    let mut places: Vec<usize> = (0..scenario.steps.len()).filter(may).collect();
-    let last = scenario.steps.len().saturating_sub(1);
+    let mut places: Vec<usize> = (0..steps.len()).filter(may).collect();
+    let last = steps.len().saturating_sub(1);
     if last > tail + 3 && !places.contains(&last) {
         places.push(last);
     }
@@ -104,10 +106,10 @@ fn steps(scenario: &Scenario) -> Vec<usize> {
 }
 
 fn without_steps(scenario: &Scenario, places: &[usize]) -> Scenario {
-    let kept = scenario.steps.iter().enumerate().filter(|(place, _)| !places.contains(place));
-    let mut smaller = Scenario { steps: kept.map(|(_, step)| step.clone()).collect(), ..scenario.clone() };
-    merge_waits(&mut smaller.steps);
-    smaller
+    let kept = scenario.each_step().enumerate().filter(|(place, _)| !places.contains(place));
+    let mut steps = kept.map(|(_, step)| step).collect();
+    merge_waits(&mut steps);
+    scenario.clone().with_steps(steps)
 }
 
 /// Merges consecutive waits.
@@ -132,11 +134,10 @@ fn without_clients(scenario: &Scenario, names: &[String]) -> Scenario {
     let mut smaller = scenario.clone();
     let gone: BTreeSet<&String> = names.iter().collect();
     smaller.clients.retain(|client| !gone.contains(&client.name));
-    smaller.steps.retain(|step| match step.extension() {
-        Some(step) => step.client().is_none_or(|client| !gone.contains(client)),
-        None => step.client().is_none_or(|client| !gone.contains(client)),
+    smaller.edit_steps(|steps| {
+        steps.retain(|step| step.client().is_none_or(|client| !gone.contains(client)));
+        merge_waits(steps);
     });
-    merge_waits(&mut smaller.steps);
     smaller
 }
 
@@ -160,17 +161,16 @@ fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     smaller.topology.names.retain(|name| !gone.contains(name));
     smaller.topology.brokers = smaller.topology.names.len();
     smaller.topology.links.retain(|link| !link.ends.iter().any(|end| gone.contains(end)));
-    smaller.steps.retain(|step| match step.extension() {
-        Some(step) => step.broker().is_none_or(|broker| !gone.contains(broker)),
-        None => !step.brokers().iter().any(|broker| gone.contains(*broker)),
-    });
-    for step in &mut smaller.steps {
-        if let Step::Partition { groups } = step {
-            for group in groups {
-                group.retain(|name| !gone.contains(name));
+    smaller.edit_steps(|steps| {
+        steps.retain(|step| !step.brokers().iter().any(|broker| gone.contains(*broker)));
+        for step in steps {
+            if let Step::Partition { groups } = step {
+                for group in groups {
+                    group.retain(|name| !gone.contains(name));
+                }
             }
         }
-    }
+    });
     let clients = smaller.clients.iter().filter(|client| gone.contains(&client.broker));
     let clients: Vec<String> = clients.map(|client| client.name.clone()).collect();
     without_clients(&smaller, &clients)
@@ -193,8 +193,10 @@ fn without_links(scenario: &Scenario, gone: &[[String; 2]]) -> Scenario {
         let name = leaf.name.clone();
         leaf.uplinks.retain(|uplink| !is_gone(&[name.clone(), uplink.clone()]));
     }
-    smaller.steps.retain(|step| step.link().is_none_or(|link| !is_gone(link)));
-    merge_waits(&mut smaller.steps);
+    smaller.edit_steps(|steps| {
+        steps.retain(|step| step.link().is_none_or(|link| !is_gone(link)));
+        merge_waits(steps);
+    });
     smaller
 }
 
@@ -229,9 +231,10 @@ mod tests {
         let broker = drawn.clients[0].broker.clone();
         let crash = Step::Crash { broker: broker.clone() };
         let mut scenario = drawn;
-        scenario.steps.insert(20, crash.clone());
+        scenario.edit_steps(|steps| steps.insert(20, crash.clone()));
         let small = shrink(scenario, 2_000, |scenario| {
-            scenario.steps.contains(&crash) && scenario.clients.iter().any(|client| client.broker == broker)
+            scenario.each_step().any(|step| step == crash)
+                && scenario.clients.iter().any(|client| client.broker == broker)
         });
         assert_eq!(
             (small.topology.names.len(), small.clients.len(), small.topology.links.len()),
@@ -239,7 +242,7 @@ mod tests {
             "{small:?}"
         );
         assert!(small.clients[0].subscribe.is_empty() && small.clients[0].advertise.is_empty());
-        assert_eq!(small.steps[tail(&small) - 1], crash);
-        assert_eq!(tail(&small), 1);
+        let steps: Vec<Step> = small.each_step().collect();
+        assert_eq!(steps[..tail(&steps)], [crash]);
     }
 }

@@ -1,6 +1,7 @@
 //! The settings of sites in MQTT schedules, and devices that have the same client id at each site.
 
-use crate::{LeafPlan, Random, Step, StepExt, pick, seeded};
+use crate::scenario::Step;
+use crate::{LeafPlan, Random, pick, seeded};
 use rand::RngExt;
 
 const CLIENT_ID: &str = "local";
@@ -23,7 +24,7 @@ impl SiteSteps {
         let is_leaf = |broker: &String| leaves.iter().any(|leaf| leaf.name == *broker);
         for broker in gateways {
             let [wanted_retained, site_client_ids] = [(); 2].map(|()| is_leaf(broker) && random.random_bool(0.5));
-            steps.push(StepExt::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids }.into());
+            steps.push(Step::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
             brokers.extend(site_client_ids.then(|| broker.clone()));
         }
         if !brokers.is_empty() {
@@ -41,7 +42,7 @@ impl SiteSteps {
             0 | 1 => steps.push(self.connect(broker)),
             2 => {
                 let abrupt = self.random.random_bool(0.5);
-                steps.push(StepExt::DisconnectDevice { device: device_at(&broker), abrupt }.into());
+                steps.push(Step::DisconnectDevice { device: device_at(&broker), abrupt });
             }
             _ => {}
         }
@@ -53,6 +54,6 @@ impl SiteSteps {
 
     fn connect(&mut self, broker: String) -> Step {
         let (client_id, subscribe) = (Some(CLIENT_ID.into()), vec![format!("t/{}", self.random.random_range(0..3))]);
-        StepExt::ConnectDevice { device: device_at(&broker), broker, clean: false, client_id, subscribe }.into()
+        Step::ConnectDevice { device: device_at(&broker), broker, clean: false, client_id, subscribe }
     }
 }

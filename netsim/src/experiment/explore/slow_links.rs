@@ -2,10 +2,8 @@
 
 use super::schedule::schedule;
 use super::small_logs::{BRIEF_CONNECTION_MS, Site, SmallLogs, Strain};
-use crate::{
-    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, StepExt, Topology,
-    seeded,
-};
+use crate::scenario::Step;
+use crate::{ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, ScenarioError, Shape, Topology, seeded};
 use enroute_broker::{Mode, RetentionPolicy};
 use rand::RngExt;
 
@@ -43,9 +41,11 @@ pub fn slow_link_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenari
     scenario.name = format!("faults on slow links with seed {seed}");
     scenario.links.measured = true;
     (scenario.links.bandwidth, scenario.links.delay_us) = (Some(bandwidth), [1_000, delay_us]);
-    for step in scenario.steps.iter_mut().filter(|step| matches!(step, Step::Settle { .. })) {
-        *step = SETTLE;
-    }
+    scenario.edit_steps(|steps| {
+        for step in steps.iter_mut().filter(|step| matches!(step, Step::Settle { .. })) {
+            *step = SETTLE;
+        }
+    });
     Ok(scenario)
 }
 
@@ -94,7 +94,8 @@ impl CatchUp {
             ..LinkSettings::default()
         };
         let name = format!("catch-up on slow links with seed {seed}");
-        Scenario { name, seed, topology, leaf_plans, links, clients: clients.into(), steps, ..Scenario::default() }
+        Scenario { name, seed, topology, leaf_plans, links, clients: clients.into(), ..Scenario::default() }
+            .with_steps(steps)
     }
 
     fn network(&mut self, hubs: &[String]) -> (Topology, Vec<LeafPlan>) {
@@ -148,7 +149,7 @@ impl CatchUp {
         let overflows = matches!(leaf_plans, [leaf] if leaf.name == "device") && count * bytes > PROXY_CACHE_BYTES;
         let outage_ms = one_of(&mut self.random, &[1_000, 60_000, LONG_OUTAGE_MS]);
         steps.push(Step::Wait { ms: if overflows { LONG_OUTAGE_MS } else { outage_ms }, us: 0 });
-        steps.push(StepExt::MeasureLinks {}.into());
+        steps.push(Step::MeasureLinks {});
         // A window lasts long enough for the handshakes and some events, unless it tests what a leaf may delete.
         let window_ms =
             if has_small_log { BRIEF_CONNECTION_MS } else { 10_000 + 30 * (1 + leaves) * self.delay_us / 1_000 };
@@ -156,11 +157,11 @@ impl CatchUp {
             steps.extend([Step::Heal { link: slow_link() }, Step::Wait { ms: window_ms, us: 0 }]);
             steps.extend([Step::Cut { link: slow_link() }, Step::Wait { ms: 5_000, us: 0 }]);
         }
-        steps.extend([Step::Heal { link: slow_link() }, SETTLE, StepExt::CheckLinks {}.into()]);
+        steps.extend([Step::Heal { link: slow_link() }, SETTLE, Step::CheckLinks {}]);
         if self.random.random_bool(0.5) {
             let ([publisher, consumer], since_ms) = (flows[0], 86_400_000);
-            let replay = StepExt::SubscribeSince { client: consumer.clone(), filter: filter(publisher), since_ms };
-            steps.extend([StepExt::MeasureLinks {}.into(), replay.into(), SETTLE, StepExt::CheckLinks {}.into()]);
+            let replay = Step::SubscribeSince { client: consumer.clone(), filter: filter(publisher), since_ms };
+            steps.extend([Step::MeasureLinks {}, replay, SETTLE, Step::CheckLinks {}]);
         }
         if leaves > 0 && self.random.random_bool(0.5) {
             steps.extend(self.reconnect_during_traffic(flows[flows.len() - 1][0]));

@@ -3,7 +3,8 @@
 //! These steps have their own random generator, so a schedule without them is not changed.
 
 use super::slow_links::one_of;
-use crate::{ClientPlan, LeafPlan, Random, Step, StepExt, pick, seeded};
+use crate::scenario::Step;
+use crate::{ClientPlan, LeafPlan, Random, pick, seeded};
 use enroute_broker::{Mode, RetentionPolicy};
 use rand::RngExt;
 use std::num::NonZeroUsize;
@@ -33,7 +34,7 @@ impl Limit {
             Limit::Disk(segments, policy) => (None, NonZeroUsize::new(segments), policy),
             Limit::None => (None, None, RetentionPolicy::Evict),
         };
-        StepExt::SetRetention { broker: broker.into(), segments, disk_segments, age_ms: None, policy }.into()
+        Step::SetRetention { broker: broker.into(), segments, disk_segments, age_ms: None, policy }
     }
 }
 
@@ -157,13 +158,13 @@ impl SmallLogs {
         let broker = || site.leaf.name.clone();
         let name = || "reset".to_owned();
         let mut steps = vec![
-            StepExt::Backup { broker: broker(), name: name(), plain: self.random.random_bool(0.5) }.into(),
+            Step::Backup { broker: broker(), name: name(), plain: self.random.random_bool(0.5) },
             Step::Crash { broker: broker() },
             Step::Restart { broker: broker() },
             wait(RETENTION_CHECK_MS),
             site.publish(BURST_EVENTS / 2),
-            StepExt::Restore { broker: broker(), name: name() }.into(),
-            StepExt::SetClock { broker: broker(), offset_s: -3_600 }.into(),
+            Step::Restore { broker: broker(), name: name() },
+            Step::SetClock { broker: broker(), offset_s: -3_600 },
             Step::Restart { broker: broker() },
             wait(RETENTION_CHECK_MS),
         ];

@@ -5,7 +5,8 @@
 
 use super::schedule::ScheduleBuilder;
 use super::small_logs::{Limit, Site, SmallLogs, Strain};
-use crate::{ClientPlan, LeafPlan, Step, pick};
+use crate::scenario::Step;
+use crate::{ClientPlan, LeafPlan, pick};
 use enroute_broker::RetentionPolicy::{Evict, Refuse};
 use rand::RngExt;
 

@@ -3,7 +3,8 @@
 
 use super::{FILTERS, Feature, SETTLE, client};
 use crate::experiment::explore::slow_links::one_of;
-use crate::{Random, Step, StepExt, pick};
+use crate::scenario::Step;
+use crate::{Random, pick};
 use enroute_broker::Mode;
 use rand::RngExt;
 use std::collections::BTreeMap;
@@ -44,7 +45,7 @@ impl Additions {
             self.limit_readers(steps);
         }
         if has_regions {
-            let step = StepExt::ChooseLinks {
+            let step = Step::ChooseLinks {
                 regions: BTreeMap::new(),
                 split: 2,
                 between_us: 40_000,
@@ -53,22 +54,19 @@ impl Additions {
                 min_links: 3,
                 max_links: 8,
             };
-            steps.insert(0, step.into());
+            steps.insert(0, step);
         }
     }
 
     fn add_workers(&mut self, steps: &mut Vec<Step>, broker: &str) {
         let start = steps.iter().position(|step| matches!(step, Step::Wait { .. })).unwrap_or_default();
         let filter = one_of(&mut self.random, &FILTERS).into();
-        steps.insert(
-            start,
-            StepExt::StartWorkers { broker: broker.into(), name: "jobs".into(), filter, key: None }.into(),
-        );
+        steps.insert(start, Step::StartWorkers { broker: broker.into(), name: "jobs".into(), filter, key: None });
     }
 
     /// Stops a broker of the repaired network just after a burst. It may start again while the events are in flight.
     fn add_last_stop(&mut self, steps: &mut Vec<Step>, broker: &str) {
-        let Some(end) = steps.iter().position(|step| step.extension() == Some(StepExt::CheckReaders {})) else {
+        let Some(end) = steps.iter().position(|step| matches!(step, Step::CheckReaders {})) else {
             return;
         };
         let padding = "x".repeat(one_of(&mut self.random, &[0, 200, 1_000]));
@@ -87,7 +85,7 @@ impl Additions {
             publish(mode, one_of(&mut self.random, &[3, 40])),
             Step::Wait { ms: one_of(&mut self.random, &[20, 200, 1_000]), us: 0 },
             Step::Later { after_ms: one_of(&mut self.random, &[1_000, 3_000, 20_000]), step: restart },
-            StepExt::Stop { broker: broker.into() }.into(),
+            Step::Stop { broker: broker.into() },
             Step::Wait { ms: 20_000, us: 0 },
             Step::RestartAll,
             SETTLE,
@@ -118,10 +116,9 @@ fn configure_limits(
     remote_filter_bytes: Option<usize>,
     reader_bytes: Option<usize>,
 ) {
-    let is_configured =
-        |step: &Step| matches!(step.extension(), Some(StepExt::Configure { broker: it, .. }) if it == broker);
+    let is_configured = |step: &Step| matches!(step, Step::Configure { broker: it, .. } if *it == broker);
     if !steps.iter().any(is_configured) {
-        let step = StepExt::Configure {
+        let step = Step::Configure {
             broker,
             keep_unwanted_local: false,
             metered: false,
@@ -131,6 +128,6 @@ fn configure_limits(
             key_bytes: None,
             reader_bytes,
         };
-        steps.insert(0, step.into());
+        steps.insert(0, step);
     }
 }

@@ -2,7 +2,8 @@
 //! shortly before its end, so that restarts and new readers meet a source that has been away for long.
 
 use super::{ACTIONS, Draft, Feature, SETTLE, client, one_of};
-use crate::{LeafPlan, Random, Step, StepExt, Topology, pick};
+use crate::scenario::Step;
+use crate::{LeafPlan, Random, Topology, pick};
 use rand::RngExt;
 
 const MINUTE_MS: u64 = 60_000;
@@ -74,7 +75,7 @@ impl Draft {
     pub(super) fn plan_retention(&mut self, broker: &str) {
         if self.long_outage.as_ref().is_some_and(|it| it.length_ms > 7 * DAY_MS) {
             let (age_ms, policy) = (Some(FLEET_RETENTION_MS), Default::default());
-            self.push(StepExt::SetRetention {
+            self.push(Step::SetRetention {
                 broker: broker.into(),
                 segments: None,
                 disk_segments: None,
@@ -98,14 +99,14 @@ impl Draft {
                 self.push(wait.clone());
                 if is_core {
                     // Only a listed broker can be retired, and one without a name is listed from its first stop.
-                    let (stop, pause) = (StepExt::Stop { broker: broker.clone() }, Step::Wait { ms: 1_000, us: 0 });
-                    self.steps.extend([stop.into(), pause, Step::Restart { broker: broker.clone() }, wait]);
+                    let (stop, pause) = (Step::Stop { broker: broker.clone() }, Step::Wait { ms: 1_000, us: 0 });
+                    self.steps.extend([stop, pause, Step::Restart { broker: broker.clone() }, wait]);
                 }
                 self.steps.extend(links.into_iter().map(|link| Step::Cut { link }));
             }
-            0 => self.steps.extend([StepExt::Stop { broker: broker.clone() }.into(), restart]),
+            0 => self.steps.extend([Step::Stop { broker: broker.clone() }, restart]),
             1 => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
-            2 => self.push(StepExt::Suspend { broker: broker.clone(), ms: after_ms as u32 }),
+            2 => self.push(Step::Suspend { broker: broker.clone(), ms: after_ms as u32 }),
             _ => links.into_iter().for_each(|link| self.cut(link, after_ms)),
         }
         self.publish(&broker, 5, 1_000);
@@ -127,7 +128,7 @@ impl Draft {
             return self.steps.extend([Step::HealAll, Step::RestartAll]);
         };
         let (wait, client) = (Step::Wait { ms: RECOVERY_MS, us: 0 }, client(&self.brokers[0], 0).name);
-        let retire = StepExt::Retire { client, broker: broker.clone() }.into();
+        let retire = Step::Retire { client, broker: broker.clone() };
         self.steps.extend([wait, Step::Crash { broker }, Step::HealAll, SETTLE, retire]);
         if self.uploads.is_some() {
             // A full leaf learns of the retirement at its next question, which it asks once a minute.

@@ -7,10 +7,10 @@ mod long_outage;
 mod uploads;
 
 use super::slow_links::one_of;
+use crate::scenario::Step;
 use crate::world::storage::UNSET_CLOCK_S;
 use crate::{
-    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Step, StepExt, Times, Topology,
-    pick, seeded,
+    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Times, Topology, pick, seeded,
 };
 use additions::Additions;
 use enroute_broker::Mode;
@@ -134,7 +134,8 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
         additions.apply(&mut steps, has_final_outage);
     }
-    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
+    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, ..Scenario::default() }
+        .with_steps(steps)
 }
 
 /// Sometimes gives a leaf more filters than a feed request can carry. They have no attribute in common and match no
@@ -143,7 +144,7 @@ fn widen_a_feed(steps: &mut Vec<Step>, leaves: &[LeafPlan], random: &mut Random)
     let Some(leaf) = pick(random, leaves).filter(|_| random.random_bool(WIDE_FEED_SHARE)) else { return };
     let edits = ["x", "y"].map(|name| {
         let tests: Vec<String> = (0..130).map(|number| format!("{name}{number} = 1")).collect();
-        StepExt::EditSet { broker: leaf.name.clone(), name: name.into(), filter: Some(tests.join(" OR ")) }.into()
+        Step::EditSet { broker: leaf.name.clone(), name: name.into(), filter: Some(tests.join(" OR ")) }
     });
     let start = steps.iter().position(|step| matches!(step, Step::Wait { .. })).unwrap_or_default();
     steps.splice(start..start, edits);
@@ -217,9 +218,9 @@ impl Draft {
             self.strain_upload();
         }
         self.repair();
-        self.steps.extend([SETTLE, StepExt::CheckReaders {}.into()]);
-        self.steps.extend(self.has(Feature::Sets).then(|| StepExt::CheckSets {}.into()));
-        self.steps.extend(self.has_mqtt().then(|| StepExt::CheckMqtt {}.into()));
+        self.steps.extend([SETTLE, Step::CheckReaders {}]);
+        self.steps.extend(self.has(Feature::Sets).then_some(Step::CheckSets {}));
+        self.steps.extend(self.has_mqtt().then_some(Step::CheckMqtt {}));
         self.steps
     }
 
@@ -250,8 +251,8 @@ impl Draft {
         pick(&mut self.random, &self.brokers).expect("a network has a broker")
     }
 
-    fn push(&mut self, step: impl Into<Step>) {
-        self.steps.push(step.into());
+    fn push(&mut self, step: Step) {
+        self.steps.push(step);
     }
 
     /// Draws the settings of a broker, and whether a leaf starts offline.
@@ -261,7 +262,7 @@ impl Draft {
             [0.3, 0.4, 0.5, 0.5, 0.2].map(|share| is_leaf && self.random.random_bool(share));
         let legacy = self.sometimes(Feature::LegacyBrokers, 0.4);
         if keep_unwanted_local || metered || legacy {
-            self.push(StepExt::Configure {
+            self.push(Step::Configure {
                 broker: broker.clone(),
                 keep_unwanted_local,
                 metered,
@@ -273,11 +274,11 @@ impl Draft {
             });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {
-            self.push(StepExt::SetArchive { broker: broker.clone(), enabled: true });
+            self.push(Step::SetArchive { broker: broker.clone(), enabled: true });
         }
         if self.has_mqtt() {
             let [wanted_retained, site_client_ids] = [wanted_retained, site_client_ids].map(|it| it && !legacy);
-            self.push(StepExt::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
+            self.push(Step::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
         }
         self.plan_retention(&broker);
         self.change_clock(&broker);
@@ -300,7 +301,7 @@ impl Draft {
         };
         let mode = if self.sometimes(Feature::Reliable, 0.3) { Mode::Reliable } else { Mode::Durable };
         let (client, padding) = (client(broker, 0).name, one_of(&mut self.random, &[0, 200, 1_000]));
-        self.push(StepExt::KeepPublishing { client, topic: topic.into(), mode, count, interval_ms, padding, ttl_s });
+        self.push(Step::KeepPublishing { client, topic: topic.into(), mode, count, interval_ms, padding, ttl_s });
     }
 
     /// Sometimes publishes faster for a while, so that events meet the hand-over that follows.
@@ -323,7 +324,7 @@ impl Draft {
         let from_start = kind.has_position() && self.random.random_bool(0.6);
         self.readers.push((reader.clone(), kind));
         self.burst();
-        self.push(StepExt::StartReader { reader, broker, kind, filter: filter.into(), from_start });
+        self.push(Step::StartReader { reader, broker, kind, filter: filter.into(), from_start });
     }
 
     fn interrupt_reader(&mut self) {
@@ -333,11 +334,11 @@ impl Draft {
         };
         self.burst();
         if kind.is_stored() && self.sometimes(Feature::Seeks, 0.5) {
-            return self.push(StepExt::RewindReader { reader });
+            return self.push(Step::RewindReader { reader });
         }
         let broker = (kind == ReaderKind::Replay).then(|| self.broker());
         let after_ms = one_of(&mut self.random, &[0, 1_000, 15_000]);
-        self.push(StepExt::ReconnectReader { reader, broker, after_ms });
+        self.push(Step::ReconnectReader { reader, broker, after_ms });
     }
 
     /// Uses one of the features that have oracles of their own.
@@ -346,22 +347,22 @@ impl Draft {
         let (client, topic) = (client(&broker, index).name, one_of(&mut self.random, &TOPICS).to_owned());
         if self.sometimes(Feature::Groups, 0.4) {
             let (name, filter) = (format!("group-{broker}"), Some(FILTERS[1].into()));
-            self.push(StepExt::ConsumeByKey { client: client.clone(), name, filter, key: "topic".into() });
+            self.push(Step::ConsumeByKey { client: client.clone(), name, filter, key: "topic".into() });
         }
         if self.sometimes(Feature::Sets, 0.4) {
             let filter = Some(one_of(&mut self.random, &FILTERS).into());
-            self.push(StepExt::EditSet { broker: broker.clone(), name: format!("f{index}"), filter });
+            self.push(Step::EditSet { broker: broker.clone(), name: format!("f{index}"), filter });
         }
         if self.sometimes(Feature::Retained, 0.5) {
             let delete = self.random.random_bool(0.2);
-            self.push(StepExt::Retain { client, topic: RETAINED_TOPIC.into(), delete, expiry_s: None });
+            self.push(Step::Retain { client, topic: RETAINED_TOPIC.into(), delete, expiry_s: None });
         }
         if self.sometimes(Feature::Sessions, 0.6) {
             // One device moves between the brokers, and the others have a client id that may belong to their site.
             let client_id = (index == 0).then(|| format!("local-{broker}"));
             let (device, subscribe) = (client_id.clone().unwrap_or_else(|| "p0".into()), vec![topic.clone()]);
-            self.push(StepExt::ConnectDevice { device: device.clone(), broker, clean: false, client_id, subscribe });
-            self.push(StepExt::PublishFromDevice { device, topic, event: Some("{}".into()) });
+            self.push(Step::ConnectDevice { device: device.clone(), broker, clean: false, client_id, subscribe });
+            self.push(Step::PublishFromDevice { device, topic, event: Some("{}".into()) });
         }
     }
 
@@ -371,16 +372,16 @@ impl Draft {
         self.burst();
         match self.random.random_range(0..7) {
             0 if self.has(Feature::Stops) => {
-                self.steps.extend([StepExt::Stop { broker: broker.clone() }.into(), restart]);
+                self.steps.extend([Step::Stop { broker: broker.clone() }, restart]);
             }
             1 if self.has(Feature::Crashes) => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
             2 if self.has(Feature::Failovers) => {
                 let [election_ms, frozen_ms, runs_ms] = [(); 3].map(|()| one_of(&mut self.random, &[0, 300, 1_500]));
-                self.push(StepExt::FailOver { broker: self.brokers[0].clone(), election_ms, frozen_ms, runs_ms });
+                self.push(Step::FailOver { broker: self.brokers[0].clone(), election_ms, frozen_ms, runs_ms });
             }
             3 if self.has(Feature::Suspends) => {
                 let ms = one_of(&mut self.random, &[after_ms as u32, after_ms as u32, LONG_SUSPEND_MS]);
-                self.push(StepExt::Suspend { broker: broker.clone(), ms });
+                self.push(Step::Suspend { broker: broker.clone(), ms });
             }
             4.. if self.has(Feature::Cuts) => {
                 if let Some(link) = pick(&mut self.random, &self.links) {
@@ -396,7 +397,7 @@ impl Draft {
     fn change_clock(&mut self, broker: &str) {
         if self.sometimes(Feature::WrongClocks, 0.5) {
             let offset_s = one_of(&mut self.random, &CLOCK_OFFSETS);
-            self.push(StepExt::SetClock { broker: broker.into(), offset_s });
+            self.push(Step::SetClock { broker: broker.into(), offset_s });
         }
     }
 

@@ -6,7 +6,8 @@
 use super::{Draft, FILTERS, Feature, SETTLE};
 use crate::experiment::explore::slow_links::one_of;
 use crate::experiment::explore::small_logs::{Site, SmallLogs, Strain};
-use crate::{ClientPlan, LeafPlan, ReaderKind, StepExt, pick};
+use crate::scenario::Step;
+use crate::{ClientPlan, LeafPlan, ReaderKind, pick};
 use enroute_broker::RetentionPolicy::{Evict, Refuse};
 use rand::RngExt;
 
@@ -93,7 +94,7 @@ impl Draft {
             let kind = one_of(&mut logs.random, &[ReaderKind::Durable, ReaderKind::Durable, ReaderKind::Table]);
             let filter = one_of(&mut logs.random, &["topic LIKE 't/%'", FILTERS[1], FILTERS[2]]).into();
             self.readers.push((reader.clone(), kind));
-            self.steps.push(StepExt::StartReader { reader, broker, kind, filter, from_start: false }.into());
+            self.steps.push(Step::StartReader { reader, broker, kind, filter, from_start: false });
         }
         self.steps.push(SETTLE);
     }
