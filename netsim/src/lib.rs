@@ -58,6 +58,7 @@ mod wire;
 mod world;
 
 pub use compat::step::Step;
+pub use compat::wrong_step;
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 #[doc(hidden)]
@@ -86,12 +87,16 @@ pub use scenario::error::ScenarioError;
 pub use scenario::layout;
 pub use scenario::link_plan::LinkPlan;
 pub use scenario::names::Names;
-pub use scenario::parse::{Lines, read_text, wrong_step};
+#[doc(hidden)]
+pub use scenario::parse::parse_with_faults;
+pub use scenario::parse::{Lines, read_text};
 pub use scenario::population::{Population, Topics};
 pub use scenario::rates::Rate;
 pub use scenario::reader::ReaderKind;
 pub use scenario::recording::read_events;
 pub use scenario::run::Run;
+#[doc(hidden)]
+pub use scenario::runner::{Runner, variant_names};
 pub use scenario::script::{Actions, Script};
 pub use scenario::step::{Damage, SeekTarget, StepExt, Stream};
 pub use scenario::topology::{Shape, Topology};

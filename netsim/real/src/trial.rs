@@ -4,7 +4,7 @@
 
 use crate::log::Reader;
 use crate::random::RandomFaults;
-use enroute_netsim::{Scenario, ScenarioError, StepExt as Step, read_text, wrong_step};
+use enroute_netsim::{Scenario, ScenarioError, StepExt as Step, parse_with_faults, read_text};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -97,9 +97,6 @@ impl From<Scenario> for Trial {
     }
 }
 
-/// The names of the faults in a scenario file.
-const FAULTS: [&str; 8] = ["freeze", "thaw", "silence", "silence-clients", "log", "disk", "clock", "random-faults"];
-
 impl Trial {
     /// Reads a scenario from a file.
     ///
@@ -119,26 +116,12 @@ impl Trial {
     /// # Errors
     /// [`ScenarioError::Syntax`], or [`ScenarioError::At`] with the line of a wrong step.
     pub fn parse(text: &str) -> Result<Trial, ScenarioError> {
-        let names_fault = |name: &str| FAULTS.contains(&name);
-        let is_fault = |step: &toml::Value| step.get("do").and_then(toml::Value::as_str).is_some_and(names_fault);
-        let mut table: toml::Table = text.parse()?;
-        let Some(toml::Value::Array(steps)) =
-            table.get_mut("step").filter(|steps| steps.as_array().is_some_and(|steps| steps.iter().any(is_fault)))
-        else {
-            // The simulator's parser reports errors with their lines.
-            return Ok(Scenario::parse(text)?.into());
-        };
-        let wrong =
-            wrong_step::<Fault>(text, names_fault).or_else(|| wrong_step::<Step>(text, |name| !names_fault(name)));
-        wrong.map_or(Ok(()), Err)?;
-        let mut acts = Vec::new();
-        for step in std::mem::take(steps) {
-            acts.push(match step.get("do").and_then(toml::Value::as_str) {
-                Some(name) if names_fault(name) => Act::Fault(step.try_into()?),
-                _ => Act::Step(step.try_into()?),
-            });
+        let (scenario, faults) = parse_with_faults(text)?;
+        let mut trial = Trial::from(scenario);
+        for (place, fault) in faults {
+            trial.acts.insert(place, Act::Fault(fault));
         }
-        Ok(Trial { scenario: table.try_into()?, acts })
+        Ok(trial)
     }
 
     /// The scenario with the steps that the simulator also knows.
@@ -155,6 +138,33 @@ impl Trial {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_netsim::{Runner, Script, variant_names};
+
+    #[test]
+    fn the_faults_are_the_steps_that_the_simulator_lacks() {
+        let mut faults = variant_names::<Fault>().to_vec();
+        faults.sort_unstable();
+        let mut steps = Runner::Real.steps();
+        steps.retain(|name| !Runner::Run.accepts(name));
+        assert_eq!(faults, steps);
+    }
+
+    /// `netsim up` skips these steps, so they must not be errors of the file.
+    #[test]
+    fn the_steps_of_the_simulator_are_read_among_faults() {
+        let text = "topology = { brokers = 1 }
+            step = [
+                { do = 'thaw', broker = 'b00' },
+                { do = 'set-archive', broker = 'nobody', enabled = true },
+                { do = 'freeze', broker = 'b00' },
+                { do = 'later', after_ms = 1, step = { do = 'settle' } },
+            ]";
+        let trial = Trial::parse(text).expect("a scenario");
+        let names: Vec<String> = trial.acts.iter().map(|act| act.describe().0).collect();
+        assert_eq!(names, ["thaw", "set-archive", "freeze", "later"]);
+        let error = Script::new(&trial.without_faults(), 1).expect_err("no such broker");
+        assert_eq!(error.to_string(), "line 4: there is no broker 'nobody'");
+    }
 
     #[test]
     fn the_scenarios_for_real_brokers_are_read() {

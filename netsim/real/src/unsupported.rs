@@ -3,24 +3,29 @@
 use crate::network::Change;
 use crate::trial::{Act, Trial};
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, LinkPlan, LinkSettings, Scenario, Script, StepExt as Step, Times};
+use enroute_netsim::{LinkPlan, LinkSettings, Names, Runner, Scenario, Script, StepExt as Step, Times};
 use std::collections::BTreeMap;
 
 /// Names the first feature of a scenario that real brokers do not support, if there is one.
 pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
     refused_settings(&trial.scenario).next().map(str::to_owned).or_else(|| {
         // The caller reports an invalid scenario.
-        let mut script = Script::new(&trial.without_faults(), trial.seed()).ok()?;
+        let script = Script::new(&trial.without_faults(), trial.seed()).ok()?;
         trial.acts.iter().enumerate().find_map(|(number, act)| {
-            let step =
-                act.step().map(Step::undeferred).filter(|step| Change::of_step(step, &script.names).is_none())?;
-            let action = script.expand(number, step.clone()).ok()?.next();
-            let name = step.name();
-            let fields =
-                if name == "configure" { " with fields other than metered and keep_unwanted_local" } else { "" };
-            matches!(action, Some(Action::OnlyVirtual(_))).then(|| format!("step {number}, {name}{fields}"))
+            let refused = refused_step(act.step()?.undeferred(), &script.names)?;
+            Some(format!("step {number}, {refused}"))
         })
     })
+}
+
+/// Describes a valid step if real brokers do not support it.
+fn refused_step(step: &Step, names: &Names) -> Option<String> {
+    let name = step.name();
+    if !Runner::Real.accepts(&name) {
+        return Some(name);
+    }
+    let has_other_fields = matches!(step, Step::Configure { .. }) && Change::of_step(step, names).is_none();
+    has_other_fields.then(|| format!("{name} with fields other than metered and keep_unwanted_local"))
 }
 
 /// Describes the fields of a scenario that real brokers accept but do not follow.
@@ -77,6 +82,37 @@ fn queues_differ(links: &[LinkPlan], default: Option<u64>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_netsim::Action;
+
+    #[test]
+    fn every_step_that_real_accepts_can_be_played() {
+        let directory = enroute_testkit::TempDir::new("accepted-steps");
+        std::fs::write(directory.join("events"), "{}").expect("a file");
+        for name in Runner::Real.steps().into_iter().filter(|name| Runner::Run.accepts(name)) {
+            let fields = match name {
+                "cut" | "heal" | "slow" => "link = ['b00', 'b01']",
+                "stall" => "link = ['b00', 'b01']\nms = 1",
+                "partition" => "groups = [['b00']]",
+                "crash" | "stop" | "restart" | "configure" => "broker = 'b00'",
+                "subscribe" | "unsubscribe" | "advertise" | "unadvertise" => "client = 'b00-1'\nname = 'x'",
+                "disconnect" | "connect" => "client = 'b00-1'",
+                "expect" => "client = 'b00-1'\nreceived = 0",
+                "replay" => "client = 'b00-1'\nfile = 'events'",
+                "traffic" => "seconds = 1\nrate = 10",
+                "later" => "after_ms = 1\nstep = { do = 'heal-all' }",
+                _ => "",
+            };
+            let network = "topology = { shape = 'line', brokers = 2 }\nclients_per_broker = 1";
+            let scenario = Scenario::parse(&format!("{network}\n[[step]]\ndo = '{name}'\n{fields}")).expect(name);
+            let scenario = Scenario { folder: directory.join(""), ..scenario };
+            let mut script = Script::new(&scenario, 1).expect(name);
+            let step = scenario.each_step().next().expect(name).undeferred().clone();
+            if Change::of_step(&step, &script.names).is_none() {
+                let mut actions = script.expand(0, step).expect(name);
+                assert!(actions.all(|action| !matches!(action, Action::OnlyVirtual(_))), "{name}");
+            }
+        }
+    }
 
     #[test]
     fn unsupported_features_are_named() {

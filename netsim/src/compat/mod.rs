@@ -6,8 +6,10 @@
 mod carrier;
 pub(crate) mod step;
 
-use crate::{Actions, Scenario, ScenarioError, Script, Step, StepExt};
+use crate::scenario::parse::{name_of, read_step};
+use crate::{Actions, Lines, Scenario, ScenarioError, Script, Step, StepExt};
 use serde::{Deserialize, Deserializer, Serializer};
+use toml::de::DeTable;
 
 impl Scenario {
     /// The steps, in order.
@@ -38,6 +40,15 @@ impl Script {
     pub fn read(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
         self.expand(number, step.into())
     }
+}
+
+/// The error of the first invalid step, with its line. `is_one` selects by name the steps that must parse as `T`.
+pub fn wrong_step<T: for<'de> Deserialize<'de>>(text: &str, is_one: impl Fn(&str) -> bool) -> Option<ScenarioError> {
+    let document = DeTable::parse(text).ok()?;
+    let lines = Lines::of(text, document.get_ref());
+    let steps = document.get_ref().get("step")?.get_ref().as_array()?.iter().enumerate();
+    let mut selected = steps.filter(|(_, step)| step.get_ref().is_table() && is_one(name_of(step).unwrap_or_default()));
+    selected.find_map(|(place, step)| read_step::<T>(step, place, &lines).err())
 }
 
 /// Writes [`Scenario::steps`].

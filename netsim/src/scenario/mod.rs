@@ -18,6 +18,7 @@ pub(crate) mod rates;
 pub(crate) mod reader;
 pub(crate) mod recording;
 pub(crate) mod run;
+pub(crate) mod runner;
 pub(crate) mod script;
 mod setup;
 pub(crate) mod step;

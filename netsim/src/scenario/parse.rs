@@ -1,14 +1,14 @@
 //! Parses scenario files in common encodings, and adds line numbers to errors.
 
 use crate::scenario::Step;
-use crate::{Scenario, ScenarioError};
+use crate::{Runner, Scenario, ScenarioError};
 use serde::Deserialize;
-use serde::de::IntoDeserializer;
+use serde::de::{DeserializeOwned, IntoDeserializer};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
 /// A field in a scenario, as the list's name, the entry's index and the field's name.
 pub(crate) type Field<'a> = (&'a str, usize, &'a str);
@@ -25,9 +25,8 @@ impl PartialEq for Lines {
 }
 
 impl Lines {
-    fn of(text: &str) -> Lines {
+    pub(crate) fn of(text: &str, table: &DeTable<'_>) -> Lines {
         let mut lines = Lines::default();
-        let Ok(table) = DeTable::parse(text) else { return lines };
         let mut starts = vec![0];
         starts.extend(text.match_indices('\n').map(|(place, _)| place + 1));
         let mut note = |name: &str, list: &Spanned<DeValue<'_>>| {
@@ -42,7 +41,7 @@ impl Lines {
                 }
             }
         };
-        for (name, value) in table.get_ref() {
+        for (name, value) in table {
             note(name.get_ref(), value);
             if let Some(links) = value.get_ref().get("links").or_else(|| value.get_ref().get("each")) {
                 note(name.get_ref(), links);
@@ -79,49 +78,93 @@ impl Lines {
     }
 }
 
-/// Reads a scenario from text.
+/// A step as the file has it.
+type Written<'a> = Spanned<DeValue<'a>>;
+
+/// Reads a scenario for the simulator.
 pub(crate) fn parse(text: &str) -> Result<Scenario, ScenarioError> {
+    // No step is a fault, so the type of the faults does not matter.
+    parse_steps::<()>(text, |_| false).map(|(scenario, _)| scenario)
+}
+
+/// Reads a scenario for real brokers. The steps that only they accept are read as `F`, and returned with their places
+/// among all steps. This accepts the simulator's steps too, because `netsim up` skips them.
+///
+/// # Errors
+/// As [`Scenario::parse`].
+pub fn parse_with_faults<F: DeserializeOwned>(text: &str) -> Result<(Scenario, Vec<(usize, F)>), ScenarioError> {
+    parse_steps(text, |name| Runner::Real.accepts(name) && !Runner::Run.accepts(name))
+}
+
+fn parse_steps<F: DeserializeOwned>(
+    text: &str,
+    is_fault: impl Fn(&str) -> bool,
+) -> Result<(Scenario, Vec<(usize, F)>), ScenarioError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    match toml::from_str::<Scenario>(text) {
-        Ok(scenario) => Ok(Scenario { lines: Lines::of(text), ..scenario }),
-        Err(error) => Err(wrong_step::<Step>(text, |_| true).unwrap_or(ScenarioError::Syntax(error))),
+    let mut document = DeTable::parse(text)?;
+    let lines = Lines::of(text, document.get_ref());
+    let mut faults = Vec::new();
+    if let Some(DeValue::Array(steps)) = document.get_mut().get_mut("step").map(Spanned::get_mut) {
+        for (place, step) in std::mem::replace(steps, DeArray::new()).into_iter().enumerate() {
+            if name_of(&step).is_some_and(&is_fault) {
+                faults.push((place, read_step(&step, place, &lines)?));
+                continue;
+            }
+            check_names(&step, place, &lines)?;
+            // The error of the whole scenario would not have the line of the wrong field.
+            read_step::<Step>(&step, place, &lines)?;
+            steps.push(step);
+        }
+    }
+    // Later errors count the steps without the faults.
+    let lines = Lines::of(text, document.get_ref());
+    let scenario = Scenario::deserialize(toml::Deserializer::from(document)).map_err(|mut error| {
+        error.set_input(Some(text));
+        error
+    })?;
+    Ok((Scenario { lines, ..scenario }, faults))
+}
+
+pub(crate) fn name_of<'a>(step: &'a Written<'_>) -> Option<&'a str> {
+    step.get_ref().get("do")?.get_ref().as_str()
+}
+
+/// Checks that a step, and each step within it, is a variant of [`Step`].
+fn check_names(step: &Written<'_>, place: usize, lines: &Lines) -> Result<(), ScenarioError> {
+    let Some(name) = name_of(step) else { return Ok(()) };
+    Runner::Run.check(name).map_err(|error| lines.name(("step", place, "do"), error))?;
+    let scheduled = std::iter::successors(Some(step), |step| step.get_ref().get("step")).skip(1);
+    // The script refuses the simulator's steps that `later` does not accept. A file for `netsim up` may have those.
+    match scheduled.filter_map(name_of).find(|name| !Runner::Run.accepts(name)) {
+        Some(name) => Runner::Later.check(name).map_err(|error| lines.name(("step", place, "step"), error)),
+        None => Ok(()),
     }
 }
 
-/// The error of the first invalid step, with its line. `is_one` selects by name the steps that must parse as `T`.
-pub fn wrong_step<T: for<'de> Deserialize<'de>>(text: &str, is_one: impl Fn(&str) -> bool) -> Option<ScenarioError> {
-    let table = DeTable::parse(text).ok()?;
-    let steps = table.get_ref().get("step")?.get_ref().as_array()?;
-    steps.iter().enumerate().find_map(|(place, step)| {
-        let fields = step.get_ref().as_table()?;
-        let name = fields.get("do").and_then(|name| name.get_ref().as_str()).unwrap_or_default();
-        let error = is_one(name).then(|| read::<T>(fields, step.span()).err())??;
-        let error = ScenarioError::value(error.message());
-        Some(Lines::of(text).name(("step", place, &culprit::<T>(fields, step.span())), error))
+/// Reads a step. An error has the line of the wrong field.
+pub(crate) fn read_step<T: DeserializeOwned>(
+    step: &Written<'_>,
+    place: usize,
+    lines: &Lines,
+) -> Result<T, ScenarioError> {
+    T::deserialize(step.clone().into_deserializer()).map_err(|error| {
+        let field = culprit::<T>(step, error.message()).unwrap_or_default();
+        lines.name(("step", place, field), ScenarioError::value(error.message()))
     })
-}
-
-fn read<T: for<'de> Deserialize<'de>>(
-    fields: &DeTable<'_>,
-    span: std::ops::Range<usize>,
-) -> Result<T, toml::de::Error> {
-    T::deserialize(Spanned::new(span, DeValue::Table(fields.clone())).into_deserializer())
 }
 
 /// Finds the invalid field of a step: the one whose removal changes the error. Serde buffers a step's fields before it
 /// knows the variant, and does not report which one failed.
-fn culprit<T: for<'de> Deserialize<'de>>(fields: &DeTable<'_>, span: std::ops::Range<usize>) -> String {
-    let message = |fields: &DeTable<'_>| read::<T>(fields, span.clone()).err().map(|error| error.message().to_owned());
-    let wrong = message(fields);
+fn culprit<'a, T: DeserializeOwned>(step: &'a Written<'_>, message: &str) -> Option<&'a str> {
+    let fields = step.get_ref().as_table().filter(|_| !message.starts_with("missing field"))?;
     let changes = |name: &&str| {
         let mut fewer = fields.clone();
         fewer.remove(*name);
-        message(&fewer) != wrong
+        let read = T::deserialize(Spanned::new(step.span(), DeValue::Table(fewer)).into_deserializer());
+        read.err().is_none_or(|error| error.message() != message)
     };
-    let is_missing = wrong.as_ref().is_some_and(|wrong| wrong.starts_with("missing field"));
-    let names = || fields.keys().map(|name| name.get_ref().as_ref());
-    let found = names().filter(|&name| name != "do").find(changes).or_else(|| names().find(|&name| name == "do"));
-    found.filter(|_| !is_missing).unwrap_or_default().to_owned()
+    let names = fields.keys().map(|name| name.get_ref().as_ref());
+    names.filter(|&name| name != "do").find(changes).or(Some("do"))
 }
 
 /// Reads a file as text: UTF-8, or UTF-16 with a byte-order mark, as some editors save it.
@@ -165,13 +208,46 @@ mod tests {
         assert!(read(b"name = 'Z\xfcrich'").unwrap_err().contains("not UTF-8; save it in that encoding"));
     }
 
+    fn error_of(step: &str) -> String {
+        let text = format!("topology = {{ brokers = 1 }}\n[[step]]\ndo = 'settle'\n[[step]]\n{step}");
+        Scenario::parse(&text).expect_err(step).to_string()
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_the_field() {
+        let error = error_of("do = 'damage-log'\nbroker = 'b00'\ndamage = 'fire'");
+        assert!(error.starts_with("line 7") && error.contains("segment-missing"), "{error}");
+        let error = error_of("do = 'later'\nafter_ms = 1\nstep = { do = 'stop', brokr = 'b00' }");
+        assert_eq!(error, "line 7: unknown field `brokr`, expected `broker`");
+    }
+
+    #[test]
+    fn a_misspelt_field_is_named_in_every_step() {
+        // These steps have no fields, and have always ignored any.
+        let lenient = ["unsubscribe-all", "connect-all", "heal-all", "restart-all", "check-fresh", "check-empty"];
+        for name in Runner::Run.steps().into_iter().filter(|name| !lenient.contains(name)) {
+            let error = error_of(&format!("do = '{name}'\nbrokr = 'b00'"));
+            assert!(error.starts_with("line 6: unknown field `brokr`"), "{name}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_step_that_the_simulator_lacks_is_refused_in_one_line() {
+        let later = |step: &str| error_of(&format!("do = 'later'\nafter_ms = 1\nstep = {{ do = '{step}' }}"));
+        let freeze = "does not accept the step `freeze`, which works only with `real` and `do`";
+        assert_eq!(error_of("do = 'freeze'"), format!("line 5: `run` {freeze}"));
+        assert_eq!(later("freeze"), format!("line 7: `later` {freeze}"));
+        assert_eq!(error_of("do = 'restor'"), "line 5: there is no step `restor`; did you mean `restore`?");
+        assert_eq!(later("stpo"), "line 7: there is no step `stpo`; did you mean `stop`?");
+    }
+
     #[test]
     fn errors_say_what_is_wrong() {
         let parse = |text: &str| Scenario::parse(text).map(|_| ()).map_err(|error| error.to_string());
         let good = "topology = { shape = 'line', brokers = 3 }\n[[step]]\ndo = 'settle'\n";
         assert_eq!(parse(good), Ok(()));
         let unknown = parse("topology = { shape = 'line', brokers = 3, colour = 1 }\nstep = []").expect_err("a field");
-        assert!(unknown.contains("colour"), "{unknown}");
+        assert!(unknown.contains("colour") && unknown.contains("line 1"), "{unknown}");
         let step = parse("topology = { brokers = 3 }\n[[step]]\ndo = 'dance'").expect_err("a step");
         assert!(step.contains("dance"), "{step}");
         assert!(read_filter("a = ").expect_err("a filter").to_string().contains('^'));

@@ -16,8 +16,8 @@ use crate::world::readers::ReaderPlan;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
-    Action, Names, Order, ReaderKind, Scenario, ScenarioError, Settings, Traffic, World, read_event, read_filter,
-    seeded,
+    Action, Names, Order, ReaderKind, Runner, Scenario, ScenarioError, Settings, Traffic, World, read_event,
+    read_filter, seeded,
 };
 use enroute_broker::attribute::TTL;
 use enroute_filter::{Event, Filter};
@@ -33,10 +33,6 @@ const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The longest phase of a failover.
 const MAX_FAILOVER_MS: u64 = 3_600_000;
-
-/// The names of the steps that `later` accepts.
-const DEFERRABLE_STEPS: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
-                     dial-again, lie";
 
 /// The actions of a step, in order. Random values are drawn lazily.
 pub type Actions<'a> = Box<dyn Iterator<Item = Action> + Send + 'a>;
@@ -181,8 +177,7 @@ impl Script {
             }
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
-                let is_fault = DEFERRABLE_STEPS.split(", ").any(|name| name == step.name());
-                ensure(is_fault, format!("`later` accepts only faults and repairs: {DEFERRABLE_STEPS}"))?;
+                Runner::Later.check(&step.name())?;
                 let actions: Vec<Action> = self.expand(number, *step)?.collect();
                 let order: Order = Box::new(move |world| world.play(number, actions));
                 simulator_only(move |world| world.plan(Duration::from_millis(after_ms), order))

@@ -1,7 +1,9 @@
 //! The command lines of `netsim up` and `netsim do`.
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Parser, Subcommand, value_parser};
 use enroute_netsim::layout::parse_bandwidth;
+use enroute_netsim::{Runner, ScenarioError};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -45,6 +47,21 @@ pub(super) enum Arguments {
         #[command(subcommand)]
         order: Order,
     },
+}
+
+impl Arguments {
+    /// Reads this process's command line. It exits after the help, and after any error other than a refused step.
+    pub(super) fn read() -> Result<Arguments, ScenarioError> {
+        Arguments::try_parse().map_err(|error| refused_step(&error).unwrap_or_else(|| error.exit()))
+    }
+}
+
+/// The refusal of a step that `netsim do` has no subcommand for.
+fn refused_step(error: &clap::Error) -> Option<ScenarioError> {
+    match error.get(ContextKind::InvalidSubcommand)? {
+        ContextValue::String(name) if !Runner::of_step(name).is_empty() => Runner::Do.check(name).err(),
+        _ => None,
+    }
 }
 
 #[derive(Args)]
@@ -178,4 +195,30 @@ fn bandwidth(text: &str) -> Result<u64, &'static str> {
 
 fn loss(text: &str) -> Result<f64, &'static str> {
     text.parse().ok().filter(|rate| (0.0..=0.5).contains(rate)).ok_or("expected a number from 0 to 0.5")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_subcommands_are_the_steps_that_do_accepts() {
+        let command = Order::augment_subcommands(clap::Command::new("do"));
+        let mut names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
+        names.retain(|name| !["status", "env"].contains(name));
+        names.sort_unstable();
+        assert_eq!(names, Runner::Do.steps());
+    }
+
+    #[test]
+    fn a_step_of_another_runner_is_refused_by_name() {
+        let refusal = |line: &str| {
+            let error = Arguments::try_parse_from(line.split(' ')).err().expect("an error");
+            refused_step(&error).map(|refusal| refusal.to_string())
+        };
+        let flap = "`do` does not accept the step `flap`, which works only with `run` and `later`";
+        assert_eq!(refusal("netsim do -n sites flap a b --times 3").as_deref(), Some(flap));
+        assert_eq!(refusal("netsim do stauts"), None);
+        assert_eq!(refusal("netsim do cut a"), None);
+    }
 }

@@ -13,7 +13,6 @@ use crate::network::{Network, POLL_INTERVAL};
 use crate::status::{Goal, Streak};
 use crate::{RealError, Settings, StopSignals, find_broker, setup};
 use arguments::{Arguments, Order, Up};
-use clap::Parser;
 use control::{Caller, Listener, Request};
 use description::Description;
 use plan::Plan;
@@ -46,9 +45,10 @@ impl<T: ToString> From<T> for Failure {
 
 /// Runs the command on this process's command line.
 pub async fn main() -> ExitCode {
-    let result = match Arguments::parse() {
-        Arguments::Up(arguments) => up(arguments).await,
-        Arguments::Do { network, within_ms, order } => send(network, Request { order, within_ms }).await,
+    let result = match Arguments::read() {
+        Ok(Arguments::Up(arguments)) => up(arguments).await,
+        Ok(Arguments::Do { network, within_ms, order }) => send(network, Request { order, within_ms }).await,
+        Err(refusal) => Err(refusal.into()),
     };
     ExitCode::from(result.unwrap_or_else(|Failure { message, code }| {
         note(&message);
