@@ -127,6 +127,8 @@ mod tests {
         let later = "step = [{ do = 'later', after_ms = 1, step = { do = 'fail-disk', broker = 'b00' } }]";
         assert_eq!(refused(later).as_deref(), Some("step 0, fail-disk"));
         assert_eq!(refused(&later.replace("fail-disk", "crash")), None);
+        assert_eq!(refused(&later.replace("fail-disk", "stop")), None);
+        assert_eq!(refused(&later.replace("fail-disk", "fail-over")).as_deref(), Some("step 0, fail-over"));
         let legacy = "step = [{ do = 'thaw', broker = 'b00' }, { do = 'configure', broker = 'b00', legacy = true }]";
         assert!(refused(legacy).is_some_and(|what| what.starts_with("step 1, configure with")));
         assert_eq!(refused(&legacy.replace("legacy", "metered")), None);

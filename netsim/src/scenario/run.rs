@@ -29,7 +29,7 @@ impl Run {
         world.net.transport.keep_alive_ms = scenario.times.keep_alive_ms;
         let steps: Vec<Step> = scenario.each_step().collect();
         for step in &steps {
-            if let Step::FailOver { broker, .. } = step {
+            if let Step::FailOver { broker, .. } = step.undeferred() {
                 world.hosts[script.names.broker(broker)?].is_replicated = true;
             }
         }
@@ -108,5 +108,18 @@ impl Run {
         world.end_recovery();
         world.catch_up_wires();
         Ok((Report::of(&mut world, &scenario, seed, moments), world))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scheduled_failover_makes_its_broker_replicated() {
+        let text = "topology = { shape = 'line', brokers = 2 }
+            step = [{ do = 'later', after_ms = 1, step = { do = 'fail-over', broker = 'b01' } }]";
+        let run = Run::new(Scenario::parse(text).unwrap(), 1).unwrap();
+        assert_eq!(Vec::from_iter(run.world.hosts.iter().map(|host| host.is_replicated)), [false, true]);
     }
 }

@@ -27,10 +27,10 @@ pub enum Runner {
 const TABLE: [(&[Runner], &[&str]); 6] = [
     (
         &[Run, Later, Real, Do],
-        &["cut", "heal", "heal-all", "partition", "slow", "stall", "crash", "restart", "restart-all"],
+        &["cut", "heal", "heal-all", "partition", "slow", "stall", "crash", "stop", "restart", "restart-all"],
     ),
-    (&[Run, Later], &["flap", "dial-again", "fill-disk", "fail-disk", "lie"]),
-    (&[Run, Real, Do], &["settle", "stop"]),
+    (&[Run, Later], &["flap", "dial-again", "fill-disk", "fail-disk", "lie", "suspend", "fail-over"]),
+    (&[Run, Real, Do], &["settle"]),
     (
         &[Run, Real],
         &[

@@ -178,7 +178,10 @@ impl Script {
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
                 Runner::Later.check(&step.name())?;
-                let actions: Vec<Action> = self.expand(number, *step)?.collect();
+                let actions: Vec<Action> = match *step {
+                    Step::Stop { .. } => vec![simulator_only(move |world| world.stop_in_background(broker))],
+                    step => self.expand(number, step)?.collect(),
+                };
                 let order: Order = Box::new(move |world| world.play(number, actions));
                 simulator_only(move |world| world.plan(Duration::from_millis(after_ms), order))
             }

@@ -8,7 +8,6 @@
 //! be catching up, because the sleeper's reliable stream has begun since the convergence.
 
 use crate::World;
-use crate::world::Host;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
 use enroute_broker::{BrokerId, CommandExt, Gap, Input, InputExt, Time};
@@ -17,7 +16,7 @@ use std::time::Duration;
 
 /// A broker that has stopped in a converged network.
 #[derive(Debug)]
-struct Sleeper {
+pub(super) struct Sleeper {
     host: usize,
     id: BrokerId,
     incarnation: u64,
@@ -68,10 +67,22 @@ impl Absences {
 impl World {
     /// Stops a broker cleanly. As in the node, each link closes behind its own backlog.
     pub(crate) fn stop(&mut self, host: usize) {
+        self.await_background_stop(host);
         self.stop_as(host, self.as_sleeper(host));
     }
 
     fn stop_as(&mut self, host: usize, sleeper: Option<Sleeper>) {
+        let generation = self.hosts[host].generation;
+        self.begin_stop(host, sleeper);
+        while self.is_still_leaving(host, generation) && self.step() {}
+        if self.say_goodbye(host) {
+            self.run_for(self.net.propagation_time());
+            self.finish_stop(host);
+        }
+    }
+
+    /// Begins a stop, which can go on when the broker is no longer leaving.
+    pub(super) fn begin_stop(&mut self, host: usize, sleeper: Option<Sleeper>) {
         self.wake_machine(host);
         if sleeper.is_some() {
             self.oracle.absences.sleeper = sleeper;
@@ -80,8 +91,19 @@ impl World {
         }
         self.oracle.disturb();
         self.leave_network(host);
+    }
+
+    /// Whether this generation of a broker is in the first phase of its stop.
+    pub(super) fn is_still_leaving(&self, host: usize, generation: u64) -> bool {
+        let host = &self.hosts[host];
+        host.is_leaving && host.generation == generation && host.core.as_ref().is_some_and(|core| !core.has_left())
+    }
+
+    /// Ends a broker's core and closes its links. Returns false if the broker was already down.
+    pub(super) fn say_goodbye(&mut self, host: usize) -> bool {
+        self.hosts[host].is_leaving = false;
         self.feed_ext(host, InputExt::Stopping);
-        let Some(core) = self.hosts[host].core.take() else { return };
+        let Some(core) = self.hosts[host].core.take() else { return false };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
         self.oracle.replays.sleepers.insert(host);
         self.hosts[host].disk.flush(self.now);
@@ -96,12 +118,11 @@ impl World {
                 self.close_end(number, side, false);
             }
         }
-        self.run_for(self.net.propagation_time());
-        self.finish_stop(host);
+        true
     }
 
     /// The rule for a broker that stops now, if it applies.
-    fn as_sleeper(&self, host: usize) -> Option<Sleeper> {
+    pub(super) fn as_sleeper(&self, host: usize) -> Option<Sleeper> {
         let incarnation = self.hosts[host].core.as_ref().filter(|_| self.oracle.calm)?.incarnation();
         let publications = self.oracle.reliable.publications.values();
         let mut volatile = publications.filter(|it| it.host == host && !it.is_durable);
@@ -123,7 +144,7 @@ impl World {
         })
     }
 
-    /// Runs the first phase of a stop, as the node does if other brokers may rely on it.
+    /// Begins the first phase of a stop, as the node does if other brokers may rely on it.
     fn leave_network(&mut self, host: usize) {
         let mut ends = self.net.ends_of(host);
         ends.retain(|(number, side)| self.net.connections[number].ends[*side].state == EndState::Up);
@@ -145,11 +166,6 @@ impl World {
                 self.drop_link(host, Connection::link(number, side));
             }
         }
-        let generation = self.hosts[host].generation;
-        let is_leaving =
-            |it: &Host| it.generation == generation && it.core.as_ref().is_some_and(|core| !core.has_left());
-        while is_leaving(&self.hosts[host]) && self.step() {}
-        self.hosts[host].is_leaving = false;
     }
 
     /// Ends the links of a broker that is stopping.
@@ -163,6 +179,7 @@ impl World {
 
     /// Stops a broker, lets a client retire it if one is given, and starts it again after a while.
     pub(crate) fn sleep(&mut self, host: usize, span: Duration, retired_by: Option<usize>) {
+        self.await_background_stop(host);
         if self.hosts[host].core.is_none() {
             return;
         }

@@ -122,7 +122,8 @@ impl World {
         let mut due = start + bound;
         loop {
             let next = self.scheduler.next_time();
-            if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.can_leaf_attach() {
+            let has_work = self.scheduler.has_work() || !self.background_stops.is_empty();
+            if !has_work && self.clients.open.is_empty() && !self.can_leaf_attach() {
                 let quiet_at = self.scheduler.last_activity.max(start) + quiet;
                 // A broker without links narrows its scope without any output, and may be in the pause after that.
                 let pause_end = quiet_at + self.settings.config.scope_pause;

@@ -5,6 +5,7 @@
 
 pub(crate) mod absence;
 mod actions;
+mod background_stop;
 pub(crate) mod clients;
 pub(crate) mod convergence;
 pub(crate) mod cpu;
@@ -31,6 +32,7 @@ use crate::process::Process;
 use crate::report::metrics::Metrics;
 use crate::wire::Channel;
 use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, seeded};
+use background_stop::BackgroundStop;
 use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
@@ -167,6 +169,8 @@ pub struct World {
     pub(crate) hosts: Vec<Host>,
     /// The leaders of replicated brokers that still run beside their successors.
     pub(crate) deposed: BTreeMap<u64, Deposed>,
+    /// The scheduled stops that are under way, by broker.
+    background_stops: BTreeMap<usize, BackgroundStop>,
     pub(crate) net: Network,
     pub(crate) clients: Clients,
     pub(crate) mqtt: Mqtt,
@@ -264,6 +268,7 @@ impl World {
             invariant_checks: InvariantChecks::default(),
             hosts,
             deposed: BTreeMap::new(),
+            background_stops: BTreeMap::new(),
             metrics: Metrics::new(net.edges.len()),
             net,
             clients: Clients::default(),
@@ -390,6 +395,7 @@ impl World {
         if !self.hold_back(event, at) {
             self.handle(event, at);
         }
+        self.continue_background_stops();
         true
     }
 

@@ -16,6 +16,7 @@ mod filter_sets;
 mod fleet;
 mod groups;
 mod import;
+mod later;
 mod leaves;
 mod long_runs;
 #[cfg(unix)]

@@ -32,7 +32,7 @@ impl World {
 
     /// Starts a broker that is down. It connects to its neighbours, and its clients reconnect and subscribe again.
     pub fn start(&mut self, host: usize) {
-        if self.hosts[host].core.is_some() {
+        if self.postpone_start(host) || self.hosts[host].core.is_some() {
             return;
         }
         self.oracle.disturb();
