@@ -4,6 +4,7 @@ use crate::channels::event_loop::{CONTROL_CAPACITY, CoreHandle, TRAFFIC_CAPACITY
 use crate::channels::swarm::SWARM_COMMAND_CAPACITY;
 use crate::clock::{is_clock_behind, unix_milliseconds};
 use crate::config::memory_limit::Shares;
+use crate::config::validator::Validator;
 use crate::event_loop::{self, EventLoop};
 use crate::handles::Handles;
 use crate::invitation::SignedInvitation;
@@ -195,7 +196,8 @@ impl NodeBuilder {
     /// listening and begins to dial its peers.
     ///
     /// Its tasks log in the caller's tracing span. It raises the process's limit of open files as far as the system
-    /// allows, because each connection needs one.
+    /// allows, because each connection needs one. It logs a warning for a retention limit or a `max_retained_size` that
+    /// a configuration file may not have.
     ///
     /// # Errors
     /// Any [`NodeError`] except `Stopped`. No task is left running after an error.
@@ -244,6 +246,11 @@ impl NodeBuilder {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
         let NodeBuilder { mut config, mut settings, core, keypair, access, proxied } = self;
+        let validator = Validator { config: &config, settings: &settings, is_replicated: replicated.is_some() };
+        validator.check_start()?;
+        if FULL_FEATURED {
+            validator.warn_of_file_limits();
+        }
         let shares = Shares::of(&config, &settings, replicated.is_some())?;
         let mut core = core.unwrap_or_else(|| {
             let mut core = Config::default();
@@ -254,7 +261,6 @@ impl NodeBuilder {
             core.clients += raise_open_file_limit().min(MAX_COUNTED_FILES) as usize;
             core
         });
-        config.check()?;
         let mut transport_options = settings.transport_options()?;
         if FULL_FEATURED && let Some((handover, mut replicas)) = proxied {
             transport_options.handover = Some(handover);
@@ -262,21 +268,6 @@ impl NodeBuilder {
             config.announce.append(&mut replicas);
         }
         core.leaf = !config.leaf.is_empty();
-        if settings.keep_unwanted_local && !(core.leaf && config.data_dir.is_some()) {
-            let reason =
-                "keep_unwanted_local applies only to a leaf broker with a log: set `leaf` and `data_dir`, or remove it";
-            return Err(NodeError::Config(reason.into()));
-        }
-        settings.check_site(&config)?;
-        settings.check_links(&config)?;
-        if settings.archive && (core.leaf || config.data_dir.is_none() && replicated.is_none()) {
-            let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
-            return Err(NodeError::Config(reason.into()));
-        }
-        if settings.unattended && (config.data_dir.is_none() || replicated.is_some()) {
-            let reason = "unattended applies only to a single broker with a log: set `data_dir`, or remove it";
-            return Err(NodeError::Config(reason.into()));
-        }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let is_local = FULL_FEATURED && replicated.is_none();

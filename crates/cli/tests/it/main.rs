@@ -7,6 +7,7 @@ mod bookkeeping;
 mod closed_network;
 mod compatibility;
 mod config;
+mod config_rules;
 mod consumers;
 mod delays;
 mod demo;

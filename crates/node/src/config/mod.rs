@@ -6,6 +6,7 @@ pub(crate) mod memory_limit;
 mod parse;
 pub(crate) mod peers;
 pub(crate) mod settings;
+pub(crate) mod validator;
 
 pub(crate) use enroute_session::units;
 

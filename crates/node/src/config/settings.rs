@@ -1,6 +1,7 @@
 //! The settings that [`NodeConfig`] has no field for.
 
 use crate::config::links::{Compression, Signatures};
+use crate::config::validator::Validator;
 use crate::config::{LinkProfile, parse, units};
 use crate::invitation::{Invitation, read_invitation};
 use crate::{ClientIds, MemoryLimit, NodeConfig, NodeError, RetentionPolicy};
@@ -16,10 +17,6 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The smallest size limit of the log: four of the smallest segments.
-const MIN_LOG_BYTES: u64 = 4 << 20;
-/// The largest limit on retained messages. Every checkpoint of the log holds all of them, and is limited to 1 GiB.
-const MAX_RETAINED_SIZE: usize = 512 << 20;
 const MAX_NAME_CHARS: usize = 64;
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -254,8 +251,7 @@ impl Settings {
             return Err(NodeError::Config(text.into()));
         }
         config.keep_alive_ms = keep_alive_ms;
-        config.check()?;
-        settings.check()?;
+        Validator { config: &config, settings: &settings, is_replicated: false }.check_file()?;
         Ok((config, settings))
     }
 
@@ -296,25 +292,6 @@ impl Settings {
             LinkProfile::Standard => Compression::Auto,
             LinkProfile::Metered => Compression::On,
         })
-    }
-
-    fn check(&self) -> Result<(), NodeError> {
-        if self.log_bytes < MIN_LOG_BYTES {
-            let size = self.log_bytes;
-            let text = format!("retention_size (log_bytes) is {size} bytes, but must be at least 4 MiB");
-            return Err(NodeError::Config(text));
-        }
-        if self.max_age() < Duration::from_secs(1) {
-            return Err(NodeError::Config("retention_age (log_days) must be at least 1s".into()));
-        }
-        if self.max_retained_size > MAX_RETAINED_SIZE {
-            let size = self.max_retained_size;
-            return Err(NodeError::Config(format!("max_retained_size is {size} bytes, but must be at most 512 MiB")));
-        }
-        self.memory_limit.map_or(Ok(()), MemoryLimit::check)?;
-        self.check_region_name()?;
-        self.peer_costs.iter().try_for_each(|(text, cost)| super::peers::address_with_cost(text, *cost).map(drop))?;
-        self.membership().map(drop)
     }
 
     /// The closed network that this broker belongs to and its invitation, if it has them.

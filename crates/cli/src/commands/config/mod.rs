@@ -70,12 +70,16 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.gateway.check()?;
             configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
-            configuration.warn_of_missing_options();
+            let is_replicated = configuration.replicas.is_replicated()?;
+            // A file may leave the missing settings to the options of `run`.
+            for problem in configuration.settings.problems_at_start(&configuration.node, is_replicated) {
+                tell(format_args!("warning: {problem}"));
+            }
             // The broker may run in another control group than this command.
             if let Some(Err(error)) = configuration.settings.memory_limit.map(|limit| limit.check_here()) {
                 tell(format_args!("warning: the broker would not start here: {error}"));
             }
-            match configuration.replicas.is_replicated()? {
+            match is_replicated {
                 true => replicas::check(&configuration)?,
                 false => configuration.check_membership()?,
             }
@@ -123,22 +127,6 @@ impl Configuration {
                  use an absolute path, or set data_dir_relative_to = \"file\"",
                 whole.display()
             ));
-        }
-    }
-
-    /// Warns of the settings that need others. A file may leave those to the options of `run`.
-    fn warn_of_missing_options(&self) {
-        if self.settings.keep_unwanted_local && (self.node.leaf.is_empty() || self.node.data_dir.is_none()) {
-            tell(format_args!("warning: with keep_unwanted_local, the broker starts only with `leaf` and `data_dir`"));
-        }
-        if self.settings.archive && (!self.node.leaf.is_empty() || self.node.data_dir.is_none()) {
-            tell(format_args!("warning: with archive, the broker starts only with `data_dir` and without `leaf`"));
-        }
-        if self.settings.unattended && self.node.data_dir.is_none() {
-            tell(format_args!("warning: with unattended, the broker starts only with `data_dir`"));
-        }
-        if let Err(error) = self.settings.check_site(&self.node).and_then(|()| self.settings.check_links(&self.node)) {
-            tell(format_args!("warning: {error}"));
         }
     }
 
