@@ -9,9 +9,11 @@ mod memory;
 mod outputs;
 mod regions;
 mod rights;
+mod setup;
 mod stopping;
 mod traffic;
 
+use crate::AccessRules;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Traffic};
 use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
@@ -28,13 +30,12 @@ use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
 use crate::status::health::HealthTracker;
+use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
-use crate::storage::{LogRequest, Recovery};
-use crate::{AccessRules, NodeError};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, Message,
-    Position, Role, RunConfig, Time, WatchId,
+    Broker, BrokerId, ClientId, CloseReason, Input, InputExt, Interested, LeafMessage, LinkId, Message, Position, Role,
+    Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -46,7 +47,6 @@ use parking_lot::MappedMutexGuard;
 use regions::RegionBytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,8 +57,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use traffic::{InterruptedSource, MAX_IDLE_WORK_DELAY, poll_turn};
 
-/// A leaf's cache of its latest durable events. Its parent has a cache too, and older events come from the log.
-const LEAF_CACHE_BYTES: usize = 2 << 20;
 /// Writers are woken at the end of a batch, or at this interval during a long one. A writer whose queue could overflow
 /// before that is woken [immediately](crate::queues::backlog::WakeUp::Immediately).
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
@@ -151,95 +149,6 @@ enum Endpoint {
 }
 
 impl EventLoop {
-    /// Creates the event loop. If there is a log, the core first receives the state recovered from it.
-    pub(crate) fn new(
-        context: LoopContext,
-        (signer, mac_keys): (Signer, MacKeys),
-        mut broker: Broker,
-        clock: RunClock,
-        run: RunConfig,
-        file_writer: Option<FileWriter>,
-        log: Option<(UnboundedSender<LogRequest>, Recovery)>,
-    ) -> Result<EventLoop, NodeError> {
-        let (log, recovered) = log.unzip();
-        let mut config = ConfigExt::default();
-        config.retention = context.local.settings.retention_policy;
-        config.retention_size = Some(context.local.settings.log_bytes);
-        config.retention_age = Some(context.local.settings.max_age());
-        config.keep_unwanted_local = context.local.settings.keep_unwanted_local;
-        config.client_ids = context.local.settings.client_ids;
-        if context.local.settings.archive {
-            let archive = config.archive.get_or_insert_default();
-            (archive.retention_size, archive.retention_age) =
-                (context.local.settings.log_bytes, context.local.settings.max_age());
-        }
-        config.keep_alive = context.local.config.keep_alive();
-        config.retained.max_messages = context.local.settings.max_retained_messages;
-        config.retained.max_bytes = context.local.settings.max_retained_size;
-        config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
-        config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
-        config.run = Some(run);
-        config.boot_clock = crate::platform::boot_clock(clock.elapsed());
-        config.name = context.local.settings.display_name();
-        config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
-        config.tombstone_bytes = context.memory.shares.map(|shares| shares.tombstones());
-        let leaf_cache = context.local.is_leaf().then_some(LEAF_CACHE_BYTES);
-        config.durable_cache_bytes =
-            context.memory.shares.map(|shares| shares.durable_cache).into_iter().chain(leaf_cache).min();
-        config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
-        config.key_bytes = context.memory.key_limit();
-        config.reader_bytes = Some(context.memory.shares.map_or(usize::MAX, |shares| shares.readers));
-        config.placement = context.local.placement.clone();
-        broker.configure(config);
-        broker.use_fan_out();
-        let mut event_loop = EventLoop {
-            signer,
-            mac_keys,
-            taken: Arc::new(TakenDeliveries::new(context.memory.shares.is_some())),
-            context,
-            broker,
-            file_writer,
-            log,
-            clock,
-            suspended: Duration::ZERO,
-            links: BTreeMap::new(),
-            past_neighbours: PastNeighbours::default(),
-            closing: BTreeMap::new(),
-            clients: BTreeMap::new(),
-            fan_out: FanOut::default(),
-            watches: BTreeMap::new(),
-            joining: Vec::new(),
-            outputs: Vec::new(),
-            threads: std::thread::available_parallelism().map_or(1, NonZero::get),
-            match_time: None,
-            match_costs: Default::default(),
-            idle_work_delay: Duration::ZERO,
-            inserter: Inserter::default(),
-            overflowed: Vec::new(),
-            backpressure: None,
-            nearly_full: None,
-            held: VecDeque::new(),
-            to_wake: Vec::new(),
-            deferred_receipts: Vec::new(),
-            last_event: None,
-            interrupted: VecDeque::new(),
-            disk_deadline: None,
-            next_review: Instant::now(),
-            stored: Position::default(),
-            leaves_until: None,
-            region_bytes: RegionBytes::default(),
-        };
-        event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
-        if let Some(recovered) = recovered {
-            let now = event_loop.now();
-            recovered.restore(&mut event_loop.broker, now, &mut event_loop.outputs)?;
-            event_loop.dispatch_outputs(now);
-        }
-        event_loop.confine_uploads();
-        event_loop.review_stored_state();
-        Ok(event_loop)
-    }
-
     /// Runs until the node is stopped and all links and clients have ended.
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();

@@ -38,7 +38,8 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
     let keypair = libp2p::identity::Keypair::generate_ed25519();
     let (peer, limits) = (keypair.public().to_peer_id(), core.limits.clone());
     let local = Arc::new(LocalBroker::new(NodeConfig::default(), Settings::default(), limits, peer, None, 1, 1));
-    let keys = (Signer::new(keypair, local.placement.clone()), MacKeys::new(local.clone(), [1; 32]));
+    let signer = Signer::new(keypair, local.placement.clone());
+    let mac_keys = MacKeys::new(local.clone(), [1; 32]);
     let context = LoopContext {
         local,
         refusals: Arc::default(),
@@ -61,8 +62,8 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         letter_key: None,
     };
     let broker = Broker::new(identity, core, Time(0));
-    let mut event_loop =
-        EventLoop::new(context, keys, broker, RunClock::start(), Default::default(), None, None).unwrap();
+    let mut event_loop = EventLoop::new(context, signer, mac_keys, broker, RunClock::start(), Default::default());
+    event_loop.apply_initial_limits();
     event_loop.handle(Input::PeersTried);
     let outbox = Outbox::new(1, policy, bound, usize::MAX);
     let subscriber = Arc::new(ClientEntry::new(SUBSCRIBER, outbox, String::new(), String::new()));

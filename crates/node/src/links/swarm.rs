@@ -60,8 +60,8 @@ pub(crate) fn report_handshake_error(context: &LinkContext, peer: PeerId, error:
     }
 }
 
-/// The state of the swarm task. Only a `FULL_FEATURED` node includes the code that chooses neighbours.
-pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
+/// The state of the swarm task. Unless `MAY_CHOOSE_NEIGHBOURS` is set, the linker omits the code for that.
+pub(crate) struct SwarmTask<const MAY_CHOOSE_NEIGHBOURS: bool> {
     context: Arc<LinkContext>,
     remote_addresses: Arc<RemoteAddresses>,
     swarm: Swarm<Behaviour>,
@@ -75,7 +75,7 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     has_reported_tried: bool,
 }
 
-impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
+impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
     pub(crate) fn new(
         context: Arc<LinkContext>,
         remote_addresses: Arc<RemoteAddresses>,
@@ -91,7 +91,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         // The builder has checked the costs.
         let configured = with_costs(&context.local.config.peers, &context.local.settings.peer_costs);
         peers.configure(&configured.unwrap_or_default(), now);
-        let mesh = if FULL_FEATURED {
+        let mesh = if MAY_CHOOSE_NEIGHBOURS {
             link_limits(&context.local).map(|limits| NeighbourSelector::open(&context.local, replicated, limits, now))
         } else {
             None
@@ -352,7 +352,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
     fn update_neighbours(&mut self, known: BTreeMap<BrokerId, Member>) -> Option<String> {
         let (now, linked) = (Instant::now(), self.peers.linked());
-        let mesh = if FULL_FEATURED { self.mesh.as_mut()? } else { return None };
+        let mesh = if MAY_CHOOSE_NEIGHBOURS { self.mesh.as_mut()? } else { return None };
         let remember = mesh.update_topology(known, now);
         self.peers.retry_full(|peer| !mesh.reaches(peer), now);
         let actions = mesh.decide(&linked, now);

@@ -29,6 +29,7 @@ mod writer;
 pub use backup::{BackupReport, backup};
 pub(crate) use recovery::Recovery;
 pub use repair::{LogDamage, LogReport, LostRange, check_log, repair_log};
+pub(crate) use thread::LogThread;
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::clock::downtime_since;
@@ -47,7 +48,6 @@ use retention::Limits;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use thread::LogThread;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
