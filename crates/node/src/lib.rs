@@ -14,8 +14,12 @@
 //! # }
 //! ```
 //!
-//! A [`Node`] is a running broker. It keeps no global state, handles no signals and installs no tracing subscriber. It
-//! runs on the tokio runtime on which it is started.
+//! A [`Node`] is a running broker. It runs on the tokio runtime on which it is started, handles no signals and
+//! installs no tracing subscriber. A start changes two things for the whole process:
+//!
+//! - It raises the limit on open files, which all listeners of the process then share.
+//! - With TLS, it installs a default crypto provider for rustls unless there is one. A program that wants its own
+//!   default must install it before the start, because a process can have only one.
 //!
 //! # Features
 //!
