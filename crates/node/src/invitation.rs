@@ -215,8 +215,11 @@ pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
 /// may change.
 #[doc(hidden)]
 pub fn read_revocation(line: &str) -> Option<RevocationInfo> {
-    let (Revocation { network, peer, at }, mut info) = (Revocation::verify(line)?, RevocationInfo::default());
-    (info.peer, info.network, info.revoked_at) = (peer.to_string(), network.to_string(), at);
+    let Revocation { network, peer, at } = Revocation::verify(line)?;
+    let mut info = RevocationInfo::default();
+    info.peer = peer.to_string();
+    info.network = network.to_string();
+    info.revoked_at = at;
     Some(info)
 }
 

@@ -91,7 +91,8 @@ impl Memory {
     pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
         let Some(mut key_room) = self.key_room() else { return };
         key_room.note_recovered(self.keys.load(Ordering::Relaxed));
-        let (mut next_sweep, mut steady_samples) = (Instant::now(), 0);
+        let mut next_sweep = Instant::now();
+        let mut steady_samples = 0;
         while let Some(resident) = self.measure() {
             let was_short = self.account.is_short();
             let is_steady = resident <= self.account.resident() && !was_short;
@@ -123,14 +124,18 @@ impl Memory {
         let mut client_queues = stored.passing;
         visit_outboxes(core, |outbox| client_queues += outbox.memory()).await;
         let mut usage = MemoryUsage::default();
-        (usage.limit_bytes, usage.container_limit_bytes) = (self.account.limit(), cgroup::limit());
+        usage.limit_bytes = self.account.limit();
+        usage.container_limit_bytes = cgroup::limit();
         usage.stored_limit_bytes = self.shares.map(|shares| shares.stored as u64);
         usage.own_bytes = self.shares.filter(|it| !it.counts_code()).and_then(|_| process_memory(OWN_MEMORY));
         usage.input_bytes = self.account.input_bytes() as u64;
         usage.connection_bytes = self.account.buffered_bytes() as u64;
-        (usage.client_queue_bytes, usage.link_queue_bytes) = (client_queues as u64, link_queues as u64);
-        (usage.retained_bytes, usage.session_bytes) = (stored.retained as u64, stored.sessions as u64);
-        (usage.filter_set_bytes, usage.table_bytes) = (stored.filter_sets as u64, stored.tables as u64);
+        usage.client_queue_bytes = client_queues as u64;
+        usage.link_queue_bytes = link_queues as u64;
+        usage.retained_bytes = stored.retained as u64;
+        usage.session_bytes = stored.sessions as u64;
+        usage.filter_set_bytes = stored.filter_sets as u64;
+        usage.table_bytes = stored.tables as u64;
         usage.reader_bytes = stored.readers as u64;
         usage.durable_cache_bytes = stored.durable_cache as u64;
         usage.idempotency_key_bytes = stored.keys as u64;

@@ -63,7 +63,8 @@ impl SuspendMeter {
     fn update(&self, boot: Option<Duration>, monotonic: std::time::Instant) -> Duration {
         let passed = boot.zip(self.boot).map_or(Duration::ZERO, |(now, first)| now.saturating_sub(first));
         let lead = passed.saturating_sub(monotonic.saturating_duration_since(self.monotonic));
-        let (lead, known) = (lead.as_micros() as u64, self.micros.load(Ordering::Relaxed));
+        let lead = lead.as_micros() as u64;
+        let known = self.micros.load(Ordering::Relaxed);
         Duration::from_micros(if lead > known {
             self.micros.fetch_max(lead, Ordering::Relaxed).max(lead)
         } else {

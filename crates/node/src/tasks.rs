@@ -56,7 +56,8 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let (tasks, halt) = (Arc::clone(self), self.halt.clone());
+        let tasks = Arc::clone(self);
+        let halt = self.halt.clone();
         let task = tokio::spawn(task.in_current_span());
         let watch = async move {
             let stop = task.abort_handle();

@@ -28,7 +28,8 @@ pub(super) fn lend_outbox(
     window: Arc<Semaphore>,
     session: QueueSender,
 ) -> impl Future<Output = ()> {
-    let (guard, (_returned, returned)) = (FinishOnDrop(entry), oneshot::channel());
+    let guard = FinishOnDrop(entry);
+    let (_returned, returned) = oneshot::channel();
     // If the session is gone, this returns the outbox immediately.
     let _ = session.send(Box::new(LentOutbox { entry: Arc::clone(entry), window, _returned }));
     async move {

@@ -239,7 +239,9 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     expires: Option<u64>,
     location: Location,
 ) {
-    let (context, entry, version) = (&context, &entry, authorizer.version);
+    let context = &context;
+    let entry = &entry;
+    let version = authorizer.version;
     let _tracked = context.health.track_client(entry);
     let (connection, session) = match location {
         Location::Remote(connection) => (Some(connection), None),

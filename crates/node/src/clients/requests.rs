@@ -135,7 +135,8 @@ impl<'a> RequestReader<'a> {
         frames: &mut FramedReader<R>,
         idle_timeout: &mut IdleTimeout,
     ) -> Result<Infallible, ConnectionEnd> {
-        let (reads, mut intervals) = (frames.reads(), self.interval.map(watch::Sender::subscribe));
+        let reads = frames.reads();
+        let mut intervals = self.interval.map(watch::Sender::subscribe);
         loop {
             if let Some(intervals) = &mut intervals
                 && intervals.has_changed().unwrap_or(false)
@@ -177,7 +178,8 @@ impl<'a> RequestReader<'a> {
                 tokio::task::yield_now().await;
                 self.apply_new_rules().await?;
             }
-            let (is_command, version) = (frame.kind == Kind::Request, self.authorizer.version);
+            let is_command = frame.kind == Kind::Request;
+            let version = self.authorizer.version;
             bytes += frame.size() * if is_command { COMMAND_WEIGHT } else { 1 };
             let decoded = if is_command && frame.size() > LONG_COMMAND_BYTES {
                 self.submit(std::mem::take(batch)).await?;
@@ -338,11 +340,12 @@ impl<'a> RequestReader<'a> {
             return Ok(None);
         }
         self.window.take().await?;
-        let (attachments, bytes) = (std::mem::take(&mut self.attachments), std::mem::take(&mut self.attached_bytes));
+        let attachments = std::mem::take(&mut self.attachments);
+        let bytes = std::mem::take(&mut self.attached_bytes);
         match frame {
             ClientFrameExt::Command { request, .. } if bytes > MAX_ATTACHED_BYTES => {
-                let (what, limit) = ("bytes of one change of a session".into(), MAX_ATTACHED_BYTES as u64);
-                self.authorizer.refuse(request, Refusal::Limit { what, limit });
+                let what = "bytes of one change of a session".into();
+                self.authorizer.refuse(request, Refusal::Limit { what, limit: MAX_ATTACHED_BYTES as u64 });
                 Ok(None)
             }
             ClientFrameExt::Command {
@@ -351,7 +354,8 @@ impl<'a> RequestReader<'a> {
             } => {
                 if self.authorizer.status(request) {
                     let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
-                    let (status, entry) = (self.context.status.clone(), self.entry.clone());
+                    let status = self.context.status.clone();
+                    let entry = self.entry.clone();
                     self.context.tasks.spawn(super::devices::answer(status, entry, request, command, permit));
                 }
                 Ok(None)

@@ -207,9 +207,9 @@ impl NodeConfig {
         }
         // The core accepts at most 1,000 links.
         if self.min_links < 1 || self.min_links > self.max_links || self.max_links > 1_000 {
-            let (min, max) = (self.min_links, self.max_links);
             return Err(NodeError::Config(format!(
-                "min_links is {min} and max_links is {max}, but 1 <= min_links <= max_links <= 1000 must hold"
+                "min_links is {} and max_links is {}, but 1 <= min_links <= max_links <= 1000 must hold",
+                self.min_links, self.max_links
             )));
         }
         if !(0.0..=1.0).contains(&self.merge_false_interest) {

@@ -3,8 +3,32 @@
 //! A link has one connection, unless a dialler before release 0.1.6 has **split** it by opening each stream on another.
 
 use enroute_transport::ConnectionMeter;
+use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A number of bytes for each direction of a link.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LinkBytes {
+    pub(crate) sent: u64,
+    pub(crate) received: u64,
+}
+
+impl Add for LinkBytes {
+    type Output = LinkBytes;
+
+    fn add(self, other: LinkBytes) -> LinkBytes {
+        LinkBytes { sent: self.sent + other.sent, received: self.received + other.received }
+    }
+}
+
+impl Sub for LinkBytes {
+    type Output = LinkBytes;
+
+    fn sub(self, earlier: LinkBytes) -> LinkBytes {
+        LinkBytes { sent: self.sent - earlier.sent, received: self.received - earlier.received }
+    }
+}
 
 /// Each array has the value of the control stream, and then that of the data stream.
 pub(crate) struct Activity {
@@ -38,9 +62,9 @@ impl Activity {
     }
 
     /// The bytes sent and received on the wire, if they are known.
-    pub(super) fn bytes(&self) -> Option<[u64; 2]> {
-        let each = self.meters.iter().flatten().map(|meter| [meter.bytes_sent(), meter.bytes_received()]);
-        each.reduce(|control, data| [control[0] + data[0], control[1] + data[1]])
+    pub(super) fn bytes(&self) -> Option<LinkBytes> {
+        let meters = self.meters.iter().flatten();
+        meters.map(|meter| LinkBytes { sent: meter.bytes_sent(), received: meter.bytes_received() }).reduce(Add::add)
     }
 
     pub(super) fn set_quiet(&self) {

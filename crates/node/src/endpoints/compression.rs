@@ -23,10 +23,6 @@ impl ByteCounts {
         self.original.fetch_add(original as u64, Ordering::Relaxed);
         self.compressed.fetch_add(compressed as u64, Ordering::Relaxed);
     }
-
-    fn get(&self) -> (u64, u64) {
-        (self.original.load(Ordering::Relaxed), self.compressed.load(Ordering::Relaxed))
-    }
 }
 
 impl CompressionState {
@@ -47,8 +43,10 @@ impl CompressionState {
         }
         .into();
         status.active = self.is_active(is_slow);
-        (status.sent_bytes, status.sent_compressed_bytes) = self.sent.get();
-        (status.received_bytes, status.received_compressed_bytes) = self.received.get();
+        status.sent_bytes = self.sent.original.load(Ordering::Relaxed);
+        status.sent_compressed_bytes = self.sent.compressed.load(Ordering::Relaxed);
+        status.received_bytes = self.received.original.load(Ordering::Relaxed);
+        status.received_compressed_bytes = self.received.compressed.load(Ordering::Relaxed);
         status
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The rules are those of [`enroute_link::keep_alive`].
 
-use crate::endpoints::activity::Activity;
+use crate::endpoints::activity::{Activity, LinkBytes};
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
 use crate::run_clock::RunClock;
@@ -29,7 +29,7 @@ pub(crate) struct Liveness {
     keep_alive: KeepAlive,
     pub(crate) activity: Activity,
     /// The bytes that the connection had carried before this link.
-    earlier_bytes: [u64; 2],
+    earlier_bytes: LinkBytes,
     state: Mutex<State>,
 }
 
@@ -44,15 +44,25 @@ struct State {
     confirmed: u64,
     /// The number of best-effort events among them.
     confirmed_best_effort: u64,
-    /// The number of events sent until the last check, and the time of the last check at which it had grown.
-    events_sent: (u64, Instant),
+    /// The number of events sent until the last check.
+    events_sent: u64,
+    /// The time of the last check at which that number had grown.
+    events_sent_at: Instant,
     /// The time since which every check has found events in the queue.
     queued_since: Option<Instant>,
-    /// The start of the current rate interval, with the bytes sent and received and the queued events at that time.
-    sample: (Instant, [u64; 2], usize),
+    /// The start of the current rate interval.
+    sample: Sample,
     /// The bytes per second in both directions, and whether the queue has grown, in the last interval.
-    rates: [u64; 2],
+    rates: LinkBytes,
     is_growing: bool,
+}
+
+/// The bytes that a link had carried at one time, and the number of its queued events.
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    bytes: LinkBytes,
+    queued: usize,
 }
 
 impl State {
@@ -80,12 +90,13 @@ impl Liveness {
             progress: [u64::MAX; 2],
             silences: [Duration::ZERO; 2],
             round_trip,
-            confirmed: bytes[0],
+            confirmed: bytes.sent,
             confirmed_best_effort: 0,
-            events_sent: (0, now),
+            events_sent: 0,
+            events_sent_at: now,
             queued_since: None,
-            sample: (now, bytes, 0),
-            rates: [0; 2],
+            sample: Sample { at: now, bytes, queued: 0 },
+            rates: LinkBytes::default(),
             is_growing: false,
         };
         Liveness { keep_alive, activity, earlier_bytes: bytes, state: Mutex::new(state) }
@@ -108,26 +119,23 @@ impl Link {
     }
 
     /// The bytes sent and received, on the wire if they are known.
-    fn bytes(&self) -> [u64; 2] {
-        let (counts, get) = (&self.counts, |count: &AtomicU64| count.load(Ordering::Relaxed));
-        match self.liveness.activity.bytes() {
-            Some(bytes) => bytes,
-            None => [
-                get(&counts.control_bytes_sent) + get(&counts.event_bytes_sent),
-                get(&counts.control_bytes_received) + get(&counts.event_bytes_received),
-            ],
-        }
+    fn bytes(&self) -> LinkBytes {
+        let counts = &self.counts;
+        let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        self.liveness.activity.bytes().unwrap_or_else(|| LinkBytes {
+            sent: get(&counts.control_bytes_sent) + get(&counts.event_bytes_sent),
+            received: get(&counts.control_bytes_received) + get(&counts.event_bytes_received),
+        })
     }
 
     /// The same since the end of this link's handshake.
-    pub(crate) fn own_bytes(&self) -> [u64; 2] {
-        let bytes = self.bytes();
-        [0, 1].map(|direction| bytes[direction] - self.liveness.earlier_bytes[direction])
+    pub(crate) fn own_bytes(&self) -> LinkBytes {
+        self.bytes() - self.liveness.earlier_bytes
     }
 
     /// Records that the neighbour needs nothing more of what has been sent.
     pub(crate) fn confirm_all(&self) {
-        self.confirm(self.bytes()[0], self.events.best_effort_written());
+        self.confirm(self.bytes().sent, self.events.best_effort_written());
     }
 
     fn confirm(&self, bytes: u64, best_effort: u64) {
@@ -138,9 +146,10 @@ impl Link {
 
     /// Whether more than a few events have been sent that may not have arrived yet.
     fn has_events_in_transit(&self) -> bool {
-        let (sent, state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
-        let unconfirmed = self.bytes()[0].saturating_sub(state.confirmed);
-        let is_recent = sent > state.events_sent.0 || state.events_sent.1.elapsed() < TRANSIT_TIME;
+        let sent = self.counts.events_sent.load(Ordering::Relaxed);
+        let state = self.liveness.state.lock();
+        let unconfirmed = self.bytes().sent.saturating_sub(state.confirmed);
+        let is_recent = sent > state.events_sent || state.events_sent_at.elapsed() < TRANSIT_TIME;
         sent > 0 && unconfirmed >= if is_recent { MIN_BACKLOG_BYTES } else { PING_AFTER_BYTES }
     }
 
@@ -156,9 +165,13 @@ impl Link {
     }
 
     pub(crate) fn traffic(&self) -> LinkTraffic {
-        let (state, mut traffic) = (self.liveness.state.lock(), LinkTraffic::default());
-        [traffic.sent_bytes, traffic.received_bytes] = self.bytes();
-        [traffic.sent_bytes_per_second, traffic.received_bytes_per_second] = state.rates;
+        let state = self.liveness.state.lock();
+        let mut traffic = LinkTraffic::default();
+        let bytes = self.bytes();
+        traffic.sent_bytes = bytes.sent;
+        traffic.received_bytes = bytes.received;
+        traffic.sent_bytes_per_second = state.rates.sent;
+        traffic.received_bytes_per_second = state.rates.received;
         traffic.round_trip_us = Some(state.round_trip.as_micros() as u64);
         traffic.keep_alive_ms = self.liveness.keep_alive.heartbeat.as_millis() as u64;
         traffic.saturated_seconds = state.queued_since.map_or(0, |since| since.elapsed().as_secs());
@@ -193,18 +206,24 @@ impl Link {
     }
 
     fn sample_traffic(&self) {
-        let (now, bytes, queued) = (Instant::now(), self.bytes(), self.events.waiting());
-        let (sent, mut state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
-        if sent > state.events_sent.0 {
-            state.events_sent = (sent, now);
+        let now = Instant::now();
+        let bytes = self.bytes();
+        let queued = self.events.waiting();
+        let sent = self.counts.events_sent.load(Ordering::Relaxed);
+        let mut state = self.liveness.state.lock();
+        if sent > state.events_sent {
+            state.events_sent = sent;
+            state.events_sent_at = now;
         }
         state.queued_since = (queued > 0).then(|| state.queued_since.unwrap_or(now));
-        let (since, bytes_before, queued_before) = state.sample;
-        if now - since >= RATE_INTERVAL {
-            let rate =
-                |direction: usize| (bytes[direction] - bytes_before[direction]) as f64 / (now - since).as_secs_f64();
-            state.rates = [rate(0) as u64, rate(1) as u64];
-            (state.sample, state.is_growing) = ((now, bytes, queued), queued > queued_before);
+        let before = state.sample;
+        let elapsed = now - before.at;
+        if elapsed >= RATE_INTERVAL {
+            let carried = bytes - before.bytes;
+            let rate = |bytes: u64| (bytes as f64 / elapsed.as_secs_f64()) as u64;
+            state.rates = LinkBytes { sent: rate(carried.sent), received: rate(carried.received) };
+            state.sample = Sample { at: now, bytes, queued };
+            state.is_growing = queued > before.queued;
         }
     }
 
@@ -228,8 +247,8 @@ impl Link {
             let _ = pinger.renew().await;
             loop {
                 self.pause_between_pings(&mut pinger).await;
-                let carried = [0, 1].map(|direction| self.bytes()[direction] - bytes[direction]);
-                if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), carried) {
+                let carried = self.bytes() - bytes;
+                if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), [carried.sent, carried.received]) {
                     break;
                 }
             }
@@ -251,8 +270,10 @@ impl Link {
 
     /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
     /// age is reported too, so that the core's timeouts grow before they expire.
-    async fn ping<F: Future>(&self, pinger: &mut Pinger, report: impl Fn(Duration) -> F) -> [u64; 2] {
-        let (best_effort, bytes, sent_at) = (self.events.best_effort_written(), self.bytes(), Instant::now());
+    async fn ping<F: Future>(&self, pinger: &mut Pinger, report: impl Fn(Duration) -> F) -> LinkBytes {
+        let best_effort = self.events.best_effort_written();
+        let bytes = self.bytes();
+        let sent_at = Instant::now();
         let mut ping = std::pin::pin!(pinger.ping());
         let mut wait = self.liveness.round_trip().max(CHECK_INTERVAL) * 2;
         loop {
@@ -268,7 +289,7 @@ impl Link {
         let took = sent_at.elapsed();
         self.liveness.activity.on_answer();
         self.liveness.state.lock().round_trip = took;
-        self.confirm(bytes[0], best_effort);
+        self.confirm(bytes.sent, best_effort);
         report(took).await;
         bytes
     }

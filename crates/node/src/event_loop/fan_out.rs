@@ -58,8 +58,14 @@ impl Recipient {
 
 impl FanOut {
     pub(super) fn add(&mut self, entry: Arc<ClientEntry>) {
-        let (collected, room) = Default::default();
-        self.recipients.insert(entry.id, Recipient { entry, collected, room, last_length: 0, is_listed: false });
+        let recipient = Recipient {
+            entry,
+            collected: SharedQueue::default(),
+            room: Room::default(),
+            last_length: 0,
+            is_listed: false,
+        };
+        self.recipients.insert(recipient.entry.id, recipient);
     }
 
     pub(super) fn remove(&mut self, client: ClientId) {

@@ -30,9 +30,12 @@ impl EventLoop {
     ) {
         self.handle_control_before(&first, control);
         if length_of(&first) <= 1 && traffic.is_empty() || !self.matches_ahead(Stage::Arrival) {
-            return self.on_traffic(first);
+            self.on_traffic(first);
+            return;
         }
-        let (mut batches, mut inputs, mut next) = (Vec::new(), Vec::new(), Some(first));
+        let mut batches = Vec::new();
+        let mut inputs = Vec::new();
+        let mut next = Some(first);
         while let Some(batch) = next.take() {
             let events = if self.is_interrupted(&batch) { Vec::new() } else { self.events_of(&batch) };
             // A batch without events may change the filters, which would discard the later results.
@@ -64,7 +67,8 @@ impl EventLoop {
     /// Handles a report of the storage. A commit publishes all durable events that have waited for it.
     pub(super) fn on_storage(&mut self, input: Input) {
         if !matches!(input, Input::Stored { .. }) || !self.matches_ahead(Stage::Commit) {
-            return self.handle(input);
+            self.handle(input);
+            return;
         }
         self.match_inputs(Stage::Commit, std::slice::from_ref(&input));
         self.handle(input);
@@ -115,7 +119,8 @@ impl EventLoop {
                 requests.iter().filter_map(copy).take(limit).collect()
             }
             Traffic::Extension { client, ref request, .. } if let CommandExt::PublishOnce(keyed) = &request.command => {
-                let (request, purpose) = (request.request, Purpose::Event(Mode::Durable));
+                let request = request.request;
+                let purpose = Purpose::Event(Mode::Durable);
                 Vec::from_iter(keyed.event.clone().map(|event| Input::PublishAs { client, request, purpose, event }))
             }
             _ => Vec::new(),

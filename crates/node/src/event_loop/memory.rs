@@ -58,7 +58,7 @@ impl EventLoop {
             self.handle_ext(InputExt::Taken(taken));
         }
         self.review_stored_state();
-        let link_queues = self.links.values().map(|link| link.events.backlog().queued().1).sum();
+        let link_queues = self.links.values().map(|link| link.events.backlog().queued().bytes).sum();
         CoreMemory { stored: self.broker.stored_memory(), link_queues }
     }
 }

@@ -275,7 +275,8 @@ impl EventLoop {
             ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
             ControlInput::ClientConnected(entry) => {
-                let (client, supports_handles) = (entry.id, entry.outbox.supports_handles());
+                let client = entry.id;
+                let supports_handles = entry.outbox.supports_handles();
                 self.fan_out.add(Arc::clone(&entry));
                 self.clients.insert(client, entry);
                 self.handle(Input::ClientConnected { client });
@@ -327,7 +328,8 @@ impl EventLoop {
         if let Message::LinkState(record) = &message
             && let Some(placement) = placement_of(record)
         {
-            return self.handle_ext(InputExt::PlacedLinkState { link, record: record.clone(), placement });
+            self.handle_ext(InputExt::PlacedLinkState { link, record: record.clone(), placement });
+            return;
         }
         let path = match &message {
             Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
@@ -588,7 +590,8 @@ pub(crate) async fn forward_rule_changes(mut rules: watch::Receiver<AccessRules>
 /// while the core registers them.
 async fn yield_now(has_recent_events: bool) {
     if has_recent_events || !has_several_workers() {
-        return tokio::task::yield_now().await;
+        tokio::task::yield_now().await;
+        return;
     }
     // tokio reserves the task that was woken last for this thread. An empty task takes that LIFO slot, so that another
     // worker can steal the reader.

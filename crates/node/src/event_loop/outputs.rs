@@ -224,7 +224,10 @@ impl EventLoop {
     fn on_queued(&mut self, queued: Queued, endpoint: Endpoint) {
         let Queued { outcome, wake_up } = queued;
         match outcome {
-            PushOutcome::NearlyFull => (self.backpressure, self.nearly_full) = (Some(endpoint), Some(endpoint)),
+            PushOutcome::NearlyFull => {
+                self.backpressure = Some(endpoint);
+                self.nearly_full = Some(endpoint);
+            }
             PushOutcome::PushBack => self.backpressure = Some(endpoint),
             PushOutcome::Done | PushOutcome::Disconnect => {}
         }

@@ -1,6 +1,7 @@
 //! Counts the bytes on the links to other regions.
 
 use super::EventLoop;
+use crate::endpoints::activity::LinkBytes;
 use crate::endpoints::link::Link;
 use enroute_broker::RegionStatus;
 use enroute_wire::placement_of;
@@ -12,13 +13,13 @@ const MAX_REGIONS: usize = 1_024;
 
 /// The sent and received bytes for each region.
 #[derive(Clone, Default)]
-pub(super) struct RegionBytes(BTreeMap<Arc<str>, [u64; 2]>);
+pub(super) struct RegionBytes(BTreeMap<Arc<str>, LinkBytes>);
 
 impl RegionBytes {
     fn add(&mut self, region: Arc<str>, link: &Link) {
         if self.0.len() < MAX_REGIONS || self.0.contains_key(&region) {
-            let ([sent, received], [more_sent, more_received]) = (self.0.entry(region).or_default(), link.own_bytes());
-            (*sent, *received) = (*sent + more_sent, *received + more_received);
+            let total = self.0.entry(region).or_default();
+            *total = *total + link.own_bytes();
         }
     }
 }
@@ -44,7 +45,9 @@ impl EventLoop {
             self.region_beyond(link).into_iter().for_each(|region| all.add(region, link));
         }
         for region in regions {
-            [region.sent_bytes, region.received_bytes] = all.0.get(&*region.name).copied().unwrap_or_default();
+            let bytes = all.0.get(&*region.name).copied().unwrap_or_default();
+            region.sent_bytes = bytes.sent;
+            region.received_bytes = bytes.received;
         }
     }
 }

@@ -9,7 +9,8 @@ impl EventLoop {
     pub(super) fn apply_rights(&mut self, link: &Link) {
         let Some(gate) = &link.gate else { return };
         if let Err(reason) = gate.admit() {
-            return self.drop_link_by_id(link.id, &reason);
+            self.drop_link_by_id(link.id, &reason);
+            return;
         }
         self.handle_ext(InputExt::LeafTrust { link: link.id, is_restricted: gate.is_restricted() });
         self.handle_ext(InputExt::LeafRights { link: link.id, readable: gate.readable() });

@@ -112,7 +112,8 @@ impl EventLoop {
         if let Some(interrupted) = self.interrupted.iter_mut().find(|it| it.source == source)
             && !matches!(item, Traffic::FindSets { .. })
         {
-            return interrupted.waiting.push_back(item);
+            interrupted.waiting.push_back(item);
+            return;
         }
         if let Some(rest) = self.take_turn(item) {
             let mut interrupted = InterruptedSource { source, waiting: [rest].into(), backpressure: None, pause: None };
@@ -187,7 +188,8 @@ impl EventLoop {
         }
         match item {
             Traffic::Events { link, frames, permit } => {
-                let (length, mut frames) = (frames.len(), frames.into_iter());
+                let length = frames.len();
+                let mut frames = frames.into_iter();
                 self.record_event_traffic();
                 self.handle_events(frames.by_ref().map(|frame| Input::Event { link, frame }), started_at);
                 if let Some(link) = self.links.get(&link) {
@@ -200,7 +202,8 @@ impl EventLoop {
                 self.release_source(permit);
             }
             Traffic::Requests { client, requests, permit } => {
-                let (length, mut requests) = (requests.len(), requests.into_iter());
+                let length = requests.len();
+                let mut requests = requests.into_iter();
                 self.handle_requests(client, &mut requests, started_at);
                 if let Some(entry) = self.clients.get(&client) {
                     self.record_turn(&entry.batch_sizer, length - requests.len(), started_at);
@@ -259,7 +262,8 @@ impl EventLoop {
             self.record_event_traffic();
         }
         if requests.as_slice().iter().all(ClientRequest::is_quick) {
-            return self.handle_events(requests.map(|request| request.into_input(client)), started_at);
+            self.handle_events(requests.map(|request| request.into_input(client)), started_at);
+            return;
         }
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
         // too.

@@ -63,7 +63,8 @@ impl LinkFrames {
                 link.control.acknowledge_probe(self.probes_without_waiting > MAX_PROBES_WITHOUT_WAITING);
             }
             LinkFrame::Ack { probes, is_behind } => {
-                let (window, now) = (link.window.as_ref(), Instant::now());
+                let window = link.window.as_ref();
+                let now = Instant::now();
                 if !(0..probes).all(|_| window.is_some_and(|window| window.lock().on_ack(is_behind, now))) {
                     let what = "it acknowledges a probe that was not sent".into();
                     return Err(WireError::Malformed { kind: Kind::Message, what });

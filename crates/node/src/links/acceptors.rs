@@ -39,9 +39,11 @@ impl Acceptors {
     pub(crate) fn spawn(self, context: &Arc<LinkContext>, clients: &Arc<ClientContext>) {
         let awaited = Arc::new(PendingDataStreams::default());
         let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
-        let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
+        let control_awaited = awaited.clone();
+        let control_slots = slots.clone();
         accept(&context.tasks, context, self.control, move |context, connection, stream| {
-            let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
+            let slot = control_slots.clone().try_acquire_owned().ok()?;
+            let awaited = control_awaited.clone();
             let peer = connection.peer;
             Some(async move {
                 let established = handshake::accept(&context, &awaited, connection, stream).await;
@@ -53,7 +55,8 @@ impl Acceptors {
             })
         });
         accept(&context.tasks, context, self.data, move |context, connection, stream| {
-            let (slot, awaited) = (slots.clone().try_acquire_owned().ok()?, awaited.clone());
+            let slot = slots.clone().try_acquire_owned().ok()?;
+            let awaited = awaited.clone();
             Some(async move {
                 let _slot = slot;
                 let peer = connection.peer;
@@ -83,7 +86,8 @@ fn accept<C: Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
     mut streams: InboundStreams,
     serve: impl Fn(Arc<C>, Connection, Stream) -> Option<F> + Send + 'static,
 ) {
-    let (spawner, context) = (tasks.clone(), context.clone());
+    let spawner = tasks.clone();
+    let context = context.clone();
     tasks.spawn_until_stopped(async move {
         while let Some((connection, stream)) = streams.recv().await {
             if let Some(task) = serve(context.clone(), connection, stream) {

@@ -110,7 +110,8 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
             with_probe.extend_from_slice(frames);
             LinkFrame::Probe.encode(&mut with_probe);
         }
-        let (bytes, mut written) = (if needs_probe { &with_probe[..] } else { frames }, 0);
+        let bytes = if needs_probe { &with_probe[..] } else { frames };
+        let mut written = 0;
         while written < bytes.len() {
             let count = self.writer.write(&bytes[written..]).await?;
             if count == 0 {

@@ -76,17 +76,16 @@ impl Established {
     /// Describes the neighbour for the core.
     pub(crate) fn neighbour(&self) -> Neighbour {
         let Hello { broker, role, incarnation, start_nonce, dialled_by, dial, .. } = self.hello;
-        let (peer_id, told_incarnation) = (self.peer.to_string().into(), self.own_incarnation);
         Neighbour {
             broker,
             role,
-            peer_id,
+            peer_id: self.peer.to_string().into(),
             incarnation,
             start_nonce,
             dialled_by,
             dial,
             cost: INITIAL_COST,
-            told_incarnation,
+            told_incarnation: self.own_incarnation,
         }
     }
 }
@@ -178,7 +177,7 @@ pub(crate) async fn dial(
     let peer = connection.peer;
     let (role, expected) = if context.local.is_leaf() { (Role::Leaf, Role::Parent) } else { (Role::Core, Role::Core) };
     let hello = context.local.hello(context.local.broker, context.local.next_dial(), role, spare);
-    let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
+    let Hello { dialled_by, dial, incarnation: own_incarnation, .. } = hello;
     let first = encode(&ControlFrame::Hello(hello))?;
     let (mut control, frame, round_trip) = open(&connection, BROKER_PROTOCOL, Traffic::Control, &first).await?;
     let (version, answer) = match or_protocol_error(ControlFrame::decode(&frame))? {

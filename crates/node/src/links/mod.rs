@@ -79,7 +79,8 @@ pub(crate) struct LinkContext {
 impl LinkContext {
     /// Whether the broker has reached `max_links`.
     fn is_full(&self) -> bool {
-        let [all, uncounted] = [&self.core_links, &self.uncounted_links].map(|count| count.load(Ordering::Relaxed));
+        let all = self.core_links.load(Ordering::Relaxed);
+        let uncounted = self.uncounted_links.load(Ordering::Relaxed);
         link_limits(&self.local).is_some_and(|limits| all >= limits.max + uncounted)
     }
 
@@ -112,7 +113,8 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, features, control, data, connection, is_split, .. } =
         established;
-    let (invitation, dialled) = (hello.invitation, target.is_some());
+    let invitation = hello.invitation;
+    let dialled = target.is_some();
     let is_demanded = !dialled && !hello.spare;
     context.admission.queue_revocation_exchange(peer);
     let config = &context.local.config;
@@ -147,7 +149,8 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         if context.core.control.send(ControlInput::LinkUp(Arc::clone(&link))).await.is_err() {
             return;
         }
-        let (role, neighbour) = (link.neighbour.role, link.neighbour.broker);
+        let role = link.neighbour.role;
+        let neighbour = link.neighbour.broker;
         if role == Role::Leaf {
             roster::admitted(&context.core, link.id, presented.as_ref()).await;
         }
@@ -443,7 +446,8 @@ async fn read_events<R: AsyncRead + Unpin>(
         let (limit, max_bytes) = link.batch_sizer.get(&context.local.config);
         let limit = link.gate.as_ref().map_or(limit, |gate| gate.batch(limit));
         let mut batch = new_batch(frames.buffered(), limit);
-        let (mut bytes, mut end) = (0, None);
+        let mut bytes = 0;
+        let mut end = None;
         while let Some(frame) = next.take() {
             bytes += frame.size() as u64;
             match DataFrame::decode(frame) {
@@ -454,7 +458,8 @@ async fn read_events<R: AsyncRead + Unpin>(
                 Err(error) => end = Some(TaskEnd::Unreadable(error)),
             }
             if end.is_none() {
-                let (frames, room) = (frames.buffered(), limit - batch.len());
+                let frames = frames.buffered();
+                let room = limit - batch.len();
                 let before = frames.pending();
                 batch.extend(std::iter::from_fn(|| frames.next_event()).take(room));
                 bytes += (before - frames.pending()) as u64;

@@ -76,7 +76,8 @@ async fn send_to_leaf(
     mut presented: Invitation,
     mut received: mpsc::Receiver<Bytes>,
 ) {
-    let (mut file, mut returned) = (context.renewals.subscribe(), None);
+    let mut file = context.renewals.subscribe();
+    let mut returned = None;
     let mut sent: Option<SignedInvitation> = None;
     loop {
         if let Some(stored) = sent.take_if(|sent| returned.as_ref() == Some(&sent.bytes))

@@ -96,7 +96,6 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         } else {
             None
         };
-        let (fixed_costs, dialled_peers, has_reported_tried) = Default::default();
         SwarmTask {
             context,
             remote_addresses,
@@ -104,9 +103,9 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             peers,
             failed_peers,
             mesh,
-            fixed_costs,
-            dialled_peers,
-            has_reported_tried,
+            fixed_costs: Arc::default(),
+            dialled_peers: BTreeSet::new(),
+            has_reported_tried: false,
         }
     }
 
@@ -118,7 +117,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         mut commands: mpsc::Receiver<SwarmCommand>,
         stop: CancellationToken,
     ) {
-        let (clock, mut suspended) = (RunClock::start(), Duration::ZERO);
+        let clock = RunClock::start();
+        let mut suspended = Duration::ZERO;
         loop {
             let before = std::mem::replace(&mut suspended, clock.suspended());
             self.peers.note_suspend(suspended - before, Instant::now());
@@ -271,7 +271,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
     fn on_dialled(&mut self, connection: ConnectionId, peer: PeerId) {
         if let Some(entry) = self.peers.dialled(connection) {
             self.peers.connected(entry, peer);
-            return self.start_handshake(DialTarget::Peer(entry), peer, connection);
+            self.start_handshake(DialTarget::Peer(entry), peer, connection);
+            return;
         }
         // A measurement waits for the ping that every new connection starts with.
         if let Some((member, false)) = self.mesh.as_ref().and_then(|mesh| mesh.dialled(connection)) {
@@ -298,11 +299,12 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
     fn start_handshake(&mut self, target: DialTarget, peer: PeerId, connection: ConnectionId) {
         if self.peers.is_linked(peer) {
             // The peer has been linked in the meantime.
-            return match (target, &mut self.mesh) {
+            match (target, &mut self.mesh) {
                 (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
                 (DialTarget::Member(member), Some(mesh)) => mesh.not_needed(member),
                 (DialTarget::Member(_), None) => {}
-            };
+            }
+            return;
         }
         let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.is_spare(&peer, &self.peers.linked(), Instant::now()));
         let connection = self.swarm.behaviour().connections.dialled(connection);
@@ -318,8 +320,9 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
                 Err(error) => {
                     report_handshake_error(&context, peer, &error);
                     // The swarm task outlives this one.
-                    let (reason, failure) = (error.to_string(), error.dial_failure());
-                    let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, failure }).await;
+                    let failed =
+                        SwarmCommand::DialFailed { target, reason: error.to_string(), failure: error.dial_failure() };
+                    let _ = context.swarm.send(failed).await;
                 }
             }
         });
@@ -351,7 +354,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
 
     /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
     fn update_neighbours(&mut self, known: BTreeMap<BrokerId, Member>) -> Option<String> {
-        let (now, linked) = (Instant::now(), self.peers.linked());
+        let now = Instant::now();
+        let linked = self.peers.linked();
         let mesh = if MAY_CHOOSE_NEIGHBOURS { self.mesh.as_mut()? } else { return None };
         let remember = mesh.update_topology(known, now);
         self.peers.retry_full(|peer| !mesh.reaches(peer), now);
@@ -391,7 +395,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         };
         // libp2p removes its own listen addresses from a dial, which can leave none.
         if matches!(error, DialError::LocalPeerId { .. } | DialError::NoAddresses) {
-            return self.on_self_dial(entry);
+            self.on_self_dial(entry);
+            return;
         }
         let reason = describe(error);
         tracing::debug!(reason, "dialling failed");

@@ -51,7 +51,8 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
     let limits = connection_limits::ConnectionLimits::default()
         .with_max_pending_incoming(Some(descriptors.max_pending()))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER));
-    let (key, peer) = (keypair.public(), keypair.public().to_peer_id());
+    let key = keypair.public();
+    let peer = keypair.public().to_peer_id();
     let is_replicated = options.handover.is_some();
     let software = format!("enroute/{}{}", env!("CARGO_PKG_VERSION"), if is_replicated { REPLICATED } else { "" });
     let behaviour = Behaviour {

@@ -68,7 +68,10 @@ impl Warnings {
             true => format!("give the output of `enroute network renew` to its parent, or {}", restart()),
             false => restart(),
         };
-        let Some(warning) = invitation.expiry_warning(now) else { return problems.clear(EXPIRING) };
+        let Some(warning) = invitation.expiry_warning(now) else {
+            problems.clear(EXPIRING);
+            return;
+        };
         let cause = format!("{warning}; other brokers refuse a broker whose invitation has expired");
         let days_left = (i128::from(invitation.until) - i128::from(now)).div_euclid(DAY.into());
         if self.logged.replace(days_left) != Some(days_left) {

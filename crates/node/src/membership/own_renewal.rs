@@ -13,7 +13,8 @@ const FILE: &str = "renewed-invitation";
 
 /// Stores a renewal. After a failure the broker still uses it, and its parent sends it again after the next start.
 pub(crate) async fn store_renewal(dir: &Path, renewal: &SignedInvitation) {
-    let (dir, line) = (dir.to_owned(), renewal.to_line() + "\n");
+    let dir = dir.to_owned();
+    let line = renewal.to_line() + "\n";
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || replace(&dir, FILE, line.as_bytes())).await {
         tracing::warn!(%error, "cannot store the renewed invitation, so it lasts only until the broker stops");
     }

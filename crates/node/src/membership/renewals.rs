@@ -56,7 +56,8 @@ impl Renewals {
     /// The valid renewal of the invitation that a leaf has presented, which may have expired. A revoked invitation has
     /// none, so that a careless renewal does not bring a stolen site back.
     pub(crate) fn of(&self, presented: &Invitation) -> Option<SignedInvitation> {
-        let (by_peer, now) = (self.by_peer.borrow(), unix_seconds());
+        let by_peer = self.by_peer.borrow();
+        let now = unix_seconds();
         let listed = by_peer.get(&presented.peer).filter(|_| !self.admission.is_revoked(presented))?;
         let valid = listed.iter().filter(|it| it.invitation.renews(presented) && it.invitation.until >= now);
         valid.max_by_key(|it| (it.invitation.since, it.invitation.until)).cloned()
@@ -109,7 +110,10 @@ impl Renewals {
         }
         tracing::info!(peers = by_peer.len(), "read the renewed invitations");
         self.by_peer.send_replace(by_peer);
-        let Some(fault) = fault else { return self.problems.clear(PROBLEM) };
+        let Some(fault) = fault else {
+            self.problems.clear(PROBLEM);
+            return;
+        };
         tracing::warn!("{fault}: {REMEDY}");
         self.problems.report(Problem::new(PROBLEM, fault, REMEDY));
     }
@@ -131,7 +135,8 @@ pub(super) fn read_file(path: &Path) -> Content {
         Ok(bytes) => bytes.unwrap_or_default(),
         Err(error) => return Content { invitations: Vec::new(), fault: Some(error.to_string()) },
     };
-    let (text, mut content) = (String::from_utf8_lossy(&bytes), Content::default());
+    let text = String::from_utf8_lossy(&bytes);
+    let mut content = Content::default();
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let Some(word) = line.split_whitespace().next().filter(|word| !word.starts_with('#')) else { continue };
         match read_invitation(word) {

@@ -52,7 +52,8 @@ impl Revocations {
     /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
     /// Its valid lines apply nevertheless.
     pub(crate) fn load(&self, dir: &Path) -> Result<(), NodeError> {
-        let (path, admission) = (dir.join(FILE), &self.admission);
+        let path = dir.join(FILE);
+        let admission = &self.admission;
         let stored =
             self.replicated_files.as_ref().map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
         let Some(bytes) = stored else { return Ok(()) };

@@ -71,7 +71,8 @@ impl AddressBook {
 
     /// Returns the members and the number of invalid lines.
     pub(super) fn parse(text: &str) -> (AddressBook, usize) {
-        let (mut members, mut bad) = (AddressBook::default(), 0);
+        let mut members = AddressBook::default();
+        let mut bad = 0;
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let address = line.trim().parse::<Multiaddr>().ok();
             let peer = address.as_ref().and_then(peer_id_in);

@@ -239,8 +239,8 @@ impl NeighbourSelector {
         let member = |(&id, other): (&BrokerId, &RemoteBroker)| {
             let retry = self.retries.get(&id);
             let waits = retry.is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
-            let (dialable, failures) =
-                (!other.addresses.is_empty() && !waits, retry.filter(|it| !it.is_full).map_or(0, |it| it.failures));
+            let dialable = !other.addresses.is_empty() && !waits;
+            let failures = retry.filter(|it| !it.is_full).map_or(0, |it| it.failures);
             (id, Member { dialable, failures, ..other.member.clone() })
         };
         let links = linked.iter().map(|(peer, configured)| (id_of(peer), self.reason(id_of(peer), *configured)));
@@ -284,7 +284,8 @@ impl NeighbourSelector {
             let failed_hosts = self.failed_hosts.iter().filter(|(_, host)| *host == host_of(address)).count();
             AddressScope::of(address) >= self.scope && failed_hosts < MAX_FAILED_DIALS_PER_HOST
         };
-        let (peer, addresses) = (other.peer, other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>());
+        let peer = other.peer;
+        let addresses = other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>();
         if addresses.is_empty() {
             self.failed(to, "the broker announces no address that is reachable from here".into(), true, now);
             self.retries.entry(to).and_modify(|retry| retry.is_full = false);
@@ -329,7 +330,8 @@ impl NeighbourSelector {
             }
         };
         if let Some(dial) = self.dials.get_mut(&id) {
-            (dial.purpose, dial.measuring) = (Purpose::Grow { far }, false);
+            dial.purpose = Purpose::Grow { far };
+            dial.measuring = false;
         }
         true
     }

@@ -122,7 +122,8 @@ impl Peers {
         for ConfiguredPeer { address, cost } in peers {
             self.add(address.clone(), now);
             for entry in self.entries.values_mut().filter(|entry| entry.address == *address) {
-                (entry.is_in_file, entry.cost) = (true, *cost);
+                entry.is_in_file = true;
+                entry.cost = *cost;
             }
         }
         removed.retain(|peer| self.entries.values().all(|entry| entry.peer != Some(*peer)));

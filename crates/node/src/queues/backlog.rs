@@ -7,6 +7,7 @@ use enroute_broker::MatchedSubscriptions;
 use enroute_session::SlowSubscriber;
 use enroute_session::in_process::SharedDelivery;
 use enroute_wire::{WireError, keep_definitions};
+use std::ops::AddAssign;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -15,8 +16,8 @@ pub(crate) struct Backlog {
     pub(crate) events: FrameQueue,
     /// A client's deliveries that are not encoded. All are newer than those in `events`.
     pub(crate) shared: SharedQueue,
-    /// The number and the size of the events that the owner has moved out of `events`, and that still count as queued.
-    moved: (usize, usize),
+    /// The events that the owner has moved out of `events`, and that still count as queued.
+    moved: Amount,
     pub(crate) policy: SlowSubscriber,
     max_events: usize,
     /// The owner may change this limit at any time.
@@ -29,6 +30,20 @@ pub(crate) struct Backlog {
     permits: Vec<(Instant, OwnedSemaphorePermit)>,
     /// Whether the queue rejects new events.
     pub(crate) finished: bool,
+}
+
+/// A number of events, and their total size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Amount {
+    pub(crate) events: usize,
+    pub(crate) bytes: usize,
+}
+
+impl AddAssign for Amount {
+    fn add_assign(&mut self, more: Amount) {
+        self.events += more.events;
+        self.bytes += more.bytes;
+    }
 }
 
 /// The number and the size of the events that a queue can take without any need for action.
@@ -81,7 +96,7 @@ impl Backlog {
         Backlog {
             events: FrameQueue::default(),
             shared: SharedQueue::default(),
-            moved: (0, 0),
+            moved: Amount::default(),
             policy,
             max_events,
             max_bytes,
@@ -130,7 +145,7 @@ impl Backlog {
 
     /// Counts an event that the owner stores, whatever the limits are.
     pub(crate) fn add_moved(&mut self, size: usize) {
-        self.moved = (self.moved.0 + 1, self.moved.1 + size);
+        self.moved += Amount { events: 1, bytes: size };
     }
 
     /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.
@@ -145,7 +160,8 @@ impl Backlog {
             Ok(outcome) => outcome,
             Err(rejected) => return rejected,
         };
-        let (first, half_empty) = (self.events.frames() == 0 && self.shared.is_empty(), self.is_half_empty());
+        let first = self.events.frames() == 0 && self.shared.is_empty();
+        let half_empty = self.is_half_empty();
         if let Err(error) = push(self) {
             tracing::error!(%error, "an event that cannot be encoded is dropped");
             return self.drop_new();
@@ -160,7 +176,7 @@ impl Backlog {
 
     /// Drops all events, because the receiver is too slow.
     pub(crate) fn disconnect(&mut self) -> Queued {
-        self.dropped += self.queued().0 as u64;
+        self.dropped += self.queued().events as u64;
         self.close();
         Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch }
     }
@@ -196,7 +212,8 @@ impl Backlog {
 
     /// The room until the queue is half full, or else until it is full. It is at most one write.
     pub(crate) fn room(&self) -> Room {
-        let ((events, bytes), divisor) = (self.queued(), if self.is_half_empty() { 2 } else { 1 });
+        let Amount { events, bytes } = self.queued();
+        let divisor = if self.is_half_empty() { 2 } else { 1 };
         Room {
             events: (self.max_events / divisor).saturating_sub(events),
             bytes: (self.max_bytes / divisor).saturating_sub(bytes).min(CHUNK_BYTES),
@@ -211,35 +228,36 @@ impl Backlog {
     /// Whether another event of `size` bytes would exceed `halves / 2` times the limits. An empty queue accepts any
     /// event.
     fn exceeds(&self, size: usize, halves: usize) -> bool {
-        let (events, bytes) = self.queued();
+        let Amount { events, bytes } = self.queued();
         events > 0
             && (2 * events >= self.max_events.saturating_mul(halves)
                 || bytes.saturating_add(size) > self.max_bytes.saturating_mul(halves) / 2)
     }
 
     pub(crate) fn is_half_empty(&self) -> bool {
-        let (events, bytes) = self.queued();
+        let Amount { events, bytes } = self.queued();
         events * 2 <= self.max_events && bytes * 2 <= self.max_bytes
     }
 
     /// The number and the size of the events that count towards the limits.
-    pub(crate) fn queued(&self) -> (usize, usize) {
-        (
-            self.events.frames() + self.shared.len() + self.moved.0,
-            self.events.bytes() + self.shared.bytes() + self.moved.1,
-        )
+    pub(crate) fn queued(&self) -> Amount {
+        Amount {
+            events: self.events.frames() + self.shared.len() + self.moved.events,
+            bytes: self.events.bytes() + self.shared.bytes() + self.moved.bytes,
+        }
     }
 
     /// Takes the oldest events for reordering. They count as queued until [`Backlog::release_moved`].
     pub(crate) fn move_out(&mut self) -> Option<Chunk> {
         let chunk = self.events.take(usize::MAX)?;
-        self.moved = (self.moved.0 + chunk.frames, self.moved.1 + chunk.bytes.len());
+        self.moved += Amount { events: chunk.frames, bytes: chunk.bytes.len() };
         Some(chunk)
     }
 
     /// Records that events from [`Backlog::move_out`] or [`Backlog::put_moved`] have left the owner's queue.
     pub(crate) fn release_moved(&mut self, events: usize, bytes: usize) {
-        self.moved = (self.moved.0 - events, self.moved.1 - bytes);
+        self.moved.events -= events;
+        self.moved.bytes -= bytes;
         if self.is_half_empty() {
             self.permits.clear();
         }
@@ -269,7 +287,7 @@ impl Backlog {
     /// Blocks a source by keeping its permit until the queue drains or [`Backlog::release`] frees it. The permit is
     /// dropped immediately if the writer has already emptied the queue.
     pub(crate) fn hold(&mut self, permit: OwnedSemaphorePermit, until: Instant) {
-        if !self.finished && self.queued().0 > 0 {
+        if !self.finished && self.queued().events > 0 {
             self.permits.push((until, permit));
         }
     }

@@ -57,7 +57,8 @@ impl ControlQueue {
     /// Queues the acknowledgement of a probe, which says whether this broker reads more slowly than the link delivers.
     pub(crate) fn acknowledge_probe(&self, is_behind: bool) {
         let mut state = self.state.lock();
-        (state.probes, state.is_behind) = (state.probes.saturating_add(1), is_behind);
+        state.probes = state.probes.saturating_add(1);
+        state.is_behind = is_behind;
         drop(state);
         self.filled.notify_one();
     }

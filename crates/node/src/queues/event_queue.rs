@@ -171,7 +171,7 @@ fn take_frames(frames: &mut VecDeque<Bytes>, limit: usize) -> Option<Chunk> {
 /// Keeps the queues of all links near `share` bytes together. Beyond it, those above an equal part accept no more
 /// events. A link that blocks its sources keeps its own limit, `max_bytes`.
 pub(crate) fn share_among<'a>(queues: impl Iterator<Item = &'a EventQueue> + Clone, share: usize, max_bytes: usize) {
-    let sizes = queues.clone().map(|queue| queue.backlog().queued().1);
+    let sizes = queues.clone().map(|queue| queue.backlog().queued().bytes);
     let (total, holders) =
         sizes.fold((0, 0), |(total, holders), bytes| (total + bytes, holders + usize::from(bytes > 0)));
     let ceiling = if total > share { share / holders } else { share };
@@ -252,10 +252,10 @@ impl EventQueue {
     pub(crate) fn fill(&self) -> Fill {
         let mut state = self.state.lock();
         state.writing = Bytes::new();
-        if state.waiting.queued().0 == 0 {
+        if state.waiting.queued().events == 0 {
             state.classes = Classes::None;
         }
-        match (state.waiting.queued().0 > 0, state.waiting.finished) {
+        match (state.waiting.queued().events > 0, state.waiting.finished) {
             (false, false) => Fill::Empty,
             (true, false) => Fill::Waiting,
             (true, true) => Fill::Draining,
@@ -272,7 +272,7 @@ impl EventQueue {
                 state.lanes.sort(chunk.bytes.freeze());
             }
         }
-        let has_others = state.waiting.queued().0 > state.urgent.len();
+        let has_others = state.waiting.queued().events > state.urgent.len();
         let moved = match state.turns.is_urgent_next(!state.urgent.is_empty(), has_others) {
             true => state.take_urgent(limit.min(MAX_BLOCK_BYTES)),
             false => state.lanes.take(limit.min(MAX_BLOCK_BYTES)),
@@ -316,7 +316,8 @@ impl EventQueue {
         let mut state = self.state.lock();
         state.waiting.finish();
         state.late.finish();
-        let (writing, sent_offset) = (std::mem::take(&mut state.writing), std::mem::take(&mut state.sent_offset));
+        let writing = std::mem::take(&mut state.writing);
+        let sent_offset = std::mem::take(&mut state.sent_offset);
         let mut unsent = Vec::new();
         let mut frames = FrameReader::new(Traffic::Data);
         let mut read = |bytes: &[u8]| {
@@ -346,7 +347,7 @@ impl EventQueue {
 
     /// The number of queued events.
     pub(crate) fn waiting(&self) -> usize {
-        self.state.lock().waiting.queued().0
+        self.state.lock().waiting.queued().events
     }
 }
 
@@ -475,7 +476,7 @@ mod tests {
             assert!((8..=11).all(|sequence| push_urgent(&queue, sequence) == Queued::NOTHING));
             assert_eq!((0..3).flat_map(|_| take_two(&queue, is_slow)).collect::<Vec<_>>(), [7, 8, 1, 2, 9, 10]);
             assert_eq!(sequences(&queue.take_unsent()), [11, 3, 4, 5, 6]);
-            assert_eq!(queue.backlog().queued(), (0, 0));
+            assert_eq!(queue.backlog().queued(), Default::default());
         }
     }
 
@@ -484,7 +485,7 @@ mod tests {
         for max_bytes in [1_000, 2 * URGENT_RESERVE_BYTES] {
             let queue = queue(usize::MAX, max_bytes);
             assert!((0..20_000).all(|sequence| push_urgent(&queue, sequence).outcome == PushOutcome::Done));
-            assert!(queue.backlog().queued().1.abs_diff(max_bytes.max(URGENT_RESERVE_BYTES)) < 200);
+            assert!(queue.backlog().queued().bytes.abs_diff(max_bytes.max(URGENT_RESERVE_BYTES)) < 200);
             assert_eq!(queue.dropped(), 0, "their senders repeat them");
         }
     }

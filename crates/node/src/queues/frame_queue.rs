@@ -87,7 +87,8 @@ impl FrameQueue {
     /// The `limit` for which [`FrameQueue::take`] returns the most frames that fit into `bytes`, and at least one.
     pub(crate) fn frames_within(&self, bytes: usize) -> usize {
         let Some(first) = self.chunks.front().filter(|first| first.bytes.len() > bytes) else { return usize::MAX };
-        let (mut frames, mut size) = (0, first_frame_size(&first.bytes));
+        let mut frames = 0;
+        let mut size = first_frame_size(&first.bytes);
         while size <= bytes {
             frames += 1;
             size += first_frame_size(&first.bytes[size..]);

@@ -40,11 +40,15 @@ impl SharedQueue {
 
     /// Estimates the part of [`SharedQueue::bytes`] that takes no memory, because other queues hold the same events.
     pub(super) fn saved_bytes(&self) -> usize {
-        let (mut count, mut bytes, mut saved) = (0, 0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut saved = 0;
         for SharedDelivery { event, size, .. } in self.deliveries.iter().step_by(self.len() / SAMPLES + 1) {
             let length = event.1.as_bytes().len();
             let memory = length / Arc::strong_count(event) + size_of::<SharedDelivery>();
-            (count, bytes, saved) = (count + 1, bytes + size, saved + length.saturating_sub(memory));
+            count += 1;
+            bytes += size;
+            saved += length.saturating_sub(memory);
         }
         // A few large events can distort either ratio, so the lower one counts.
         let scale = |whole: usize, sample: usize| saved as u64 * whole as u64 / sample.max(1) as u64;
@@ -86,12 +90,14 @@ impl SharedQueue {
         if self.len() <= limit && (self.bytes <= max_bytes || self.len() == 1) {
             return std::mem::take(self).deliveries.into();
         }
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for delivery in self.deliveries.iter().take(limit) {
             if count > 0 && bytes + delivery.size > max_bytes {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + delivery.size);
+            count += 1;
+            bytes += delivery.size;
         }
         self.bytes -= bytes;
         self.deliveries.drain(..count).collect()

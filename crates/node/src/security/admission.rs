@@ -209,7 +209,8 @@ impl Admission {
     /// invitation, or an older one than before, keeps its last filters, because old records can be replayed.
     pub(crate) fn bound_update(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<BoundUpdate> {
         let invitation = self.verified(peer, presented)?;
-        let (since, bound) = (invitation.since, invitation.bound());
+        let since = invitation.since;
+        let bound = invitation.bound();
         let mut all = self.bound.lock();
         let (latest, was_bound) = all.get(peer).copied().unwrap_or_default();
         if since < latest {
@@ -275,7 +276,9 @@ impl Admission {
         let latest = all.range((after.map_or(Unbounded, Excluded), Unbounded)).filter_map(|(peer, by_network)| {
             let (network, revoked) = by_network.iter().max_by_key(|(_, revoked)| revoked.at)?;
             let mut info = RevocationInfo::default();
-            (info.peer, info.network, info.revoked_at) = (peer.to_string(), network.to_string(), revoked.at);
+            info.peer = peer.to_string();
+            info.network = network.to_string();
+            info.revoked_at = revoked.at;
             Some(info)
         });
         latest.take(limit).collect()

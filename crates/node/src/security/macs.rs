@@ -50,7 +50,8 @@ impl MacKeys {
 
     /// Removes the messages for this broker that fail authentication, and returns their number.
     pub(crate) fn remove_forged(&mut self, batch: &mut ControlBatch, broker: &Broker) -> usize {
-        let (me, all_signed) = (self.local.broker, self.local.settings.signatures == Signatures::Require);
+        let me = self.local.broker;
+        let all_signed = self.local.settings.signatures == Signatures::Require;
         let count = batch.0.len();
         batch.0.retain(|message| {
             if message.destination.broker != me {

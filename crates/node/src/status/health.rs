@@ -70,7 +70,8 @@ impl State {
     fn link_problems(&self) -> Vec<Problem> {
         let mut saturated = BTreeMap::new();
         for link in self.links() {
-            let (traffic, queued) = (link.traffic(), link.events.waiting());
+            let traffic = link.traffic();
+            let queued = link.events.waiting();
             if traffic.saturated_seconds >= SATURATED_SECONDS && queued > 0 {
                 let cause = format!(
                     "the link to {} has been saturated for {} s at {} kbit/s, and its backlog of {queued} events is {}",
@@ -173,7 +174,8 @@ impl HealthTracker {
 
     fn sample_queues(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
-        let (State { monitor, queues, .. }, now) = (&mut *state, self.started.elapsed());
+        let State { monitor, queues, .. } = &mut *state;
+        let now = self.started.elapsed();
         for (queue, recorded) in queues.values_mut() {
             queue.record_new_drops(recorded, monitor, now);
         }

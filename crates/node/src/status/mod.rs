@@ -84,7 +84,8 @@ impl StatusReporter {
     async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
         let mut status = self.core.query(ControlInput::Status).await?;
         // Clients that connect later are left out, so that the loop ends.
-        let (mut after, newest) = (ClientId(0), self.local.newest_client());
+        let mut after = ClientId(0);
+        let newest = self.local.newest_client();
         while after < newest {
             let clients = self
                 .core
@@ -101,7 +102,8 @@ impl StatusReporter {
         let (sender, answer) = oneshot::channel();
         self.swarm.send(SwarmCommand::Status(sender)).await.ok()?;
         let DialStatus { peers, full_peers, members, reasons } = answer.await.ok()?;
-        (status.peers, status.members) = (peers, members);
+        status.peers = peers;
+        status.members = members;
         for queue in &mut status.link_queues {
             queue.reason = reasons.get(&queue.peer_id).copied().unwrap_or_default();
         }

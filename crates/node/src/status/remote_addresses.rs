@@ -24,7 +24,8 @@ impl RemoteAddresses {
     }
 
     pub(crate) fn remove(&self, peer: PeerId, connection: ConnectionId) {
-        let (peer, mut all) = (peer.to_string(), self.0.lock());
+        let peer = peer.to_string();
+        let mut all = self.0.lock();
         if let Some(connections) = all.get_mut(&peer) {
             connections.remove(&connection);
             if connections.is_empty() {

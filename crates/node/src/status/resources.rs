@@ -42,7 +42,8 @@ impl ResourceMeter {
     }
 
     async fn measure_disk(&self, data_dir: &Path) -> Option<DiskUsage> {
-        let (guard, data_dir) = (Arc::clone(&self.disk_lock).lock_owned().await, data_dir.to_owned());
+        let guard = Arc::clone(&self.disk_lock).lock_owned().await;
+        let data_dir = data_dir.to_owned();
         let measure = move || {
             let _guard = guard;
             disk_usage(&data_dir)

@@ -83,7 +83,8 @@ impl Target {
         if path.exists() {
             let not_empty = || io::Error::new(ErrorKind::AlreadyExists, "it is not empty; choose a new directory");
             if !is_replaceable(&path) {
-                let (is_interrupted, entries) = (path.join(INCOMPLETE).exists(), contents(&path)?);
+                let is_interrupted = path.join(INCOMPLETE).exists();
+                let entries = contents(&path)?;
                 let target = Target { source, work: path.clone(), path };
                 let is_usable = entries.iter().all(|entry| is_interrupted && target.may_have_written(entry));
                 return if is_usable { Ok(target) } else { Err(not_empty()) };
@@ -208,7 +209,8 @@ fn copy_directory(source: &Path, target: &Path, is_skipped: &dyn Fn(&str) -> boo
         if entry.file_name().to_str().is_some_and(|name| is_skipped(name) || name == LOST_AND_FOUND) {
             continue;
         }
-        let (from, to) = (entry.path(), target.join(entry.file_name()));
+        let from = entry.path();
+        let to = target.join(entry.file_name());
         if from.is_dir() {
             create(&to).map_err(|error| failed("create", &to, error))?;
             copy_directory(&from, &to, &|_| false)?;

@@ -111,7 +111,8 @@ impl DataDir {
                 0
             }
         };
-        let (clock, known) = (unix_milliseconds(), stored.max(in_log));
+        let clock = unix_milliseconds();
+        let known = stored.max(in_log);
         let incarnation =
             if clock > known { clock } else { known.saturating_add(rand::random_range(INCARNATION_STEP)) };
         if incarnation > latest {

@@ -147,7 +147,8 @@ impl Storage {
 
     fn open_intact(data_dir: &DataDir, settings: &Settings, limits: Limits) -> Result<Storage, NodeError> {
         let path = data_dir.path();
-        let (files, gaps) = (log_files(path), gaps::read(path)?);
+        let files = log_files(path);
+        let gaps = gaps::read(path)?;
         // An archive has to be written, and so has the report of a loss.
         let may_be_read_only = !settings.archive && gaps.is_empty();
         let (usage, (mut log, recovered)) = match files.exist().then(|| recover(&files, limits)) {

@@ -17,10 +17,13 @@ const MAX_BATCH_BYTES: usize = 16 << 20;
 /// Begins a segment with a checkpoint, without holding all of its encoding in memory.
 pub(super) fn write_whole(checkpoint: &Checkpoint, log: &mut Log) -> Result<(), Error> {
     let batch_bytes = (checkpoint.stream_size() / BATCHES).clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES);
-    let (mut draft, mut batch, mut bytes) = (log.draft_segment()?, Vec::new(), 0);
+    let mut draft = log.draft_segment()?;
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for piece in checkpoint.stream() {
         if bytes >= batch_bytes {
-            (draft, bytes) = (log.extend_draft(draft, &std::mem::take(&mut batch))?, 0);
+            draft = log.extend_draft(draft, &std::mem::take(&mut batch))?;
+            bytes = 0;
         }
         bytes += piece.len();
         batch.push(piece);
@@ -51,7 +54,8 @@ impl NextSegment {
 
     /// Writes at least twice as much as the commits since the last step, which limits the growth of the last segment.
     pub(super) fn step(&mut self, log: &mut Log) {
-        let (first, mut budget) = (self.written, STEP_BYTES.max(2 * log.used_bytes().saturating_sub(self.log_bytes)));
+        let first = self.written;
+        let mut budget = STEP_BYTES.max(2 * log.used_bytes().saturating_sub(self.log_bytes));
         while let Some(piece) = self.prefix.get(self.written).filter(|_| budget > 0) {
             budget = budget.saturating_sub(piece.len() as u64);
             self.written += 1;

@@ -35,8 +35,13 @@ struct Fetcher {
 
 impl Reads {
     pub(super) fn new(context: StorageContext, data_dir: PathBuf, stored: Position) -> Reads {
-        let (failed, logged_damage) = Default::default();
-        let fetcher = Fetcher { context, data_dir, stored: Mutex::new(stored), failed, logged_damage };
+        let fetcher = Fetcher {
+            context,
+            data_dir,
+            stored: Mutex::new(stored),
+            failed: Mutex::default(),
+            logged_damage: Mutex::default(),
+        };
         Reads { fetcher: Arc::new(fetcher), thread: None }
     }
 
@@ -50,7 +55,8 @@ impl Reads {
     /// Queues a read. The caller performs it in a small node, or if no thread can be started.
     pub(super) fn start(&mut self, fetch: Fetch, reader: SelectiveReader) {
         if !cfg!(enroute_small) && self.thread.is_none() {
-            let (fetcher, (jobs, mut queued)) = (self.fetcher.clone(), unbounded_channel());
+            let fetcher = self.fetcher.clone();
+            let (jobs, mut queued) = unbounded_channel();
             let thread = std::thread::Builder::new().name("log reader".into()).spawn(move || {
                 while let Some(job) = queued.blocking_recv().filter(|_| !queued.is_closed()) {
                     fetcher.answer(job);

@@ -92,7 +92,8 @@ impl fmt::Debug for LaterEntries {
 }
 
 fn next_batch(entries: &mut Entries) -> Result<Vec<LogEntry>, Error> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while bytes < BATCH_BYTES
         && let Some(entry) = entries.next().transpose()?
     {

@@ -111,25 +111,22 @@ impl ReplicatedStorage {
     pub fn new(incarnation: u64, recovered: Recovered, halt: CancellationToken) -> (ReplicatedStorage, NodePort) {
         let (requests, received) = mpsc::unbounded_channel();
         let (control, inputs) = mpsc::channel(CONTROL_CAPACITY);
-        let (started, files, dir) = (Instant::now(), BTreeMap::new(), PathBuf::new());
+        let started = Instant::now();
         let port = NodePort { requests: received, started, control: control.clone(), log_format: Default::default() };
-        let log_format = port.log_format.subscribe();
-        (
-            ReplicatedStorage {
-                incarnation,
-                recovered,
-                later: LaterEntries::default(),
-                files,
-                dir,
-                started,
-                requests,
-                control,
-                inputs,
-                halt,
-                log_format,
-            },
-            port,
-        )
+        let storage = ReplicatedStorage {
+            incarnation,
+            recovered,
+            later: LaterEntries::default(),
+            files: BTreeMap::new(),
+            dir: PathBuf::new(),
+            started,
+            requests,
+            control,
+            inputs,
+            halt,
+            log_format: port.log_format.subscribe(),
+        };
+        (storage, port)
     }
 
     /// Returns a handle that outlives the start of the node.
@@ -183,7 +180,8 @@ impl ReplicatedStorage {
     }
 
     fn report_gaps(&self, context: &StorageContext) {
-        let (mut pending, files) = (self.pending_gaps(), self.files());
+        let mut pending = self.pending_gaps();
+        let files = self.files();
         let Some(handled) = super::report_gaps(&pending, self.incarnation, context) else { return };
         // A successor may have to report the gaps again, and must not extend them over the entries of this run.
         for gap in &mut pending {
@@ -205,7 +203,9 @@ impl ReplicatedStorage {
     ) -> (UnboundedSender<LogRequest>, Recovery, FileWriter) {
         self.send(LogRequest::Limits(Limits::new(settings)));
         self.report_gaps(context);
-        let (halt, halt_tasks, stopping) = (self.halt, context.tasks.halt.clone(), context.tasks.stopping.clone());
+        let halt = self.halt;
+        let halt_tasks = context.tasks.halt.clone();
+        let stopping = context.tasks.stopping.clone();
         context.tasks.spawn(async move {
             halt.cancelled().await;
             halt_tasks.cancel();

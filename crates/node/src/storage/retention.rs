@@ -154,7 +154,8 @@ impl Suspends {
         match self.periods.back_mut() {
             _ if suspended.is_zero() => {}
             Some(period) if running.saturating_sub(period.first) < limits.age / SEGMENTS_PER_LIMIT => {
-                (period.last, period.suspended) = (running, period.suspended + suspended);
+                period.last = running;
+                period.suspended += suspended;
             }
             _ => self.periods.push_back(Period { first: running, last: running, suspended }),
         }

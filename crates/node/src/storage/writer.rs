@@ -108,7 +108,9 @@ impl Writer {
     pub(super) fn run(mut self, mut work: UnboundedReceiver<LogRequest>) {
         self.report_room();
         while let Some(first) = self.next_request(&mut work) {
-            let (mut next, mut reads, mut is_tick) = (Some(first), Vec::new(), false);
+            let mut next = Some(first);
+            let mut reads = Vec::new();
+            let mut is_tick = false;
             while let Some(item) = next {
                 match item {
                     LogRequest::Append { at, entry } => self.append(at, entry),
@@ -132,7 +134,8 @@ impl Writer {
                 }
             }
             if is_tick {
-                (self.due, self.room_request) = (None, None);
+                self.due = None;
+                self.room_request = None;
                 reads.extend(self.reads.take_failed());
                 self.record_time();
                 self.report_room();
@@ -182,7 +185,10 @@ impl Writer {
 
     fn append(&mut self, at: Position, entry: Bytes) {
         match &self.usage {
-            Usage::Skipped { cause, .. } => return self.fail(&cause.to_string()),
+            Usage::Skipped { cause, .. } => {
+                self.fail(&cause.to_string());
+                return;
+            }
             Usage::Bookkeeping | Usage::ReadOnly if !LogEntry::is_bookkeeping(&entry) => self.begin_data(),
             Usage::Bookkeeping | Usage::ReadOnly | Usage::Data => {}
         }
@@ -300,7 +306,9 @@ impl Writer {
         if self.commit() {
             self.confirm();
         }
-        let (is_wanted, fits, prepared) = (self.wants_segment(), self.reserves_segment(), self.next_segment.take());
+        let is_wanted = self.wants_segment();
+        let fits = self.reserves_segment();
+        let prepared = self.next_segment.take();
         if let Some(log) = self.log.as_ref().filter(|_| is_wanted && fits && prepared.is_none()) {
             self.next_segment = NextSegment::prepare(checkpoint, log);
         }

@@ -209,8 +209,10 @@ fn is_forbidden(file: &Path) -> bool {
 
 /// The address of a TCP listener.
 pub(crate) fn socket_address(address: &str) -> Option<SocketAddr> {
-    let mut parts = address.split('/').skip(1);
-    let (_, ip, protocol, port) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let mut parts = address.split('/').skip(2);
+    let ip = parts.next()?;
+    let protocol = parts.next()?;
+    let port = parts.next()?;
     if protocol == "tcp" { Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?)) } else { None }
 }
 
@@ -309,7 +311,8 @@ fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
     if access.count() > 0 && paths.access_file.is_some() {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
-    let (gateway, tables) = (gateway::Config::read(&gateway)?, tables::Config::read(&tables)?);
+    let gateway = gateway::Config::read(&gateway)?;
+    let tables = tables::Config::read(&tables)?;
     let replicas = toml::from_str(&replicas).map_err(|error| error.to_string())?;
     Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, paths))
 }

@@ -21,7 +21,9 @@ pub(super) fn split_off_all(text: &str, names: &[&str]) -> (String, String) {
     }
     spans.sort_unstable_by_key(|span| span.start);
     let mut spans = spans.into_iter().peekable();
-    let (mut others, mut own, mut at) = (String::new(), String::new(), 0);
+    let mut others = String::new();
+    let mut own = String::new();
+    let mut at = 0;
     for line in text.split_inclusive('\n') {
         while spans.next_if(|span| span.end <= at).is_some() {}
         let is_own = spans.peek().is_some_and(|span| span.start < at + line.len());

@@ -77,7 +77,8 @@ impl ClientAuthorizer {
         let converted = match &command {
             Command::SubscribeDurably { name, filter, shared } => self.readable_with_filter(name).map(|readable| {
                 let mut attachment = Attachment::default();
-                (attachment.filter, attachment.shared) = (Some(filter.clone()), shared.clone());
+                attachment.filter = Some(filter.clone());
+                attachment.shared = shared.clone();
                 (name.clone(), DurableCommand::Attach(attachment), Some(readable))
             }),
             Command::Forget { name } => {
@@ -146,7 +147,8 @@ impl ClientAuthorizer {
     pub(super) fn claim_producer(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
         self.require(Right::Publish)?;
         self.check_name(name)?;
-        (self.producer, self.lost_producer) = (Some(name.clone()), None);
+        self.producer = Some(name.clone());
+        self.lost_producer = None;
         Ok(())
     }
 

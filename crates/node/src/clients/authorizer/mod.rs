@@ -60,10 +60,9 @@ impl ClientAuthorizer {
         version: u16,
         rights: Rights,
     ) -> ClientAuthorizer {
-        let (context, entry) = (context.clone(), entry.clone());
         ClientAuthorizer {
-            context,
-            entry,
+            context: context.clone(),
+            entry: entry.clone(),
             version,
             rights,
             stranded: 0,
@@ -162,7 +161,8 @@ impl ClientAuthorizer {
     /// Waits until [`ClientAuthorizer::recheck_subscriptions`] has work to do. This method is cancel safe.
     pub(crate) async fn changed(&mut self) {
         if self.is_rechecking() {
-            return tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
+            return;
         }
         self.rights.changed().await;
     }
@@ -177,10 +177,12 @@ impl ClientAuthorizer {
             self.lost_producer = self.producer.as_ref().and_then(|name| self.check_name(name).err());
             self.unchecked = self.subscriptions.bound();
         }
-        let (mut commands, mut begun) = (Vec::new(), None);
+        let mut commands = Vec::new();
+        let mut begun = None;
         while self.is_rechecking() {
             let number = self.next % self.subscriptions.bound().max(1);
-            (self.next, self.unchecked) = (number + 1, self.unchecked - 1);
+            self.next = number + 1;
+            self.unchecked -= 1;
             if let Some(name) = self.subscriptions.name(number) {
                 self.recheck(&name, &mut commands);
                 if self.is_barred_from_set(&name) && self.subscriptions.has(&name, Kind::Durable) {

@@ -97,7 +97,8 @@ impl SubscriptionTable {
             }
             _ => Some(NameEntry::Others(all.into())),
         };
-        let (hash, named) = (self.directory.hash(&**name), named.map(|named| (name.clone(), named)));
+        let hash = self.directory.hash(&**name);
+        let named = named.map(|named| (name.clone(), named));
         match (number, named) {
             (None, None) => {}
             (None, named) => self.directory.insert(hash, self.named.insert(named)),

@@ -7,6 +7,7 @@
 use super::replays::LastCopy;
 use super::replies::QueuedFrame;
 use super::{MAX_BLOCK_TIME, Outbox, State, frame_size};
+use crate::queues::backlog::Amount;
 use enroute_session::SlowSubscriber;
 use enroute_session::memory::{STALL_TIMEOUT, WINDOW_BYTES};
 use enroute_wire::ServerFrame;
@@ -68,8 +69,13 @@ impl Budget {
 
     /// Creates a budget that does not grow with the limits of the queues.
     pub(crate) fn fixed(limit: usize) -> Budget {
-        let (total, ceiling) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
-        Budget { limit, full_queues: 0, total, ceiling, last_copy: LastCopy::default() }
+        Budget {
+            limit,
+            full_queues: 0,
+            total: AtomicUsize::new(0),
+            ceiling: AtomicUsize::new(usize::MAX),
+            last_copy: LastCopy::default(),
+        }
     }
 
     /// The size beyond which no queue may grow.
@@ -89,7 +95,8 @@ impl Budget {
         let memory_below = |ceiling| holders.iter().map(|(_, it)| it.memory_below(ceiling)).sum::<usize>();
         let mut excess = memory_below(usize::MAX).saturating_sub(limit);
         if excess == 0 {
-            return self.ceiling.store(usize::MAX, Ordering::Relaxed);
+            self.ceiling.store(usize::MAX, Ordering::Relaxed);
+            return;
         }
         let (mut ceiling, mut too_high) = (GUARANTEED_BYTES, limit);
         while ceiling + 1 < too_high {
@@ -115,7 +122,7 @@ impl Budget {
 impl Outbox {
     fn holding(&self) -> Holding {
         let state = self.state.lock();
-        let bytes = state.deliveries.queued().1;
+        let bytes = state.deliveries.queued().bytes;
         let memory = (bytes - state.deliveries.shared.saved_bytes()).saturating_sub(state.replays.saved_bytes());
         Holding { bytes, memory }
     }
@@ -123,7 +130,7 @@ impl Outbox {
     /// Makes room for other clients, as far as the policy allows. Returns the size of the remaining events.
     fn shorten(&self, ceiling: usize) -> usize {
         let mut state = self.state.lock();
-        let (events, bytes) = state.deliveries.queued();
+        let Amount { events, bytes } = state.deliveries.queued();
         let is_blocking = state.backpressure.is_none_or(|since| since.elapsed() < MAX_BLOCK_TIME);
         match state.deliveries.policy {
             // An empty queue accepts an event of any size.
@@ -141,7 +148,7 @@ impl Outbox {
                 state.update_total(&self.budget.total);
             }
         }
-        let left = state.deliveries.queued().1;
+        let left = state.deliveries.queued().bytes;
         self.unlock_and_wake(state);
         left
     }
@@ -165,7 +172,7 @@ impl Outbox {
         let delivered = state.delivered;
         let taken = delivered.saturating_sub(untaken as u64);
         let has_undroppable = state.undroppable_bytes() + untaken_bytes >= WINDOW_BYTES;
-        if state.deliveries.finished || !has_undroppable && state.deliveries.queued().1 <= GUARANTEED_BYTES {
+        if state.deliveries.finished || !has_undroppable && state.deliveries.queued().bytes <= GUARANTEED_BYTES {
             state.stall = None;
             return;
         }
@@ -174,7 +181,7 @@ impl Outbox {
         if now < since + STALL_TIMEOUT {
             return;
         }
-        let (events, bytes) = state.deliveries.queued();
+        let Amount { events, bytes } = state.deliveries.queued();
         if has_undroppable || events > 1 && state.deliveries.policy == SlowSubscriber::Disconnect {
             tracing::warn!("disconnected a stalled client, because the broker is near its memory_limit");
             state.replies = Default::default();

@@ -6,7 +6,7 @@ mod direct;
 mod replays;
 mod replies;
 
-use crate::queues::backlog::{Backlog, PushOutcome, Queued, Room, WakeUp};
+use crate::queues::backlog::{Amount, Backlog, PushOutcome, Queued, Room, WakeUp};
 use crate::queues::frame_queue::CHUNK_BYTES;
 use crate::queues::shared_queue::{SharedQueue, encode_shared, named_delivery_size, share, shared_delivery};
 use crate::security::access::Permit;
@@ -29,7 +29,7 @@ use enroute_wire::{
     supports_handles, supports_loss_reports, supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use replays::{Removed, ReplayQueues};
+use replays::ReplayQueues;
 pub(crate) use replies::Receipts;
 use replies::{QueuedFrame, ReplyQueue};
 use std::future::poll_fn;
@@ -201,7 +201,8 @@ impl Outbox {
         {
             if !permit.can_read(&delivery.event) {
                 let empty = Event::builder().build().expect("an empty event is within all limits");
-                (delivery.event, *tries) = (empty.as_bytes().clone(), enroute_broker::session_delivery::WITHHELD);
+                delivery.event = empty.as_bytes().clone();
+                *tries = enroute_broker::session_delivery::WITHHELD;
                 state.deliveries.dropped += 1;
             }
         } else if state.forbids(&frame) {
@@ -230,7 +231,8 @@ impl Outbox {
     /// Queues a replay's delivery of an event that is not durable, subject to the client's policy.
     pub(crate) fn deliver_replayed(&self, frame: ServerFrame) -> Queued {
         let ServerFrame::DurableDelivery { delivery, .. } = &frame else { return Queued::NOTHING };
-        let (size, mut guard) = (frame_size(delivery), self.state.lock());
+        let size = frame_size(delivery);
+        let mut guard = self.state.lock();
         if guard.deliveries.finished {
             return Queued::NOTHING;
         }
@@ -242,7 +244,8 @@ impl Outbox {
         let state = &mut *guard;
         let replaced = state.replays.forget_replaced(&frame);
         state.release_replayed(replaced);
-        let (is_first, is_narrow) = (state.replies.len() == 0, state.is_narrow());
+        let is_first = state.replies.len() == 0;
+        let is_narrow = state.is_narrow();
         let Some(frame) = state.replays.try_send(frame, size, is_narrow, &mut state.replies) else {
             let wake_up = if is_first { WakeUp::AfterBatch } else { WakeUp::NotNeeded };
             return Queued { outcome: PushOutcome::Done, wake_up };
@@ -345,7 +348,8 @@ impl Outbox {
     /// Queues an event that has no other recipient, subject to the client's policy. It needs one copy in any case, so
     /// it is encoded immediately if possible.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
-        let (size, mut state) = (frame_size(delivery), self.state.lock());
+        let size = frame_size(delivery);
+        let mut state = self.state.lock();
         if !state.accepts_encoded() {
             let names = MatchedSubscriptions::Names(delivery.subscriptions.clone());
             return self.put_unencoded(&mut state, delivery.id, &delivery.event, names);
@@ -362,7 +366,8 @@ impl Outbox {
             return self.put_unencoded(&mut state, id, event, MatchedSubscriptions::Handles(Box::new(handles)));
         }
         state.definitions.add_to(&mut handles);
-        let (size, mut is_encoded) = (handle_delivery_size(event, &handles), false);
+        let size = handle_delivery_size(event, &handles);
+        let mut is_encoded = false;
         let queued = self.put(&mut state, can_encode(self.version, event), size, |backlog| {
             backlog
                 .events
@@ -420,7 +425,8 @@ impl Outbox {
         }
         let is_readable = can_encode(self.version, event.1.as_bytes());
         let delivery = shared_delivery(event, subscriptions);
-        let (size, mut rejected) = (delivery.size, Some(delivery));
+        let size = delivery.size;
+        let mut rejected = Some(delivery);
         let queued = self.put(state, is_readable, size, |backlog| {
             // The names may exceed the limit of a frame, and the writer could no longer drop the delivery.
             if let Some(huge) = rejected.as_ref().filter(|_| size > MAX_DELIVERY_NAMES / 2) {
@@ -484,7 +490,7 @@ impl Outbox {
     fn max_bytes(&self, state: &State) -> usize {
         match self.ceiling(state) {
             ceiling if ceiling >= self.max_bytes => self.max_bytes,
-            ceiling => state.deliveries.queued().1.clamp(ceiling, self.max_bytes),
+            ceiling => state.deliveries.queued().bytes.clamp(ceiling, self.max_bytes),
         }
     }
 
@@ -548,7 +554,7 @@ impl Outbox {
 
     pub(crate) fn counts(&self) -> OutboxCounts {
         let state = self.state.lock();
-        let (waiting, waiting_bytes) = state.deliveries.queued();
+        let Amount { events: waiting, bytes: waiting_bytes } = state.deliveries.queued();
         OutboxCounts { delivered: state.delivered, dropped: state.deliveries.dropped, waiting, waiting_bytes }
     }
 }
@@ -602,16 +608,16 @@ impl State {
     /// Drops the oldest events until one of `size` bytes fits. Replays lose theirs while they have most of the queue.
     fn make_room(&mut self, size: usize) {
         while self.deliveries.is_full(size)
-            && self.deliveries.queued().1 > 2 * (self.deliveries.events.bytes() + self.deliveries.shared.bytes())
+            && self.deliveries.queued().bytes > 2 * (self.deliveries.events.bytes() + self.deliveries.shared.bytes())
             && let Some(dropped) = self.replays.drop_oldest()
         {
-            self.release_replayed((1, dropped));
+            self.release_replayed(Amount { events: 1, bytes: dropped });
             self.deliveries.dropped += 1;
         }
         self.deliveries.make_room(size);
     }
 
-    fn release_replayed(&mut self, (events, bytes): Removed) {
+    fn release_replayed(&mut self, Amount { events, bytes }: Amount) {
         if events > 0 {
             self.deliveries.release_moved(events, bytes);
         }
@@ -630,7 +636,7 @@ impl State {
 
     /// Updates the total of all clients if this queue's size has changed significantly, which is rare.
     fn update_total(&mut self, total_bytes: &AtomicUsize) {
-        let waiting = self.deliveries.queued().1;
+        let waiting = self.deliveries.queued().bytes;
         if waiting.abs_diff(self.counted) >= GUARANTEED_BYTES || (waiting == 0 && self.counted > 0) {
             total_bytes.fetch_add(waiting, Ordering::Relaxed);
             total_bytes.fetch_sub(self.counted, Ordering::Relaxed);

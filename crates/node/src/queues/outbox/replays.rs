@@ -7,6 +7,7 @@
 //! A gateway's stream has a narrow window, because the events share their memory with other recipients only here.
 
 use super::replies::{QueuedFrame, ReplyQueue};
+use crate::queues::backlog::Amount;
 use bytes::Bytes;
 use enroute_session::memory;
 use enroute_wire::ServerFrame;
@@ -65,9 +66,6 @@ struct Waiting {
     frame: ServerFrame,
 }
 
-/// A number of events that have left the queue, and their size.
-pub(super) type Removed = (usize, usize);
-
 /// Returns the name of the replay that a frame may belong to, and its number if it is a delivery.
 fn address(frame: &ServerFrame) -> Option<(&Arc<str>, Option<u64>)> {
     match frame {
@@ -100,15 +98,17 @@ impl ReplayQueue {
         }
     }
 
-    fn waiting(&self) -> Removed {
-        (self.droppable.len(), self.droppable.iter().map(|(waiting, _)| waiting.size).sum())
+    fn waiting(&self) -> Amount {
+        Amount { events: self.droppable.len(), bytes: self.droppable.iter().map(|(waiting, _)| waiting.size).sum() }
     }
 
     fn saved_bytes(&self) -> usize {
-        let (mut count, mut saved) = (0, 0);
+        let mut count = 0;
+        let mut saved = 0;
         for (_, copy) in self.droppable.iter().step_by(self.droppable.len() / SAMPLES + 1) {
             let memory = copy.len() / Arc::strong_count(copy) + size_of::<Waiting>();
-            (count, saved) = (count + 1, saved + copy.len().saturating_sub(memory));
+            count += 1;
+            saved += copy.len().saturating_sub(memory);
         }
         (saved / count.max(1)).saturating_mul(self.droppable.len())
     }
@@ -116,12 +116,13 @@ impl ReplayQueue {
 
 impl ReplayQueues {
     /// Discards the queue of a replay that this frame shows to have been replaced, because its numbers start again.
-    pub(super) fn forget_replaced(&mut self, frame: &ServerFrame) -> Removed {
-        let Some((name, Some(number))) = address(frame) else { return (0, 0) };
-        let Some(queue) = self.by_name.get_mut(name) else { return (0, 0) };
+    /// Returns the events that were waiting in it.
+    pub(super) fn forget_replaced(&mut self, frame: &ServerFrame) -> Amount {
+        let Some((name, Some(number))) = address(frame) else { return Amount::default() };
+        let Some(queue) = self.by_name.get_mut(name) else { return Amount::default() };
         let replaced = (number <= queue.last).then(|| std::mem::take(queue));
         queue.last = number;
-        replaced.map_or((0, 0), |replaced| replaced.waiting())
+        replaced.map_or(Amount::default(), |replaced| replaced.waiting())
     }
 
     /// Keeps a frame that must not be dropped if earlier events of its replay wait. Otherwise returns it.
@@ -199,9 +200,10 @@ impl ReplayQueues {
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a number, and sends the frames that now fit.
-    pub(super) fn acknowledge(&mut self, name: &str, upto: u64, replies: &mut ReplyQueue) -> Removed {
-        let (mut events, mut bytes) = (0, 0);
-        let Some(queue) = self.by_name.get_mut(name) else { return (0, 0) };
+    /// Returns the events that no longer wait.
+    pub(super) fn acknowledge(&mut self, name: &str, upto: u64, replies: &mut ReplyQueue) -> Amount {
+        let mut sent = Amount::default();
+        let Some(queue) = self.by_name.get_mut(name) else { return sent };
         while let Some((_, size)) = queue.in_flight.pop_front_if(|(number, _)| *number <= upto) {
             queue.in_flight_bytes -= size;
         }
@@ -209,16 +211,19 @@ impl ReplayQueues {
             let next = queue.droppable.front().map_or(u64::MAX, |(waiting, _)| waiting.number);
             queue.send_held(next, replies);
             let has_room = queue.has_room();
-            let Some((waiting, _)) = queue.droppable.pop_front_if(|_| has_room) else { return (events, bytes) };
-            (events, bytes) = (events + 1, bytes + waiting.size);
+            let Some((waiting, _)) = queue.droppable.pop_front_if(|_| has_room) else { return sent };
+            sent += Amount { events: 1, bytes: waiting.size };
             queue.send(waiting, replies);
         }
     }
 
-    /// Discards the queues of the replays that have ended.
-    pub(super) fn retain(&mut self, exists: impl Fn(&Arc<str>) -> bool) -> Removed {
-        let ended = self.by_name.extract_if(.., |name, _| !exists(name)).map(|(_, queue)| queue.waiting());
-        ended.fold((0, 0), |sum, (events, bytes)| (sum.0 + events, sum.1 + bytes))
+    /// Discards the queues of the replays that have ended, and returns the events that were waiting in them.
+    pub(super) fn retain(&mut self, exists: impl Fn(&Arc<str>) -> bool) -> Amount {
+        let mut discarded = Amount::default();
+        for (_, queue) in self.by_name.extract_if(.., |name, _| !exists(name)) {
+            discarded += queue.waiting();
+        }
+        discarded
     }
 }
 

@@ -58,7 +58,8 @@ impl Audit {
     pub(crate) fn denied_name(&self, denial: &Denial, client: u64, name: &str) {
         self.others.fetch_add(1, Ordering::Relaxed);
         let Some(times) = self.count_to_log(denial) else { return };
-        let (peer, rule) = (&*denial.client, denial.rule.as_deref());
+        let peer = &*denial.client;
+        let rule = denial.rule.as_deref();
         tracing::warn!(target: "enroute::audit", peer, client, rule, right = "owns", name, times, "refused");
     }
 

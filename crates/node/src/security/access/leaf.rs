@@ -75,7 +75,8 @@ impl LeafGate {
         let ignored_team = team.take_if(|_| !access.leaf_teams_and_rates);
         let filters = invitation.and_then(Invitation::filters);
         let rights = Rights::new(access.subscribe(), Principal::Peer(peer_id, team), filters);
-        let (bound, permits) = (invitation.and_then(Invitation::bound), rights.permits_for_events());
+        let bound = invitation.and_then(Invitation::bound);
+        let permits = rights.permits_for_events();
         let is_shut_out = !has_any_right(&permits);
         let state =
             LeafState { rights, permits, is_shut_out, has_warned: false, returnable: ReturnableEvents::default() };
@@ -215,7 +216,8 @@ impl LeafGate {
         let mut state = self.state.lock();
         if state.rights.refresh() {
             state.permits = state.rights.permits_for_events();
-            (state.is_shut_out, state.has_warned) = (!has_any_right(&state.permits), false);
+            state.is_shut_out = !has_any_right(&state.permits);
+            state.has_warned = false;
         }
         state
     }

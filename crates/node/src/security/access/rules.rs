@@ -80,12 +80,20 @@ pub(crate) struct ClientLimits {
 impl Rule {
     /// The rule that applies when an invitation has filters and the broker has no rules.
     pub(super) fn of_invitation(bound: &Bound) -> Rule {
-        let (publish, subscribe) = (bound.publish.clone(), grant_labelled_pages(&bound.subscribe));
-        let (name, who) = (INVITATION_RULE.into(), [WILDCARD.to_owned()].into());
-        let (owns, limits) = Default::default();
-        let (guarded_publish, without_arrays, guarded, admin, narrow) = (None, None, None, true, false);
-        Rule { name, who, publish, subscribe, guarded_publish, without_arrays, guarded, admin, narrow, owns, limits }
-            .with_guard()
+        Rule {
+            name: INVITATION_RULE.into(),
+            who: [WILDCARD.to_owned()].into(),
+            publish: bound.publish.clone(),
+            subscribe: grant_labelled_pages(&bound.subscribe),
+            guarded_publish: None,
+            without_arrays: None,
+            guarded: None,
+            admin: true,
+            narrow: false,
+            owns: Vec::new(),
+            limits: ClientLimits::default(),
+        }
+        .with_guard()
     }
 
     /// The rule, restricted to the filters of an invitation.

@@ -131,7 +131,8 @@ fn read_variable(name: &str, text: &OsStr, settings: &[Setting]) -> Result<Overr
 }
 
 fn read_file(file: &Path) -> Result<String, Failure> {
-    let (what, mut text) = (format!("cannot read {}", file.display()), String::new());
+    let what = format!("cannot read {}", file.display());
+    let mut text = String::new();
     open_source(Some(file))?.text()?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).context(&what)?;
     if text.len() as u64 > MAX_FILE_BYTES {
         return Err(Failure::new(format!("{what}: it is larger than 16 MiB")));

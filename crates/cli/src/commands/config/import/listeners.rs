@@ -25,7 +25,9 @@ impl Import<'_> {
     /// Converts a listener, whose options include the global ones. Returns `None` if it is left out.
     pub(super) fn listener(&mut self, options: &Options) -> Result<Option<Listener>, Failure> {
         let Some(address) = self.address(options)? else { return Ok(None) };
-        let (mut socket, mut admission, mut files) = <(Settings, Settings, Settings)>::default();
+        let mut socket = Settings::default();
+        let mut admission = Settings::default();
+        let mut files = Settings::default();
         socket.set("address", address.to_string());
         match options.get("protocol").map(|protocol| (protocol, protocol.word())) {
             None | Some((_, "mqtt")) => {}
@@ -111,7 +113,8 @@ impl Import<'_> {
     ) -> Result<Vec<(&'o Directive, &'static str)>, Failure> {
         let restrictions = RESTRICTIONS.iter().filter_map(|(name, reason)| Some((options.get(name)?, *reason)));
         let mut obstacles: Vec<_> = restrictions.collect();
-        let (has_tls, authorities) = (options.get("certfile").is_some(), options.authorities());
+        let has_tls = options.get("certfile").is_some();
+        let authorities = options.authorities();
         let required = options.if_true("require_certificate")?;
         let user = match (options.if_true("use_identity_as_username")?, options.if_true("use_subject_as_username")?) {
             (Some(option), _) => Some((option, "common_name")),

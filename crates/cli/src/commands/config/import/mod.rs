@@ -117,7 +117,8 @@ impl Import<'_> {
             let failure = Failure::new(format!("no listener of {} can be converted", self.file.display()));
             return Err(failure.showing(self.skipped.join("\n")));
         }
-        let (mut text, limits) = (self.storage(&global)?.to_string(), self.limits(&global)?);
+        let mut text = self.storage(&global)?.to_string();
+        let limits = self.limits(&global)?;
         let is_restricted = !listeners.iter().any(|listener| listener.is_unrestricted);
         if is_restricted {
             text += ALLOW_LIST;
@@ -146,8 +147,11 @@ impl Import<'_> {
     /// Returns the global options, and those of each listener.
     fn sort(&mut self, directives: Vec<Directive>) -> Result<(Options, Vec<Options>), Failure> {
         // The first listener is the default one, and is current at the start of each file.
-        let (mut global, mut listeners) = (Options::default(), vec![Options::default()]);
-        let (mut current, mut is_per_listener, mut has_security) = (BTreeMap::new(), false, false);
+        let mut global = Options::default();
+        let mut listeners = vec![Options::default()];
+        let mut current = BTreeMap::new();
+        let mut is_per_listener = false;
+        let mut has_security = false;
         for directive in directives {
             let scope = scope(&directive.name);
             if directive.name == "per_listener_settings" {
@@ -199,7 +203,8 @@ impl Import<'_> {
     }
 
     fn limits(&mut self, global: &Options) -> Result<Settings, Failure> {
-        let (mut limits, short) = (Settings::default(), i64::from(u16::MAX));
+        let mut limits = Settings::default();
+        let short = i64::from(u16::MAX);
         let payload = Limit::Payload.default_maximum() as i64;
         for (name, setting, largest) in [
             ("global_max_connections", "max_connections", i64::MAX),

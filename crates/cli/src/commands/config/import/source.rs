@@ -23,7 +23,8 @@ pub(super) struct Directive {
 
 /// Returns the directives in the order in which Mosquitto applies them.
 pub(super) fn read(file: &Path) -> Result<Vec<Directive>, Failure> {
-    let (mut directives, mut files) = (Vec::new(), 0);
+    let mut directives = Vec::new();
+    let mut files = 0;
     for directive in read_file(file, 0)? {
         if directive.name != "include_dir" {
             directives.push(directive);
@@ -41,7 +42,8 @@ fn read_file(file: &Path, file_number: usize) -> Result<Vec<Directive>, Failure>
     let mut bytes = Vec::new();
     open_source(Some(file))?.text()?.read_to_end(&mut bytes).context(format!("cannot read {}", file.display()))?;
     // Comments may be in any encoding.
-    let (text, file) = (String::from_utf8_lossy(&bytes), Rc::<Path>::from(file));
+    let text = String::from_utf8_lossy(&bytes);
+    let file = Rc::<Path>::from(file);
     let mut directives = Vec::new();
     for (line, text) in (1..).zip(text.lines().map(str::trim)) {
         if text.is_empty() || text.starts_with('#') {
@@ -52,10 +54,9 @@ fn read_file(file: &Path, file_number: usize) -> Result<Vec<Directive>, Failure>
             return Err(Failure::new(format!("{}:{line}: this is not a Mosquitto option", file.display()))
                 .hint("each line of mosquitto.conf is a name and a value, such as `listener 1883`"));
         }
-        let (name, value) = (name.to_owned(), value.trim().to_owned());
         directives.push(Directive {
-            name,
-            value,
+            name: name.to_owned(),
+            value: value.trim().to_owned(),
             file_number,
             file: Rc::clone(&file),
             line,
@@ -113,7 +114,8 @@ impl Directive {
     /// Returns the value as an absolute path. A relative one starts at Mosquitto's working directory, which is taken
     /// to be that of `main_file`, unless the path exists only from here.
     pub(super) fn path(&self, main_file: &Path) -> Result<PathBuf, Failure> {
-        let (here, beside) = (PathBuf::from(self.text()?), main_file.with_file_name(self.text()?));
+        let here = PathBuf::from(self.text()?);
+        let beside = main_file.with_file_name(self.text()?);
         let path = if !beside.exists() && here.exists() { here } else { beside };
         std::path::absolute(path).map_err(|error| self.invalid(&error.to_string()))
     }
