@@ -1,6 +1,8 @@
 //! The task that owns the core. It feeds inputs in and queues outputs, and never waits for a client, a link or the
 //! disk.
 
+mod control;
+mod disconnecting;
 mod fan_out;
 mod inserter;
 mod match_cost;
@@ -13,9 +15,10 @@ mod setup;
 mod stopping;
 mod traffic;
 
-use crate::AccessRules;
-use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Traffic};
-use crate::clock::{latest_incarnation, unix_time};
+pub(crate) use control::forward_rule_changes;
+
+use crate::channels::event_loop::{ControlInput, Traffic};
+use crate::clock::unix_time;
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::{Link, PastNeighbours};
 use crate::local::LocalBroker;
@@ -33,13 +36,8 @@ use crate::status::health::HealthTracker;
 use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Broker, BrokerId, ClientId, CloseReason, Input, InputExt, Interested, LeafMessage, LinkId, Message, Position, Role,
-    Time, WatchId,
-};
+use enroute_broker::{Broker, ClientId, Input, InputExt, Interested, LinkId, Position, Time, WatchId};
 use enroute_filter::Filter;
-use enroute_session::NodeStatus;
-use enroute_wire::{Goodbye, ShortText, placement_of};
 use fan_out::FanOut;
 use inserter::Inserter;
 use match_cost::MatchCost;
@@ -47,7 +45,6 @@ use parking_lot::MappedMutexGuard;
 use regions::RegionBytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -62,8 +59,6 @@ use traffic::{InterruptedSource, MAX_IDLE_WORK_DELAY, poll_turn};
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 /// The broker counts as carrying events for this long after the last one.
 const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
-/// The reason that a peer receives when it is evicted.
-const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The core's margins cover a shorter suspend.
@@ -200,170 +195,6 @@ impl EventLoop {
 
     fn has_recent_events(&self) -> bool {
         self.last_event.is_some_and(|at| at.elapsed() < RECENT_EVENT_WINDOW)
-    }
-
-    /// Handles pending control inputs before a batch, because its source may depend on them: events mean nothing before
-    /// their `LinkUp`. Once the source is known, the batch waits for [`WAKE_INTERVAL`] at most.
-    fn handle_control_before(&mut self, item: &Traffic, control: &mut mpsc::Receiver<ControlInput>) {
-        let started_at = Instant::now();
-        for handled in 0..CONTROL_CAPACITY {
-            if handled > 0 && started_at.elapsed() >= WAKE_INTERVAL && self.knows_source(item) {
-                break;
-            }
-            match control.try_recv() {
-                Ok(input) => self.on_control(input),
-                Err(_) => break,
-            }
-        }
-        self.context.memory.note_input();
-    }
-
-    /// Whether the batch can be handled before any further control inputs.
-    fn knows_source(&self, item: &Traffic) -> bool {
-        match item {
-            Traffic::Events { link, .. } => self.links.contains_key(link),
-            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } | Traffic::FindSets { client, .. } => {
-                self.clients.contains_key(client)
-            }
-            Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
-        }
-    }
-
-    fn on_control(&mut self, input: ControlInput) {
-        // Every incarnation arrives as a control input, and the clock may have been set since the last one.
-        if let Some(latest) = latest_incarnation() {
-            self.broker.set_latest_incarnation(latest, self.now());
-        }
-        self.broker.set_wall_clock(unix_time(), self.now());
-        let Some(input) = (if self.leaves_until.is_some() { self.turn_away(input) } else { Some(input) }) else {
-            return;
-        };
-        match input {
-            ControlInput::LinkUp(link) => {
-                let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
-                self.past_neighbours.record(&link);
-                self.links.insert(link.id, Arc::clone(&link));
-                // A renewal with other filters takes effect between two uplinks.
-                if link.neighbour.role == Role::Parent {
-                    self.confine_uploads();
-                }
-                self.handle(input);
-                self.apply_rights(&link);
-            }
-            ControlInput::RulesChanged => {
-                for link in self.links.values().cloned().collect::<Vec<_>>() {
-                    self.apply_rights(&link);
-                }
-            }
-            ControlInput::RoundTrip { neighbour, took } => {
-                let to_it = |link: &&Arc<Link>| link.neighbour.broker == neighbour;
-                for link in self.links.values().filter(to_it).map(|link| link.id).collect::<Vec<_>>() {
-                    self.handle(Input::RoundTrip { link, took });
-                }
-            }
-            ControlInput::Addresses(addresses) => self.handle(Input::Addresses(addresses)),
-            // The caller of a query may have stopped waiting.
-            ControlInput::Members(answer) => drop(answer.send(self.broker.mesh_members())),
-            ControlInput::FixedCosts(shared) => {
-                let costs = shared.lock().clone();
-                self.handle_ext(InputExt::FixedCosts(costs));
-            }
-            ControlInput::DropLink { neighbour, reason } => self.drop_link(neighbour, reason),
-            ControlInput::Evict(peer) => self.evict(&peer.to_string()),
-            ControlInput::Membership(change) => self.handle_ext(InputExt::Membership(change)),
-            ControlInput::Message { link, message } => self.on_message(link, message),
-            ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
-            ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
-            ControlInput::ClientConnected(entry) => {
-                let client = entry.id;
-                let supports_handles = entry.outbox.supports_handles();
-                self.fan_out.add(Arc::clone(&entry));
-                self.clients.insert(client, entry);
-                self.handle(Input::ClientConnected { client });
-                if supports_handles {
-                    self.broker.use_handles(client);
-                }
-            }
-            ControlInput::PeersTried => self.handle(Input::PeersTried),
-            ControlInput::Status(answer) => drop(answer.send(self.status())),
-            ControlInput::StatusExt(answer) => {
-                self.handle(Input::Timer);
-                let mut status = self.broker.status_ext();
-                self.add_region_bytes(&mut status.regions);
-                drop(answer.send(status));
-            }
-            ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
-            ControlInput::Memory(answer) => _ = answer.send(self.core_memory()),
-            ControlInput::IdleRecordInterval(answer) => _ = answer.send(self.broker.idle_record_interval(self.now())),
-            ControlInput::Clients { after, limit, answer } => {
-                self.fan_out.flush();
-                let next = self.clients.range((Bound::Excluded(after), Bound::Unbounded)).take(limit);
-                let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
-            }
-            ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
-            ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
-            ControlInput::Watch { filter, interest } => self.watch(filter, interest),
-            ControlInput::Storage(input) => {
-                // A full disk repeats its last position, which must not make publishers wait again.
-                if let Input::Stored { upto, .. } = input
-                    && std::mem::replace(&mut self.stored, upto) != upto
-                {
-                    self.disk_deadline = None;
-                }
-                self.on_storage(input);
-            }
-            ControlInput::StorageExt(input) => self.handle_ext(input),
-            ControlInput::StoringPrefix(is_storing) => self.context.long_filters.set_storing_prefix(is_storing),
-            ControlInput::Joined { others, joined } => {
-                self.joining.push((others, joined));
-                self.notify_joined();
-            }
-        }
-    }
-
-    fn on_message(&mut self, link: LinkId, mut message: Message) {
-        if let Message::Routed(batch) = &mut message {
-            self.context.refusals.count_records(self.mac_keys.remove_forged(batch, &self.broker));
-        }
-        if let Message::LinkState(record) = &message
-            && let Some(placement) = placement_of(record)
-        {
-            self.handle_ext(InputExt::PlacedLinkState { link, record: record.clone(), placement });
-            return;
-        }
-        let path = match &message {
-            Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
-            _ => None,
-        };
-        self.handle(Input::Message { link, message });
-        // If the core rejected the path, it has closed the link, which is logged elsewhere.
-        if let Some(path) = path.filter(|_| self.links.contains_key(&link)) {
-            let path = path.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
-            if path.is_empty() {
-                tracing::warn!(
-                    link = link.0,
-                    "the uplink has lost its path to a core broker; waiting briefly for a new one"
-                );
-            } else {
-                tracing::info!(link = link.0, path, "attached to the uplink");
-            }
-        }
-    }
-
-    fn on_link_ended(&mut self, link: LinkId) {
-        let (ended, known) = match self.links.remove(&link) {
-            Some(ended) => (Some(ended), true),
-            None => (self.closing.remove(&link), false),
-        };
-        if let Some(ended) = &ended {
-            self.count_region_bytes(ended);
-        }
-        let awaited = ended.filter(|ended| !ended.is_to_stopped_leaf());
-        let unsent = awaited.map(|ended| ended.events.take_unsent()).unwrap_or_default();
-        // For a link that the core closed itself, it only needs the events that were not sent.
-        if known || !unsent.is_empty() {
-            self.handle(Input::LinkDown { link, unsent });
-        }
     }
 
     /// Returns a source's permit, or hands it to the full queue that blocks the source.
@@ -522,45 +353,6 @@ impl EventLoop {
         }
     }
 
-    fn close_link(&mut self, link: LinkId, reason: CloseReason) {
-        let Some(closed) = self.links.remove(&link) else { return };
-        let neighbour = closed.neighbour_name();
-        if matches!(reason, CloseReason::Duplicate) {
-            tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
-        } else if self.context.refusals.record(closed.neighbour.peer_id.to_string(), reason.to_string()) {
-            tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
-        }
-        closed.close(Goodbye::Closed(reason));
-        self.closing.insert(link, closed);
-    }
-
-    /// Disconnects a peer, whether it is a client or a broker. If it reconnects, it goes through admission again.
-    fn evict(&mut self, peer_id: &str) {
-        self.fan_out.flush();
-        for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
-            entry.dismiss(EVICTION_REASON);
-        }
-        let broker = BrokerId::of_peer(peer_id);
-        self.drop_link(broker, EVICTION_REASON);
-        self.handle(Input::Outsider(broker));
-    }
-
-    /// Closes a link and sends the reason to the neighbour. The core reroutes the queued events.
-    fn drop_link(&mut self, neighbour: BrokerId, reason: &str) {
-        if let Some(link) = self.links.values().find(|link| link.neighbour.broker == neighbour) {
-            self.drop_link_by_id(link.id, reason);
-        }
-    }
-
-    fn drop_link_by_id(&mut self, link: LinkId, reason: &str) {
-        let Some(dropped) = self.links.remove(&link) else { return };
-        tracing::info!(link = dropped.id.0, neighbour = dropped.neighbour_name(), "dropping a link: {reason}");
-        dropped.close(Goodbye::Other(ShortText::clip(reason)));
-        let unsent = dropped.events.take_unsent();
-        self.handle(Input::LinkDown { link: dropped.id, unsent });
-        self.closing.insert(dropped.id, dropped);
-    }
-
     /// If the broker stops before the file is written, its next run learns the incarnation from other brokers and
     /// exceeds it again.
     fn store_incarnation(&self, incarnation: u64) {
@@ -570,19 +362,6 @@ impl EventLoop {
         // A replicated core has not moved to the incarnation yet, and no hello may name it before it is committed.
         self.context.local.incarnation.store(self.broker.incarnation(), Ordering::Release);
     }
-
-    fn status(&mut self) -> NodeStatus {
-        let mut broker = self.broker.status();
-        broker.durable.is_disk_full |= self.context.problems.is_disk_full.load(Ordering::Relaxed);
-        let link_queues = self.links.values().map(|link| link.status()).collect();
-        let past_neighbours = self.past_neighbours.status();
-        NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }
-    }
-}
-
-/// Notifies the event loop of each reload of the access rules.
-pub(crate) async fn forward_rule_changes(mut rules: watch::Receiver<AccessRules>, core: CoreHandle) {
-    while rules.changed().await.is_ok() && core.control.send(ControlInput::RulesChanged).await.is_ok() {}
 }
 
 /// Lets other tasks run. While events flow, they get this thread, and the event loop resumes after the sockets are
