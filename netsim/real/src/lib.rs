@@ -24,6 +24,7 @@ mod clock;
 mod faults;
 #[doc(hidden)]
 pub mod fleet;
+mod generated;
 mod log;
 mod mqtt;
 mod namespace;

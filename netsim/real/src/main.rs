@@ -89,7 +89,7 @@ struct ReplicaArguments {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| word == "up" || word == "do") {
+    if std::env::args_os().nth(1).is_some_and(|word| word == "up" || word == "do" || word == "end-command") {
         return up::main().await;
     }
     let mut arguments = Arguments::parse();

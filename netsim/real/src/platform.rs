@@ -1,6 +1,9 @@
 //! The control of processes. On Windows, only the proxy of this crate is useful.
 
+use std::ffi::OsString;
+use std::fs;
 use std::io;
+use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use tokio::process::{Child, Command};
@@ -101,7 +104,7 @@ pub(crate) fn private_directory(name: &str) -> io::Result<PathBuf> {
     use std::os::unix::fs::{DirBuilderExt, MetadataExt};
     let user = rustix::process::geteuid().as_raw();
     let path = std::path::absolute(std::env::temp_dir().join(format!("{name}-{user}")))?;
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
     let problem = match created.and_then(|()| path.symlink_metadata()) {
         Ok(it) if it.is_dir() && it.uid() == user && it.mode() & 0o077 == 0 => return Ok(path),
         Ok(_) => "other users have access to it".to_owned(),
@@ -138,6 +141,85 @@ pub(crate) fn signal_group(group: u32, signal: Option<Signal>) -> bool {
 #[cfg(not(unix))]
 pub(crate) fn signal_group(_: u32, _: Option<Signal>) -> bool {
     false
+}
+
+/// Like [`signal_group`], for the processes of this session that have a variable, and are not in the group `except`.
+#[cfg(unix)]
+pub(crate) fn signal_marked(variable: &str, except: Option<u32>, signal: Option<Signal>) -> bool {
+    let Some([_, own]) = group_and_session("self") else { return false };
+    let is_near = |process: &u32| {
+        group_and_session(&process.to_string()).is_some_and(|[group, session]| session == own && Some(group) != except)
+    };
+    let prefix = format!("{variable}=");
+    let is_marked = |process: &u32| {
+        strings(*process, "environ").iter().any(|it| it.as_encoded_bytes().starts_with(prefix.as_bytes()))
+    };
+    let marked: Vec<u32> = processes().filter(is_near).filter(is_marked).collect();
+    for process in marked.iter().filter_map(|process| rustix::process::Pid::from_raw(process.cast_signed())) {
+        if let Some(signal) = signal {
+            // It may have exited meanwhile.
+            let _ = rustix::process::kill_process(process, native(signal));
+        }
+    }
+    !marked.is_empty()
+}
+
+#[cfg(not(unix))]
+pub(crate) fn signal_marked(_: &str, _: Option<u32>, _: Option<Signal>) -> bool {
+    false
+}
+
+#[cfg(unix)]
+fn group_and_session(process: &str) -> Option<[u32; 2]> {
+    let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    // The name, which may contain anything, is followed by the state and the parent.
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(2);
+    Some([fields.next()?.parse().ok()?, fields.next()?.parse().ok()?])
+}
+
+/// The ids of all processes. This and the following functions find nothing without Linux's `/proc`.
+fn processes() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+pub(crate) fn processes_with_arguments() -> impl Iterator<Item = (u32, Vec<OsString>)> {
+    processes().map(|process| (process, strings(process, "cmdline")))
+}
+
+/// Reads a file of a process in which a zero byte ends each string.
+#[cfg(unix)]
+fn strings(process: u32, file: &str) -> Vec<OsString> {
+    use std::os::unix::ffi::OsStringExt;
+    let bytes = fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
+    bytes.split(|&byte| byte == 0).map(|string| OsString::from_vec(string.to_vec())).collect()
+}
+
+#[cfg(not(unix))]
+fn strings(_: u32, _: &str) -> Vec<OsString> {
+    Vec::new()
+}
+
+/// The inode of the TCP socket that leads from one address to another.
+pub(crate) fn socket_between(from: SocketAddrV4, to: SocketAddrV4) -> Option<u64> {
+    // An IPv6 socket with a mapped address ends in the same digits.
+    let digits =
+        |address: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let [from, to] = [from, to].map(digits);
+    let inode = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, remote, _, _, _, _, _, _, inode, ..] if local.ends_with(&from) && remote.ends_with(&to) => {
+            // A connection that has been closed has no inode.
+            inode.parse().ok().filter(|&inode: &u64| inode != 0)
+        }
+        _ => None,
+    };
+    ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| fs::read_to_string(table).ok()?.lines().find_map(inode))
+}
+
+pub(crate) fn has_socket(process: u32, inode: u64) -> bool {
+    let socket = PathBuf::from(format!("socket:[{inode}]"));
+    let mut files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+    files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket))
 }
 
 /// Sends a signal to a child process.

@@ -2,10 +2,12 @@
 
 use crate::RealError;
 use crate::clock::Clock;
+use crate::generated;
 use crate::log::{Log, Reader};
 use crate::platform::{Signal, fill_disk, signal, tie_to_this_process};
 use crate::ports::Ports;
 use enroute_client::{Builder, Client};
+use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ use tokio::time::timeout;
 /// The time limit for a broker's start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time limit for a stop, which exceeds a broker's `shutdown_timeout`.
+/// The time limit for a stop, which exceeds the default of a broker's `shutdown_timeout`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 const STANDARD_KEEP_ALIVE_MS: u64 = 1_000;
@@ -28,6 +30,9 @@ const IGNORE_XFSZ: &str = "trap '' XFSZ";
 
 /// The software name that distinguishes the monitor from other clients in a broker's status.
 pub(crate) const MONITOR: &str = "monitor";
+
+/// The file that a hub of a fleet reads beside its configuration.
+pub(crate) const FLEET_TOKENS: &str = "fleet-tokens.toml";
 
 /// The settings with which a broker is started and restarted.
 #[derive(Clone, Debug)]
@@ -57,6 +62,19 @@ pub(crate) struct ProcessConfig {
     pub(crate) profile: Profile,
     /// Set if the broker serves applications. It then has a gateway and its name, and inherits no settings.
     pub(crate) ports: Option<Ports>,
+    pub(crate) own: OwnConfig,
+}
+
+/// The user's configuration of a broker, with the additions that keep the network working.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OwnConfig {
+    /// They are merged into the generated settings.
+    pub(crate) settings: toml::Table,
+    /// The text of [`FLEET_TOKENS`].
+    pub(crate) fleet_tokens: Option<String>,
+    /// The directory with the monitor's key. Default: a new key.
+    pub(crate) monitor_identity: Option<PathBuf>,
+    pub(crate) monitor_invitation: Option<String>,
 }
 
 /// The settings of a `configure` step.
@@ -80,6 +98,7 @@ pub(crate) struct Process {
     /// its cost is measured.
     pub(crate) monitor: Option<Client>,
     pub(crate) gateway: Gateway,
+    stop_timeout: Duration,
 }
 
 /// The addresses of a broker's gateway.
@@ -93,11 +112,9 @@ impl Process {
     /// Starts a broker and waits until it serves clients.
     pub(crate) async fn start(program: &Path, plan: &ProcessConfig) -> Result<Process, RealError> {
         let failed = |reason: String| RealError::Start { broker: plan.name.clone(), reason };
-        let config = plan.folder.join("enroute.toml");
+        let config = plan.file();
         if !plan.is_provisioned {
-            std::fs::create_dir_all(&plan.folder)
-                .and_then(|()| std::fs::write(&config, plan.config().to_string()))
-                .map_err(|error| failed(format!("{}: {error}", config.display())))?;
+            plan.write_files().map_err(|error| failed(format!("{}: {error}", config.display())))?;
         }
         let limit = if plan.disk_full { "; ulimit -S -f 0" } else { "" };
         let mut command = Command::new("sh");
@@ -108,9 +125,7 @@ impl Process {
         }
         if plan.ports.is_some() {
             // Such variables could make it listen on other interfaces, or join the user's own network.
-            for (name, _) in
-                std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ENROUTE_RUN_"))
-            {
+            for name in broker_variables() {
                 command.env_remove(name);
             }
         }
@@ -132,13 +147,14 @@ impl Process {
             let _ = child.kill().await;
             return Err(failed(format!("it printed no listening address. Its log:\n{}", log.end().await)));
         };
-        // The monitor reconnects, because the broker may be frozen for longer than the idle timeout.
-        let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true);
         let monitor = match is_measured {
             true => None,
-            false => Some(monitor.connect().await.map_err(|error| failed(error.to_string()))?),
+            false => Some(connect_monitor(address, &plan.own).await.map_err(failed)?),
         };
-        Ok(Process { child, log, _stdout: stdout, id, address, monitor, gateway })
+        // A broker keeps the user's time limit itself.
+        let stop_timeout =
+            if plan.own.settings.contains_key("shutdown_timeout") { Duration::MAX } else { STOP_TIMEOUT };
+        Ok(Process { child, log, _stdout: stdout, id, address, monitor, gateway, stop_timeout })
     }
 
     pub(crate) fn pid(&self) -> Option<u32> {
@@ -148,7 +164,7 @@ impl Process {
     /// Stops the broker cleanly and waits until it has exited, which it must do with one of these codes.
     pub(crate) async fn stop(mut self, codes: &[i32]) -> io::Result<()> {
         signal(&self.child, Signal::Terminate)?;
-        match timeout(STOP_TIMEOUT, self.child.wait()).await?? {
+        match timeout(self.stop_timeout, self.child.wait()).await?? {
             status if status.code().is_some_and(|code| codes.contains(&code)) => Ok(()),
             status => {
                 Err(io::Error::other(format!("a broker stopped with {status}. Its log:\n{}", self.log.end().await)))
@@ -191,6 +207,30 @@ impl Process {
 }
 
 impl ProcessConfig {
+    /// The path of the configuration file.
+    pub(crate) fn file(&self) -> PathBuf {
+        self.folder.join("enroute.toml")
+    }
+
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.folder.join("data")
+    }
+
+    /// Whether the gateway serves HTTP and MQTT over TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.own.settings.get("gateway").is_some_and(|gateway| gateway.get("certificate").is_some())
+    }
+
+    fn write_files(&self) -> io::Result<()> {
+        std::fs::create_dir_all(&self.folder)?;
+        generated::write(&self.file(), &self.config().to_string())?;
+        let tokens = self.folder.join(FLEET_TOKENS);
+        match &self.own.fleet_tokens {
+            Some(text) => generated::write(&tokens, text),
+            None => generated::remove(&tokens),
+        }
+    }
+
     /// The variables that override a provisioned file. They leave out the data directory, which that file names.
     fn variables(&self) -> impl Iterator<Item = (String, String)> {
         let text = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -203,10 +243,17 @@ impl ProcessConfig {
     }
 
     /// The contents of the configuration file.
-    fn config(&self) -> toml::Table {
+    pub(crate) fn config(&self) -> toml::Table {
+        let mut table = self.generated();
+        merge(&mut table, self.own.settings.clone());
+        table
+    }
+
+    /// The settings that follow from the scenario.
+    pub(crate) fn generated(&self) -> toml::Table {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
         let listen = multiaddress(self.ports.map_or(SocketAddr::new(self.host, 0), |ports| ports.broker)).to_string();
-        let data = self.folder.join("data").to_string_lossy().into_owned();
+        let data = self.data_dir().to_string_lossy().into_owned();
         let mut table = self.settings.clone();
         table.insert("listen".into(), vec![listen].into());
         table.insert("peers".into(), peers.collect::<Vec<_>>().into());
@@ -238,6 +285,43 @@ impl ProcessConfig {
     }
 }
 
+/// Adds settings to others. Tables are merged, and other values replaced. Returns the names of the replaced lists.
+pub(crate) fn merge(settings: &mut toml::Table, further: toml::Table) -> Vec<String> {
+    let mut replaced = Vec::new();
+    for (name, value) in further {
+        match (settings.get_mut(&name), value) {
+            (Some(toml::Value::Table(inner)), toml::Value::Table(further)) => {
+                replaced.extend(merge(inner, further).iter().map(|list| format!("{name}.{list}")));
+            }
+            (old, value) => {
+                if old.is_some_and(|old| old.is_array() && *old != value) {
+                    replaced.push(name.clone());
+                }
+                settings.insert(name, value);
+            }
+        }
+    }
+    replaced
+}
+
+/// The names of this process's variables that would configure a broker.
+pub(crate) fn broker_variables() -> impl Iterator<Item = OsString> {
+    let names = std::env::vars_os().map(|(name, _)| name);
+    names.filter(|name| name.to_ascii_uppercase().as_encoded_bytes().starts_with(b"ENROUTE_RUN_"))
+}
+
+async fn connect_monitor(address: SocketAddr, config: &OwnConfig) -> Result<Client, String> {
+    // The monitor reconnects, because the broker may be frozen for longer than the idle timeout.
+    let mut monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true);
+    if let Some(directory) = &config.monitor_identity {
+        monitor = monitor.identity(directory).map_err(|error| error.to_string())?;
+    }
+    if let Some(invitation) = &config.monitor_invitation {
+        monitor = monitor.invitation(invitation);
+    }
+    monitor.connect().await.map_err(|error| error.to_string())
+}
+
 /// Reads the broker's id, its address and that of its gateway from the first lines of its output.
 async fn greeting(stdout: &mut BufReader<ChildStdout>, has_gateway: bool) -> Option<(String, SocketAddr, Gateway)> {
     let mut lines = stdout.lines();
@@ -247,8 +331,8 @@ async fn greeting(stdout: &mut BufReader<ChildStdout>, has_gateway: bool) -> Opt
             Some(("id", word)) => id = Some(word.to_owned()),
             Some(("listening", text)) => address = Some(socket_address(text)?),
             Some(("gateway", url)) => match url.split_once("://")? {
-                ("http", text) => gateway.http = text.parse().ok(),
-                ("mqtt", text) => gateway.mqtt = text.parse().ok(),
+                ("http" | "https", text) => gateway.http = text.parse().ok(),
+                ("mqtt" | "mqtts", text) => gateway.mqtt = text.parse().ok(),
                 _ => {}
             },
             _ => {}
@@ -306,6 +390,7 @@ mod tests {
             is_provisioned: false,
             profile: Profile::default(),
             ports: None,
+            own: OwnConfig::default(),
         };
         let config = plan.config();
         assert_eq!(config["peers"][0].as_str(), Some("/ip4/127.0.0.1/tcp/5"));

@@ -3,10 +3,12 @@
 use crate::network::{Network, Plans};
 use crate::platform::allow_open_files;
 use crate::proxy::Wire;
+use crate::status::reachable_from;
 use crate::{RealError, Settings};
 use enroute_netsim::layout::Layout;
 use enroute_netsim::{Scenario, seeded};
 use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most files that this process keeps open for a broker or a link.
@@ -16,8 +18,7 @@ const FILES_EACH: u64 = 10;
 pub(crate) async fn network(scenario: &Scenario, layout: &Layout, settings: Settings) -> Result<Network, RealError> {
     let Settings { program, folder, seed, namespaces } = settings;
     let brokers = layout.settings.brokers.clone();
-    // The estimate is generous, so a lower limit may still be enough.
-    let _ = allow_open_files(100 + FILES_EACH * (brokers.len() + layout.links.len()) as u64);
+    allow_files(layout);
     let plans = Plans {
         brokers,
         links: wires(layout, seed),
@@ -36,6 +37,31 @@ pub(crate) async fn network(scenario: &Scenario, layout: &Layout, settings: Sett
         network.configure(broker, settings.map(|(name, value)| (name.to_owned(), value.into())).collect());
     }
     Ok(network)
+}
+
+/// Adds the links that some brokers may choose to the network and to its layout. `choosing` has their `max_links`.
+pub(crate) async fn open_mesh(
+    network: &mut Network,
+    layout: &mut Layout,
+    choosing: &BTreeMap<usize, usize>,
+) -> Result<(), RealError> {
+    let fixed = layout.links.len();
+    let core = layout.links.iter().filter(|ends| !layout.settings.uplinks.contains_key(&ends[0]));
+    let core: BTreeSet<[usize; 2]> = core.flat_map(|&[a, b]| [[a, b], [b, a]]).collect();
+    // A broker learns only of those that the topology leads to.
+    let known: Vec<BTreeSet<usize>> = (0..network.brokers()).map(|broker| reachable_from(&core, broker)).collect();
+    for (broker, known) in known.iter().enumerate() {
+        let pairs = known.range(broker + 1..).map(|&other| [broker, other]).filter(|ends| !core.contains(ends));
+        layout.links.extend(pairs.filter(|ends| ends.iter().any(|end| choosing.contains_key(end))));
+    }
+    allow_files(layout);
+    let choices = wires(layout, layout.settings.seed).split_off(fixed);
+    network.open_mesh(choices, |broker| choosing.get(&broker).is_some_and(|&max| known[broker].len() - 1 > max)).await
+}
+
+fn allow_files(layout: &Layout) {
+    // The estimate is generous, so a lower limit may still be enough.
+    let _ = allow_open_files(100 + FILES_EACH * (layout.settings.brokers.len() + layout.links.len()) as u64);
 }
 
 /// The links with their own or the default properties. Delays are drawn from the seed.

@@ -55,6 +55,8 @@ pub(crate) struct StatusView<'a> {
     pub(crate) names: BTreeMap<usize, (&'a str, &'a str)>,
     /// The intact links between running core brokers, in both directions.
     pub(crate) links: BTreeSet<[usize; 2]>,
+    /// The links that a mesh may leave unused, in both directions. It must still connect all that they could connect.
+    pub(crate) optional: BTreeSet<[usize; 2]>,
     /// The intact links from a running leaf to a running broker above it.
     pub(crate) uplinks: BTreeSet<[usize; 2]>,
     /// The links that carry nothing, and that a broker may hold until its timeout, as its index and the neighbour's id.
@@ -109,8 +111,10 @@ impl StatusView<'_> {
         let is_silent = |id: &str| self.silent.contains(&(place, id));
         let links = || status.broker.links.iter().filter(|link| !is_silent(&link.neighbour));
         let in_sync: Vec<&str> = links().filter(|link| link.in_sync).map(|link| link.neighbour.as_str()).collect();
+        let is_wanted =
+            |link: &&[usize; 2]| !self.optional.contains(*link) || in_sync.contains(&self.names[&link[1]].1);
         let wanted: BTreeSet<&str> =
-            self.links.iter().filter(|it| it[0] == place).map(|it| self.names[&it[1]].1).collect();
+            self.links.iter().filter(|it| it[0] == place).filter(is_wanted).map(|it| self.names[&it[1]].1).collect();
         let all = links().count();
         if all != in_sync.len() || in_sync.iter().copied().collect::<BTreeSet<_>>() != wanted {
             return Some(format!("{} links in sync of {all}, instead of {}", in_sync.len(), wanted.len()));
@@ -293,8 +297,9 @@ mod tests {
 
     fn unsettled(statuses: &BTreeMap<usize, NodeStatus>, links: &[[usize; 2]]) -> Option<String> {
         let names = [(0, ("first", "a")), (1, ("second", "b"))].into();
-        let (uplinks, silent) = Default::default();
-        StatusView { names, links: links.iter().copied().collect(), uplinks, silent, statuses }.unmet(Goal::Idle)
+        let (optional, uplinks, silent) = Default::default();
+        StatusView { names, links: links.iter().copied().collect(), optional, uplinks, silent, statuses }
+            .unmet(Goal::Idle)
     }
 
     #[test]
@@ -307,6 +312,7 @@ mod tests {
         let mut view = StatusView {
             names: [(0, ("first", "a")), (1, ("second", "b"))].into(),
             links: [[0, 1], [1, 0]].into(),
+            optional: BTreeSet::new(),
             uplinks: BTreeSet::new(),
             silent: [(0, "leaf")].into(),
             statuses: &statuses,

@@ -33,17 +33,22 @@ pub fn warnings(trial: &Trial) -> Vec<String> {
     let is_uneven = |step: &Step| matches!(step, Step::Slow { control_us, events_us, .. } if control_us != events_us);
     let uneven = trial.acts.iter().filter_map(Act::step).map(Step::undeferred).any(is_uneven);
     let slow = "a real link is one connection, so `slow` adds the longer of control_us and events_us to all of it";
-    let ignored = ignored_settings(&trial.scenario).map(|name| format!("real brokers ignore {name}"));
+    let ignored = ignored_settings(&trial.without_faults()).map(|name| format!("real brokers ignore {name}"));
     ignored.chain(uneven.then(|| slow.to_owned())).collect()
 }
 
 /// The settings of a scenario that have no effect on real brokers.
-pub(crate) fn ignored_settings(Scenario { links, .. }: &Scenario) -> impl Iterator<Item = &'static str> {
+pub(crate) fn ignored_settings(scenario: &Scenario) -> impl Iterator<Item = &'static str> + use<> {
+    let links = &scenario.links;
+    let limits_keys = scenario.each_step().any(|step| matches!(step, Step::Configure { key_bytes: Some(_), .. }));
+    let limits_readers = scenario.each_step().any(|step| matches!(step, Step::Configure { reader_bytes: Some(_), .. }));
     let default = LinkSettings::default();
     let settings = [
         (links.jitter_us != default.jitter_us, "links.jitter_us"),
         (links.detection_us != default.detection_us, "links.detection_us"),
         (links.redial_us != default.redial_us, "links.redial_us"),
+        (limits_keys, "key_bytes of `configure`"),
+        (limits_readers, "reader_bytes of `configure`"),
     ];
     settings.into_iter().filter_map(|(is, name)| is.then_some(name))
 }

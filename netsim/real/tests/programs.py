@@ -2,13 +2,16 @@
 
 import json
 import os
+import pty
 import select
 import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import unittest
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -52,24 +55,107 @@ class Programs(unittest.TestCase):
     def up(self, *words: str, broker: str = BROKER[1], **options: Any) -> tuple[subprocess.Popen[bytes], Any]:
         """Starts a network, and returns it with the first line of its output."""
         command = [NETSIM, "up", "--json", "--enroute", broker, *words]
-        quiet = subprocess.DEVNULL
-        process = subprocess.Popen(command, stdin=quiet, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **options)
+        options.setdefault("stdin", subprocess.DEVNULL)
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **options)
         self.addCleanup(process.communicate)
         self.addCleanup(process.terminate)
         assert process.stdout and process.stderr
         return process, json.loads(process.stdout.readline() or self.fail(process.stderr.read()))
 
-    def write(self, text: str) -> str:
-        (self.folder / "scenario.toml").write_text(text)
-        return str(self.folder / "scenario.toml")
+    def write(self, text: str, name: str = "scenario.toml") -> str:
+        (self.folder / name).write_text(text, encoding="utf-8")
+        return str(self.folder / name)
+
+    def enroute(self, *words: str, code: int = 0) -> str:
+        done = subprocess.run([BROKER[1], *words], capture_output=True, text=True, timeout=DEADLINE, cwd=self.folder)
+        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
+        return done.stderr if code else done.stdout.strip()
+
+    def witness(self) -> tuple[int, int]:
+        """Returns a pipe. Every descendant inherits its writing end, so it ends with the last of them."""
+        reader, writer = os.pipe()
+        self.addCleanup(os.close, reader)
+        return reader, writer
 
     def test_the_partition_test_of_the_guide_passes(self) -> None:
-        for name in ["partition.sh", "sensor.py", "sites.toml"]:
+        for name in ["partition.sh", "sensor.py", "sites.toml", "access.sh", "secured.toml", "fixture.py"]:
             self.assertIn((EXAMPLE / name).read_text(), (ROOT / "docs/guides/local-network.md").read_text())
         if not shutil.which("mosquitto_sub") and "ENROUTE_REQUIRE_TOOLS" not in os.environ:
             self.skipTest("mosquitto_sub is not installed")
         done = self.netsim("up", *BROKER, "ring", "berlin", "paris", "tokyo", "--", str(EXAMPLE / "partition.sh"))
         self.assertEqual(done.stdout, "No reading was lost.\n")
+
+    def test_the_access_test_of_the_guide_passes_only_with_its_rules(self) -> None:
+        words = ["up", *BROKER, "ring", "berlin", "paris", "tokyo", "--leaves=1", "--config"]
+        done = self.netsim(*words, str(EXAMPLE / "secured.toml"), "--", str(EXAMPLE / "access.sh"))
+        self.assertEqual(done.stdout.count("ann 200, bob 403"), 4)
+        self.assertIn(done.stdout, (ROOT / "docs/guides/local-network.md").read_text())
+        users = (EXAMPLE / "secured.toml").read_text().split("[[access.rule]]")[0]
+        self.netsim(*words, self.write(users), "--", str(EXAMPLE / "access.sh"), code=1)
+
+    def test_a_closed_network_admits_only_invited_clients_and_can_be_opened(self) -> None:
+        network_id = self.enroute("network", "init").split()[1]
+        self.enroute("invite", "--data-dir=meter", "--role=client", "--team=ops", "--output=meter/identity.invitation")
+        self.write('\ufeff[[access.rule]]\r\nname = "ops"\r\nwho = ["team:ops"]\r\nadmin = true\r\n', "rules")
+        closed = f'network = "{network_id}"\nrequire_client_invitation = true\naccess_file = "rules"\n'
+        words = ["line", "a", "b", "--leaves=1", f"--keep={self.folder}/kept"]
+        process, network = self.up(*words, "--config", self.write(closed + 'archive = true\nclient_ids = "site"'))
+        for step in ["partition a", "crash b", "restart b", "heal-all"]:
+            self.do(step)
+        for broker in network["brokers"].values():
+            self.enroute("durable", "list", "--broker", broker["broker"], "--identity=meter")
+            self.assertIn("invitation", self.enroute("durable", "list", "--broker", broker["broker"], code=1))
+        process.terminate()
+        process.wait(DEADLINE)
+        self.write("archive = true", "kept/a/enroute.toml")
+        done = self.netsim("up", *BROKER, *words, "--", BROKER[1], "durable", "list")
+        self.assertIn("enroute.toml.saved-1", done.stderr)
+        self.assertEqual(len(list(self.folder.glob("kept/*/*.saved-*"))), 1)
+
+    def test_a_file_for_one_broker_overrides_that_for_all(self) -> None:
+        common = self.write("[gateway]\nanonymous = true\n" + (EXAMPLE / "secured.toml").read_text().split("[[acc")[0])
+        own = self.write("gateway.anonymous = false", "b=own.toml")
+        _, network = self.up("line", "a", "b", "--config", f"b={own}", "--config", common)
+        self.assertEqual(neighbours(network["brokers"]["a"]), ["b"])
+        with self.assertRaises(urllib.error.HTTPError) as refusal:
+            status(network["brokers"]["b"])
+        with refusal.exception as response:
+            self.assertEqual(response.code, 401)
+
+    @unittest.skipUnless(sys.platform == "linux", "a mesh needs /proc")
+    def test_faults_apply_to_the_links_of_a_mesh(self) -> None:
+        _, network = self.up("line", "a", "b", "c", "--config", self.write("mesh = true"))
+        a = network["brokers"]["a"]
+        self.do("crash b")
+        self.assertEqual(neighbours(a), ["c"])
+        self.do("partition a")
+        self.assertEqual(neighbours(a), [])
+        self.do("restart b")
+        self.do("heal-all")
+        self.assertIn("b", neighbours(a))
+
+    def test_no_setting_is_ignored_in_silence(self) -> None:
+        leaf_without_rights = '[[access.rule]]\nname = "nothing"\nwho = ["*"]'
+        for text, reason in [
+            ('peers = []\ngateway.http = "7480"', "`gateway.http`: netsim gives"),
+            ("\nretention_aeg = 1", "line 2"),
+            ("retention_age = “1h”", "curly quotes"),
+            ("require_client_invitation = true", "needs a closed network"),
+            ('gateway.password_file = "absent"', str(self.folder / "absent")),
+            ('[[table]]\nname = "t"\nscope = "TRUE"\nkey = "k"', "cannot both have it"),
+            (leaf_without_rights, "'a' refuses"),
+        ]:
+            done = self.netsim("up", *BROKER, "line", "a", "--leaves=1", "--config", self.write(text), code=2)
+            self.assertIn(reason, done.stderr)
+        for argument, reason in [("b=x", "the network has 'a'"), ("a=" + self.write('client_ids = "site"'), "leaves")]:
+            self.assertIn(reason, self.netsim("up", *BROKER, "line", "a", "--config", argument, code=2).stderr)
+        step = "{ do = 'configure', broker = 'a', key_bytes = 1, reader_bytes = 1 }"
+        scenario = self.write(f"topology = {{ names = ['a'] }}\nstep = [{step}]")
+        os.environ["ENROUTE_RUN_MERGE"] = "true"
+        self.addCleanup(os.environ.pop, "ENROUTE_RUN_MERGE")
+        self.assertRegex(self.netsim("real", scenario, *BROKER).stderr, "(?s)key_bytes.*reader_bytes")
+        warnings = self.netsim("up", scenario, *BROKER, "--", "true").stderr
+        self.assertRegex(warnings, "(?s)key_bytes.*reader_bytes.*ENROUTE_RUN_MERGE")
 
     def test_a_file_gives_regions_and_a_leaf_that_fails_over(self) -> None:
         _, network = self.up(str(EXAMPLE / "sites.toml"))
@@ -166,9 +252,7 @@ class Programs(unittest.TestCase):
             self.assertEqual(list(self.folder.glob("*/*")), [])
 
     def test_no_process_survives_sigkill(self) -> None:
-        # Every descendant inherits the pipe, so it ends with the last of them.
-        reader, writer = os.pipe()
-        self.addCleanup(os.close, reader)
+        reader, writer = self.witness()
         process, _ = self.up("line", "2", pass_fds=[writer])
         os.close(writer)
         self.do("freeze b00")
@@ -176,6 +260,38 @@ class Programs(unittest.TestCase):
         self.assertTrue(select.select([reader], [], [], DEADLINE)[0])
         self.assertIn("no network is running", self.do("status", code=2))
         self.assertEqual(list(self.folder.glob("*/*")), [])
+
+    @unittest.skipUnless(sys.platform == "linux", "only there are children in other groups found")
+    def test_the_command_and_its_children_end_with_the_network(self) -> None:
+        # One child ignores SIGTERM, and `timeout` creates a process group.
+        children = '(trap "" TERM; exec tail -f /dev/null) & timeout 600 tail -f /dev/null & cat "$NETSIM_NETWORK"'
+        terminal = pty.openpty()
+        for descriptor in terminal:
+            self.addCleanup(os.close, descriptor)
+        for stdin in [subprocess.DEVNULL, terminal[1]]:
+            for is_killed in [False, True]:
+                reader, writer = self.witness()
+                words = ["line", "1", "--", "sh", "-c", children + "; wait" * is_killed]
+                process, _ = self.up(*words, stdin=stdin, pass_fds=[writer], start_new_session=True)
+                os.close(writer)
+                if is_killed:
+                    os.killpg(process.pid, signal.SIGKILL)
+                self.assertEqual(process.wait(DEADLINE), -signal.SIGKILL if is_killed else 0)
+                self.assertTrue(select.select([reader], [], [], DEADLINE)[0])
+
+    def test_the_fixture_of_the_guide_ends_with_a_killed_runner(self) -> None:
+        start = f"with fixture.network('line', '1', *{BROKER}) as net: print(json.dumps(net), flush=True); input()"
+        command = [sys.executable, "-B", "-c", f"import fixture, json\n{start}"]
+        variables = {**os.environ, "PATH": os.path.dirname(NETSIM) + os.pathsep + os.environ["PATH"]}
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, cwd=EXAMPLE, env=variables) as runner:
+            assert runner.stdout
+            broker = json.loads(runner.stdout.readline())["brokers"]["b00"]
+            self.assertTrue(listens(broker))
+            runner.kill()
+            # netsim shares the runner's standard error, so this waits for it.
+            runner.communicate(timeout=DEADLINE)
+        self.assertFalse(listens(broker))
 
     def test_real_measures_the_backlog_of_a_metered_leaf(self) -> None:
         event = json.dumps({"a": 1, "text": "reading " * 100})

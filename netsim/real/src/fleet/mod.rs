@@ -285,6 +285,7 @@ impl<'a> Fleet<'a> {
             is_provisioned: self.plan.is_closed(),
             profile: Default::default(),
             ports: None,
+            own: Default::default(),
         }
     }
 }

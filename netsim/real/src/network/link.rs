@@ -11,6 +11,8 @@ const FOREVER: Duration = Duration::from_hours(24 * 365 * 10);
 pub(crate) struct Link {
     pub(crate) ends: [usize; 2],
     pub(crate) wire: Wire,
+    /// Whether the brokers may do without it although it works, because they choose their links.
+    pub(super) is_optional: bool,
     cut: bool,
     /// Whether each side is stalled until a repair.
     blocked: [bool; 2],
@@ -20,7 +22,7 @@ pub(crate) struct Link {
 
 impl Link {
     pub(super) fn new(ends: [usize; 2], wire: Wire, proxies: Vec<Proxy>) -> Link {
-        Link { ends, wire, cut: false, blocked: [false; 2], proxies }
+        Link { ends, wire, is_optional: false, cut: false, blocked: [false; 2], proxies }
     }
 
     /// Applies a fault or a repair to each of the link's proxies.

@@ -2,6 +2,7 @@
 
 mod change;
 mod link;
+mod mesh;
 
 pub(crate) use change::{Change, Way};
 pub(crate) use link::Link;
@@ -11,12 +12,13 @@ use crate::clock::Clock;
 use crate::log::Reader;
 use crate::namespace::Namespace;
 use crate::ports::Ports;
-use crate::process::{Gateway, Process, ProcessConfig, Profile, multiaddress};
+use crate::process::{Gateway, OwnConfig, Process, ProcessConfig, Profile, multiaddress};
 use crate::proxy::{Proxy, Wire};
 use crate::status::{Goal, StatusView, Streak, Traffic, parent_id, reachable_from};
 use enroute_client::{Multiaddr, NodeStatus};
 use enroute_netsim::Dial;
 use futures::future::join_all;
+use mesh::Gate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -85,6 +87,8 @@ pub struct Network {
     program: PathBuf,
     brokers: Vec<Broker>,
     links: Vec<Link>,
+    /// The addresses that the core brokers announce, if some of them choose their links.
+    gates: Vec<Gate>,
     leaves: BTreeSet<usize>,
     /// The silenced links, as the broker's index and start count, and its id for the link.
     dead: BTreeSet<((usize, u64), u64)>,
@@ -146,6 +150,7 @@ impl Network {
                 profile: Profile::default(),
                 ports: None,
                 is_provisioned: false,
+                own: OwnConfig::default(),
             };
             let front = Proxy::start(Namespace::loopback().outside, Wire::default()).await?;
             let id = String::new();
@@ -162,7 +167,7 @@ impl Network {
             });
         }
         let (dead, traffic) = (BTreeSet::new(), Traffic::default());
-        Ok(Network { program: plans.program, brokers, links, leaves, dead, traffic })
+        Ok(Network { program: plans.program, brokers, links, gates: Vec::new(), leaves, dead, traffic })
     }
 
     /// Starts a broker with its previous identity, unless it is running.
@@ -266,6 +271,10 @@ impl Network {
     /// Adds settings for a broker's next starts.
     pub(crate) fn configure(&mut self, broker: usize, settings: toml::Table) {
         self.brokers[broker].plan.settings.extend(settings);
+    }
+
+    pub(crate) fn set_own_config(&mut self, broker: usize, config: OwnConfig) {
+        self.brokers[broker].plan.own = config;
     }
 
     /// Gives each broker its name, HTTP and MQTT, and lets it keep the ports of its first start.
@@ -493,7 +502,9 @@ impl Network {
             silent.insert((here, self.brokers[there].id.as_str()));
         }
         let (links, uplinks) = self.split(links);
-        let unmet = StatusView { names, links, uplinks, silent, statuses }.unmet(goal);
+        let optional = self.links.iter().filter(|link| link.is_optional).map(|link| link.ends);
+        let optional = optional.flat_map(|[a, b]| [[a, b], [b, a]]).collect();
+        let unmet = StatusView { names, links, optional, uplinks, silent, statuses }.unmet(goal);
         let stale = || statuses.iter().find_map(|(&place, status)| self.stale_link(place, status));
         unmet.or_else(|| stale().filter(|_| goal == Goal::Idle))
     }

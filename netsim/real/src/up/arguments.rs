@@ -12,6 +12,7 @@ const UP_EXAMPLES: &str = "Examples:
   netsim up ring 5 --leaves 2
   netsim up line berlin paris tokyo -- pytest
   netsim up sites.toml -- ./test.sh
+  netsim up line hub edge --config all.toml --config hub=hub.toml
 
 The command finds a broker such as berlin in NETSIM_BERLIN_BROKER, NETSIM_BERLIN_HTTP, NETSIM_BERLIN_MQTT and
 NETSIM_BERLIN_MQTT_PORT. NETSIM_NETWORK names a JSON file with all addresses. `netsim do` causes faults.";
@@ -47,6 +48,9 @@ pub(super) enum Arguments {
         #[command(subcommand)]
         order: Order,
     },
+    /// Kill the processes of the command of a `netsim up` that was killed. Only its guard runs this.
+    #[command(hide = true)]
+    EndCommand { marker: String, group: String },
 }
 
 impl Arguments {
@@ -73,6 +77,12 @@ pub(super) struct Up {
     /// Add this many leaves to a shape.
     #[arg(long, value_name = "NUMBER")]
     pub(super) leaves: Option<u16>,
+    /// A configuration file as for `enroute run`, for all brokers or for one. It can be repeated.
+    ///
+    /// A file for one broker overrides those for all. Settings that netsim makes itself, such as `listen`, `peers` and
+    /// `data_dir`, are refused.
+    #[arg(long, value_name = "[BROKER=]FILE")]
+    pub(super) config: Vec<String>,
     /// The name for `netsim do --network`. Default: that of the file or shape, with a number if it is in use.
     #[arg(long)]
     pub(super) name: Option<String>,

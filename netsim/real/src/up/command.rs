@@ -1,6 +1,7 @@
 //! The user's command, for whose lifetime the network runs.
 
 use super::Failure;
+use super::family::Guard;
 use crate::StopSignals;
 use crate::network::POLL_INTERVAL;
 use crate::platform::{Signal, exit_code, signal, signal_group};
@@ -9,20 +10,22 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
 /// The time for which the command can clean up after a signal. The network still runs meanwhile.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Runs the command, and returns its exit code as a shell would.
+/// Runs the command, ends the processes that it leaves behind, and returns its exit code as a shell would.
 pub(super) async fn run(
     program: &OsStr,
     arguments: &[OsString],
     variables: Vec<(String, String)>,
     signals: &mut StopSignals,
 ) -> Result<u8, Failure> {
+    let mut guard = Guard::start()?;
     let mut command = Command::new(program);
+    command.env(&guard.family.marker, "1");
     command.args(arguments).envs(variables).envs(search_path().map(|path| ("PATH", path))).kill_on_drop(true);
     // A process group lets signals reach the command's children, but only the foreground group can read a terminal.
     let has_group = !io::stdin().is_terminal();
@@ -35,16 +38,26 @@ pub(super) async fn run(
         code: if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 },
     })?;
     let group = child.id().filter(|_| has_group);
+    if let Some(group) = group {
+        guard.add_group(group)?;
+    }
+    let code = wait(&mut child, group, signals).await?;
+    guard.family.terminate().await;
+    Ok(code)
+}
+
+/// Waits until the command has ended, and passes a signal on to it.
+async fn wait(child: &mut Child, group: Option<u32>, signals: &mut StopSignals) -> Result<u8, Failure> {
     let tell_group = |signal: Option<Signal>| group.is_some_and(|group| signal_group(group, signal));
     let is_interrupt = tokio::select! {
         status = child.wait() => return Ok(exit_code(status?)),
         is_interrupt = signals.recv() => is_interrupt,
     };
-    if has_group {
+    if group.is_some() {
         tell_group(Some(if is_interrupt { Signal::Interrupt } else { Signal::Terminate }));
     } else if !is_interrupt {
         // A terminal sends Ctrl-C to the command too, and a second one would interrupt its cleanup.
-        signal(&child, Signal::Terminate)?;
+        signal(child, Signal::Terminate)?;
     }
     let ended = async {
         let _ = child.wait().await;

@@ -52,12 +52,13 @@ impl Description {
         let brokers = keys(&layout.settings.brokers).into_iter().enumerate().filter_map(|(place, key)| {
             let plan = network.plan(place);
             let ports = plan.ports?;
+            let secure = if plan.has_tls() { "s" } else { "" };
             Some(BrokerLine {
                 name: plan.name.clone(),
                 prefix: format!("NETSIM_{key}"),
                 broker: multiaddress(ports.broker).to_string(),
-                http: format!("http://{}", ports.http),
-                mqtt: format!("mqtt://{}", ports.mqtt),
+                http: format!("http{secure}://{}", ports.http),
+                mqtt: format!("mqtt{secure}://{}", ports.mqtt),
                 mqtt_port: ports.mqtt.port(),
                 leaf: layout.settings.uplinks.contains_key(&place),
                 region: layout.regions.get(&place).cloned(),

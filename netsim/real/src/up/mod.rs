@@ -3,21 +3,27 @@
 
 mod arguments;
 mod command;
+mod config;
 mod control;
 mod description;
+mod family;
 mod orders;
 mod plan;
 mod registry;
 
-use crate::network::{Network, POLL_INTERVAL};
+use crate::network::{Change, Network, POLL_INTERVAL};
 use crate::status::{Goal, Streak};
 use crate::{RealError, Settings, StopSignals, find_broker, setup};
 use arguments::{Arguments, Order, Up};
+use config::Files;
 use control::{Caller, Listener, Request};
 use description::Description;
+use enroute_client::NodeStatus;
+use family::Family;
 use plan::Plan;
 use registry::Entry;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -48,6 +54,10 @@ pub async fn main() -> ExitCode {
     let result = match Arguments::read() {
         Ok(Arguments::Up(arguments)) => up(arguments).await,
         Ok(Arguments::Do { network, within_ms, order }) => send(network, Request { order, within_ms }).await,
+        Ok(Arguments::EndCommand { marker, group }) => {
+            Family { marker, group: group.parse().ok() }.kill();
+            Ok(0)
+        }
         Err(refusal) => Err(refusal.into()),
     };
     ExitCode::from(result.unwrap_or_else(|Failure { message, code }| {
@@ -75,15 +85,21 @@ async fn send(network: Option<String>, request: Request) -> Result<u8, Failure> 
 }
 
 async fn up(arguments: Up) -> Result<u8, Failure> {
-    let plan = Plan::read(&arguments)?;
+    let mut plan = Plan::read(&arguments)?;
     let program = find_broker(arguments.enroute.clone())?;
+    let files = Files::read(&arguments.config, &plan.layout, &program)?;
     let mut signals = StopSignals::install()?;
     let entry = Entry::claim(arguments.name.as_deref(), &arguments.scenario)?;
     let mut listener = Listener::open(&entry.folder).await?;
     let folder = std::path::absolute(arguments.keep.clone().unwrap_or_else(|| entry.folder.join("brokers")))?;
-    let settings = Settings { program, folder, seed: plan.layout.settings.seed, namespaces: false };
-    let network = setup::network(&plan.scenario, &plan.layout, settings).await?;
-    let mut host = Host { network, plan, entry, has_lost_broker: false };
+    let settings = Settings { program: program.clone(), folder, seed: plan.layout.settings.seed, namespaces: false };
+    let mut network = setup::network(&plan.scenario, &plan.layout, settings).await?;
+    network.serve_applications();
+    for change in &plan.profiles {
+        network.apply(change).await?;
+    }
+    files.apply(&mut network, &mut plan.layout, &entry.folder).await?;
+    let mut host = Host { network, plan, files, entry, has_lost_broker: false };
     let result = host.run(&arguments, &mut listener, &mut signals).await;
     // The ports are free, and nothing writes to the directory, before it is removed and the command returns.
     for broker in 0..host.network.brokers() {
@@ -93,15 +109,16 @@ async fn up(arguments: Up) -> Result<u8, Failure> {
 }
 
 /// The running network.
-struct Host {
+struct Host<'a> {
     network: Network,
     plan: Plan,
+    files: Files<'a>,
     entry: Entry,
     /// Whether a broker has ever exited by itself.
     has_lost_broker: bool,
 }
 
-impl Host {
+impl Host<'_> {
     async fn run(&mut self, arguments: &Up, listener: &mut Listener, signals: &mut StopSignals) -> Result<u8, Failure> {
         tokio::select! {
             started = self.start() => started?,
@@ -130,13 +147,37 @@ impl Host {
         result.map(|code| if self.has_lost_broker && arguments.command.is_empty() { 1 } else { code })
     }
 
-    async fn start(&mut self) -> Result<(), RealError> {
-        self.network.serve_applications();
-        for change in &self.plan.profiles {
-            self.network.apply(change).await?;
-        }
+    async fn start(&mut self) -> Result<(), Failure> {
         self.network.start_all().await?;
-        self.network.reach(Goal::Routes, READY_TIMEOUT).await.map(drop)
+        let mut streak = Streak::new(Goal::Routes, READY_TIMEOUT);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let statuses = self.network.look().await;
+            let unmet = self.network.unmet(Goal::Routes, &statuses);
+            if let Some(refusal) = unmet.as_ref().and_then(|_| self.lasting_refusal(&statuses)) {
+                return Err(refusal.into());
+            }
+            if streak.note(unmet, &statuses)?.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Describes the refusal of a broker for its invitation or by an access rule, which no wait would end. The status
+    /// has only the text of a refusal, and also lists passing ones, such as those of a full broker.
+    fn lasting_refusal(&self, statuses: &BTreeMap<usize, NodeStatus>) -> Option<String> {
+        let is_lasting = |reason: &str| reason.contains("invit") || reason.contains("may neither publish");
+        statuses.iter().find_map(|(&broker, status)| {
+            let mut lasting = status.refused.iter().filter(|it| is_lasting(&it.reason));
+            lasting.find_map(|refusal| {
+                let (&other, _) =
+                    statuses.iter().find(|(_, it)| it.addresses.iter().any(|own| own.ends_with(&refusal.peer_id)))?;
+                let [broker, other] = [broker, other].map(|it| self.network.name(it));
+                Some(format!("'{broker}' refuses '{other}': {}", refusal.reason))
+            })
+        })
     }
 
     fn describe(&self) -> Description {
@@ -162,6 +203,11 @@ impl Host {
     /// Returns the text for the caller to print.
     async fn execute(&mut self, order: &Order) -> Result<String, Failure> {
         for change in order.changes(&self.plan.layout, &self.network)? {
+            if let Change::Restart(broker) = change
+                && !self.network.runs(broker)
+            {
+                self.files.warn_of_changes(broker);
+            }
             self.network.apply(&change).await?;
         }
         Ok(match order {

@@ -62,7 +62,7 @@ impl Order {
 }
 
 /// Finds a broker by its name, or by the form that the name has in its variables.
-fn broker(layout: &Layout, name: &str) -> Result<usize, Failure> {
+pub(super) fn broker(layout: &Layout, name: &str) -> Result<usize, Failure> {
     let brokers = &layout.settings.brokers;
     layout.names.broker(name).or_else(|error| {
         let place = keys(brokers).iter().position(|key| key == name);

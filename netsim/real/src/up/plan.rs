@@ -4,6 +4,7 @@ use super::arguments::Up;
 use super::{Failure, note};
 use crate::Trial;
 use crate::network::Change;
+use crate::process::broker_variables;
 use crate::unsupported::{ignored_settings, refused_settings};
 use enroute_netsim::layout::Layout;
 use enroute_netsim::{Scenario, StepExt as Step, fleet};
@@ -57,11 +58,11 @@ impl Plan {
         for name in refused_settings(&trial.scenario).chain(ignored_settings(&scenario)) {
             note(&format!("warning: real brokers ignore {name}"));
         }
-        if layout.has_mesh {
-            note("`choose-links` sets only the regions here: the brokers keep the links of the topology");
+        for name in broker_variables() {
+            note(&format!("warning: the brokers do not inherit {}; use a file with --config", name.display()));
         }
         if skipped > 0 || !scenario.clients.is_empty() {
-            note("`up` starts only the network, without the scenario's clients and steps");
+            note("`up` starts only the network, without the scenario's clients and steps; --config sets up brokers");
         }
         Ok(Plan { scenario, layout, profiles })
     }
