@@ -162,7 +162,9 @@ impl World {
         }
         self.feed_ext(host, InputExt::Leaving);
         for (number, side) in ends {
-            if self.net.connections.get(&number).is_some_and(|it| it.ends[side].state == EndState::Up) {
+            let end = self.net.connections.get_mut(&number).map(|it| &mut it.ends[side]);
+            if let Some(end) = end.filter(|end| end.state == EndState::Up) {
+                end.has_dismissed_leaf = true;
                 self.drop_link(host, Connection::link(number, side));
             }
         }

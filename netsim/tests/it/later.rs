@@ -56,6 +56,16 @@ fn a_rolling_restart_runs_during_a_replay() {
     }
 }
 
+/// The leaf learns of the stop a link's delay after its hub has sent it away. It has no path in that time.
+#[test]
+fn the_stop_of_a_hub_explains_the_losses_of_its_leaf() {
+    let publish = r#"{ do = 'publish', event = '{"n":1}', count = 900, gap_us = 200 }"#;
+    for seed in 1..=size(2, 30) {
+        let report = run_clean(&scenario(&[(50, "stop", "b")], publish), seed);
+        assert!(report.total.lost() > 0, "seed {seed}: {report}");
+    }
+}
+
 #[test]
 fn a_stop_meets_other_steps_for_its_broker() {
     let cases: [(&[&str], &[&str]); 6] = [

@@ -208,13 +208,22 @@ pub(crate) struct End {
     pub(crate) up_at: Time,
     /// The time at which its broker has closed it as a duplicate of another connection.
     pub(crate) duplicate_at: Option<Time>,
+    /// Whether its broker has closed it to send a leaf away before a stop. That broker routes no more events over it.
+    pub(crate) has_dismissed_leaf: bool,
     pub(crate) control: Pipe<Message>,
     pub(crate) events: Pipe<EventFrame>,
 }
 
 impl End {
     pub(crate) fn new(up_at: Time) -> End {
-        End { state: EndState::Opening, up_at, duplicate_at: None, control: Pipe::default(), events: Pipe::default() }
+        End {
+            state: EndState::Opening,
+            up_at,
+            duplicate_at: None,
+            has_dismissed_leaf: false,
+            control: Pipe::default(),
+            events: Pipe::default(),
+        }
     }
 
     /// The time until both send queues are empty.

@@ -143,7 +143,7 @@ impl Network {
     /// replaces the first.
     pub(crate) fn record_reachability(&mut self, now: Time) {
         let propagation_time = self.propagation_time();
-        let held = |end: &End| matches!(end.state, EndState::Up | EndState::Closed);
+        let held = |end: &End| matches!(end.state, EndState::Up | EndState::Closed) && !end.has_dismissed_leaf;
         let mut is_trusted = vec![false; self.edges.len()];
         for connection in self.connections.values() {
             let since = connection.ends[0].up_at.max(connection.ends[1].up_at).max(self.stalled_until);
