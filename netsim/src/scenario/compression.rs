@@ -1,6 +1,6 @@
 //! The field `links.compression`.
 //!
-//! [`LinkSettings`] is a released exhaustive type, so it cannot grow. Like an [extension step](super::step_ext), the
+//! [`LinkSettings`] is a released exhaustive type, so it cannot grow. Like an [extension step](crate::compat), the
 //! field therefore travels in a released list: as an entry of `each` whose first end has a reserved name.
 
 use crate::{LinkPlan, LinkSettings};
