@@ -122,13 +122,15 @@ mod subscribers;
 mod trace;
 
 pub use broker::Broker;
-#[doc(hidden)]
-pub use common::DeliveryToken;
 pub use common::{Bound, CleanupBudget, is_revocation};
+#[doc(hidden)]
+pub use common::{DeliveryToken, is_window_full};
 pub use compat::{Output, OutputExt, Room, is_parcel};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
+#[doc(hidden)]
+pub use envelope::TrafficKind;
 pub use envelope::{
     Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_housekeeping,
     is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,

@@ -5,7 +5,8 @@
 //!
 //! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A fault explains
 //! it if there was no path between the two brokers at publication, if the network had not yet converged after the last
-//! fault, or if another fault occurred before it next converged. A converged network without faults loses nothing.
+//! fault, or if another fault occurred before it next converged. A converged network without faults loses nothing,
+//! unless a link has a limited bandwidth and the receipt says that the subscriptions were not yet synchronised.
 //!
 //! The loss of a reliable event is explained only if its publisher's broker was killed, or if there is still no path
 //! between the two brokers. After a fault, a subscriber at a leaf may also get a gap that covers it.
@@ -72,6 +73,8 @@ pub(crate) struct Oracle {
     /// The connected component of each broker.
     pub(crate) parts: Arc<[usize]>,
     pub(crate) leaves: BTreeSet<usize>,
+    /// Whether a link has a bandwidth, so that a publisher's wait for the subscriptions may time out.
+    pub(crate) has_limited_link: bool,
     /// The broker of each client.
     homes: Vec<usize>,
     publications: BTreeMap<usize, Publication>,
@@ -265,6 +268,7 @@ impl Oracle {
     /// Classifies the absence of a required event.
     fn explain(&mut self, number: usize, publication: &Publication, client: usize) -> Loss {
         let at_leaf = self.leaves.contains(&self.homes[client]);
+        let is_incomplete = publication.outcome == Outcome::Published { complete: false };
         if at_leaf && !publication.calm && publication.mode != Mode::BestEffort && self.has_gap(publication, client) {
             |verdict| &mut verdict.lost_and_told
         } else if publication.mode == Mode::Reliable && self.is_joined(publication, client) && !publication.killed {
@@ -272,11 +276,11 @@ impl Oracle {
             |verdict| &mut verdict.missed
         } else if publication.parts[publication.host] != publication.parts[self.homes[client]] {
             |verdict| &mut verdict.lost_without_path
-        } else if publication.calm {
+        } else if publication.calm && !(is_incomplete && self.has_limited_link) {
             let outcome = publication.outcome;
             self.history.complain(format!("client {client} missed publication {number}, which is {outcome:?}"));
             |verdict| &mut verdict.missed
-        } else if publication.outcome == (Outcome::Published { complete: false }) {
+        } else if is_incomplete {
             |verdict| &mut verdict.lost_incomplete
         } else {
             |verdict| &mut verdict.lost_with_link
@@ -377,6 +381,18 @@ mod tests {
             then(&mut oracle).judge();
             let total = oracle.history.total();
             assert_eq!((total.lost_and_told, total.missed), told_and_missed);
+        }
+    }
+
+    #[test]
+    fn only_a_limited_link_excuses_an_incomplete_receipt_in_a_converged_network() {
+        for (has_limited_link, incomplete_and_missed) in [(true, (1, 1)), (false, (0, 2))] {
+            let mut oracle = Oracle { has_limited_link, ..settled() };
+            publish(&mut oracle, false, 0);
+            publish(&mut oracle, true, 0);
+            then(&mut oracle).judge();
+            let total = oracle.history.total();
+            assert_eq!((total.lost_incomplete, total.missed), incomplete_and_missed);
         }
     }
 

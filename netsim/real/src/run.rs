@@ -97,6 +97,9 @@ impl Run {
             moments: Vec::new(),
             timeline: File::create(folder.join(TIMELINE))?,
         };
+        let mut bandwidths =
+            layout.settings.own.values().map(|link| link.bandwidth).chain([run.scenario.links.bandwidth]);
+        run.oracle.with(|oracle| oracle.has_limited_link = bandwidths.any(|it| it.is_some()));
         run.oracle.with(|oracle| oracle.leaves = layout.settings.uplinks.into_keys().collect());
         run.network.start_all().await?;
         run.disturb();

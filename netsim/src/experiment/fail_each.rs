@@ -1,16 +1,16 @@
 //! Runs a scenario once for each link or broker with that one failing, to find the critical ones.
 
 use crate::experiment::in_parallel;
-use crate::oracle::paths::parts;
+use crate::experiment::isolation::Layout;
 use crate::report::findings::join;
 use crate::report::latency::Subscriber;
 use crate::report::print::{milliseconds, table};
 use crate::scenario::Step;
-use crate::{Delays, Histogram, Report, Run, Scenario, ScenarioError, World};
+use crate::{Delays, Histogram, Report, Run, Scenario, ScenarioError};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// A delivery is late if it takes this much longer than its subscriber's slowest one without a failure.
@@ -48,7 +48,7 @@ pub struct Failures {
 pub struct Failure {
     /// The two ends of the failed link, or the failed broker.
     pub what: Vec<String>,
-    /// The brokers that lose their path to the majority.
+    /// The brokers that lose their path to the largest remaining part of the network.
     pub cut_off: Vec<String>,
     /// The required deliveries.
     pub expected: u64,
@@ -117,7 +117,8 @@ impl Ranking {
         brokers: bool,
         progress: impl Fn(usize, usize) + Sync,
     ) -> Result<Ranking, ScenarioError> {
-        let cases = cases(&Run::new(scenario.clone(), seed)?.world, brokers);
+        let layout = Layout::of(&Run::new(scenario.clone(), seed)?.world);
+        let cases = if brokers { layout.crashes() } else { layout.cuts() };
         // The expected counts hold only for the intact network.
         scenario.edit_steps(|steps| steps.retain(|step| !matches!(step, Step::Expect { .. })));
         let settled = scenario.each_step().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
@@ -125,18 +126,21 @@ impl Ranking {
         let place = scenario.each_step().skip(settled).position(publishes).map(|place| place + settled);
         let place = place
             .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
-        let (whole, intact) = run(&scenario, seed, None)?;
+        let Outcome { report: whole, deliveries: intact, parents } = run(&scenario, seed, None)?;
+        let parts = layout.parts(None, &parents);
         progress(1, cases.len() + 1);
         let after_ms = duration_us(&whole, place) / 4_000;
         let fail = |number: usize| {
-            let (what, cut_off) = cases[number].clone();
+            let fault = cases[number];
+            let what = layout.names(fault.brokers());
             let step = match &what[..] {
                 [from, to] => Step::Cut { link: [from.clone(), to.clone()] },
                 broker => Step::Crash { broker: broker.concat() },
             };
             let step = Step::Later { after_ms, step: Box::new(step) };
             // The report is not kept, because it is about as large as its network.
-            let (report, deliveries) = run(&scenario, seed, Some((place, step)))?;
+            let Outcome { report, deliveries, parents } = run(&scenario, seed, Some((place, step)))?;
+            let cut_off = layout.names(&layout.cut_off(fault, &parts, &parents));
             let mut failure = Failure::of(what, cut_off, &report);
             if failure.lost <= whole.total.lost() {
                 // These losses also occur without the failure.
@@ -162,36 +166,21 @@ impl Ranking {
     }
 }
 
-fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result<(Report, Deliveries), ScenarioError> {
+/// The results of one run.
+struct Outcome {
+    report: Report,
+    deliveries: Deliveries,
+    /// The uplink that each leaf uses in the end.
+    parents: BTreeMap<usize, usize>,
+}
+
+fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result<Outcome, ScenarioError> {
     let mut run = Run::new(scenario.clone(), seed)?;
     run.injected = failure;
     run.world.metrics.latency.subscribers = Some(Deliveries::new());
-    run.run_and_keep().map(|(report, world)| (report, world.metrics.latency.subscribers.unwrap_or_default()))
-}
-
-/// Each link or core broker, with the brokers that its failure isolates.
-fn cases(world: &World, brokers: bool) -> Vec<(Vec<String>, Vec<String>)> {
-    let names: Vec<String> = world.hosts.iter().map(|host| host.name.to_string()).collect();
-    let links: Vec<[usize; 2]> = world.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| edge.hosts).collect();
-    let whole = parts(names.len(), links.iter().copied());
-    let off = |without: &dyn Fn(&[usize; 2]) -> bool| {
-        cut_off(&whole, &parts(names.len(), links.iter().copied().filter(|link| !without(link))))
-    };
-    let mut cases = Vec::new();
-    if brokers {
-        let core = (0..names.len()).filter(|&host| !world.net.is_leaf(host));
-        cases.extend(core.map(|host| {
-            let mut off = off(&|link| link.contains(&host));
-            off.retain(|&other| other != host);
-            (vec![host], off)
-        }));
-    } else {
-        let mut seen = BTreeSet::new();
-        let each = links.iter().filter(|link| seen.insert([link[0].min(link[1]), link[0].max(link[1])]));
-        cases.extend(each.map(|link| (link.to_vec(), off(&|other| other == link))));
-    }
-    let named = |hosts: Vec<usize>| hosts.into_iter().map(|host| names[host].clone()).collect();
-    cases.into_iter().map(|(what, cut_off)| (named(what), named(cut_off))).collect()
+    let (report, world) = run.run_and_keep()?;
+    let parents = world.net.parents();
+    Ok(Outcome { report, deliveries: world.metrics.latency.subscribers.unwrap_or_default(), parents })
 }
 
 /// The duration of a publishing step. A burst takes no time, so it counts until its last delivery.
@@ -201,21 +190,6 @@ fn duration_us(report: &Report, step: usize) -> u64 {
         0 => report.settles.iter().find(|it| it.step > step).map_or(0, |it| it.took_us).min(report.delays.max_us),
         duration => duration,
     }
-}
-
-/// The brokers that are separated from the majority of their former component. The network may have been partitioned
-/// before.
-fn cut_off(before: &[usize], after: &[usize]) -> Vec<usize> {
-    let mut sizes: BTreeMap<(usize, usize), usize> = BTreeMap::new();
-    for (before, after) in before.iter().zip(after) {
-        *sizes.entry((*before, *after)).or_default() += 1;
-    }
-    let mut largest: BTreeMap<usize, (usize, Reverse<usize>)> = BTreeMap::new();
-    for ((before, after), size) in sizes {
-        let best = largest.entry(before).or_insert((size, Reverse(after)));
-        *best = (*best).max((size, Reverse(after)));
-    }
-    (0..before.len()).filter(|&broker| largest[&before[broker]].1 != Reverse(after[broker])).collect()
 }
 
 impl Failure {
@@ -316,17 +290,6 @@ impl Serialize for Ranking {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_bridges_split_a_component() {
-        let links = [[0, 1], [1, 2], [2, 0], [3, 4]];
-        let whole = parts(5, links.into_iter());
-        let off = |without: usize| {
-            let rest = links.iter().enumerate().filter(|(place, _)| *place != without).map(|(_, link)| *link);
-            cut_off(&whole, &parts(5, rest))
-        };
-        assert_eq!([0, 1, 2, 3].map(off), [vec![], vec![], vec![], vec![4]]);
-    }
 
     #[test]
     fn a_bridge_is_the_worst_link_to_lose() {

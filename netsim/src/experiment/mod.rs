@@ -3,6 +3,7 @@
 pub(crate) mod compare;
 pub(crate) mod explore;
 pub(crate) mod fail_each;
+mod isolation;
 pub(crate) mod study;
 pub(crate) mod sweep;
 

@@ -20,6 +20,7 @@ mod ages;
 mod archive;
 mod attachments;
 pub(crate) mod contract;
+mod control_delay;
 mod copies;
 pub(crate) mod durable;
 pub(crate) mod fencing;
@@ -177,6 +178,7 @@ pub(crate) struct Oracle {
     pub(crate) settled: bool,
     /// Like `settled`, but only if every round trip fits into the publish timeout, so that no event may be lost.
     pub(crate) calm: bool,
+    pub(crate) control_delay: control_delay::ControlDelay,
     /// The index of each broker id, as of the last convergence.
     indices: BTreeMap<BrokerId, usize>,
     pub(crate) absences: crate::world::absence::Absences,
@@ -288,8 +290,10 @@ impl Oracle {
         }
         self.reliable.answered(number, receipt.id, self.history.moment());
         self.requests.name(receipt.id, number);
+        let has_timed_out = !receipt.complete && self.control_delay.explains_timeout();
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Published(receipt);
+            publication.calm &= !has_timed_out;
         }
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// A client's unacknowledged events of shared subscriptions.
 pub(crate) type InFlight = VecDeque<(DurableId, Attempt)>;
 
-/// One event in this many is nacked on its first two deliveries.
+/// One event in this many is nacked on its first two deliveries, unless consumers are prompt.
 const NACK_RATIO: u64 = 8;
 
 /// The state of an event of a shared durable subscription.
@@ -122,10 +122,10 @@ impl World {
         }
     }
 
-    /// Queues an event at a consumer, which finishes it a few milliseconds later.
+    /// Queues an event at a consumer, which finishes it a few milliseconds later unless it is prompt.
     pub(crate) fn on_shared_delivery(&mut self, client: usize, session: ClientId, place: &DurableId, attempt: Attempt) {
         self.clients[client].consumer.in_flight.push_back((place.clone(), attempt));
-        let work = Duration::from_millis(1 + attempt.at.number % 32);
+        let work = Duration::from_millis(if self.has_prompt_consumers() { 0 } else { 1 + attempt.at.number % 32 });
         self.schedule(self.now + work, SimEvent::ConsumerDone { client, session });
     }
 
@@ -136,7 +136,7 @@ impl World {
         }
         let Some((place, Attempt { at, tries })) = self.clients[client].consumer.in_flight.pop_front() else { return };
         let name = place.1.clone();
-        let is_refused = at.number.is_multiple_of(NACK_RATIO) && tries < 2;
+        let is_refused = !self.has_prompt_consumers() && at.number.is_multiple_of(NACK_RATIO) && tries < 2;
         let state = if is_refused { DeliveryState::Free } else { DeliveryState::AckSent };
         // A consumer that has attached again may have lost the event to another one, and the broker then ignores its nack.
         let counts =

@@ -1,7 +1,7 @@
 //! A report together with the [usage](super::usage) of its links, as the programs print it.
 
 use super::print::{MAX_ROWS, table};
-use super::usage::LinkUsage;
+use super::usage::{Basis, LinkUsage};
 use super::{export, html, listed_links};
 use crate::{Extended, LinkLine, Report, World};
 use serde::ser::SerializeMap;
@@ -13,8 +13,8 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Findings {
     extended: Extended<Report>,
-    /// The length of the workload.
-    period_us: Option<u64>,
+    /// The time to which the rates refer. Real brokers have no rates.
+    basis: Option<Basis>,
     /// In the order of the report's links.
     usage: Vec<LinkUsage>,
 }
@@ -36,20 +36,20 @@ impl Findings {
     pub(crate) fn of(report: Report, mut world: World) -> Findings {
         let mut record = world.metrics.usage.take().unwrap_or_default();
         let usage = listed_links(&world).map(|(link, edge)| {
-            let usage = record.of(link, edge.bandwidth, world.now, report.load_span_us);
+            let usage = record.of(link, edge, world.now, report.load_span_us);
             match world.net.transport.compression {
                 Some(_) => usage,
                 None => LinkUsage { wire_bytes: None, month_bytes_with_headers: None, ..usage },
             }
         });
         let usage = usage.collect();
-        Findings { usage, period_us: Some(record.period().as_micros() as u64), extended: Extended::of(report, world) }
+        Findings { usage, basis: Some(record.basis()), extended: Extended::of(report, world) }
     }
 
     /// The findings of real brokers, with the bytes that each end of each link has sent.
     pub fn measured(report: Report, wire_bytes: Vec<[u64; 2]>) -> Findings {
         let usage = wire_bytes.into_iter().map(|bytes| LinkUsage { wire_bytes: Some(bytes), ..LinkUsage::default() });
-        Findings { extended: Extended { report, ..Extended::default() }, period_us: None, usage: usage.collect() }
+        Findings { extended: Extended { report, ..Extended::default() }, basis: None, usage: usage.collect() }
     }
 
     /// The released part.
@@ -79,14 +79,26 @@ impl Findings {
         self.report().links.iter().zip(&self.usage)
     }
 
+    /// As [`Report::overloaded`], with the events that wait for a link outside its queue.
+    pub(super) fn overloaded(&self) -> Vec<String> {
+        self.report().overloaded_with(|link| self.usage.get(link)?.overload)
+    }
+
     /// A sentence that says what the figures refer to.
     pub(super) fn basis(&self) -> String {
         let bytes = match self.usage.iter().any(|it| it.wire_bytes.is_some()) {
             true => "bytes on the wire",
             false => "uncompressed frames (set links.compression for the bytes on the wire)",
         };
-        match self.period_us {
-            Some(period) => format!("usage in a workload of {:.1} s, in {bytes}", period as f64 / 1e6),
+        match self.basis {
+            Some(Basis::Workload { period, waited }) if !waited.is_zero() => {
+                let [period, waited] = [period, waited].map(|time| time.as_secs_f64());
+                format!("usage in a workload of {period:.1} s, without {waited:.1} s of waiting, in {bytes}")
+            }
+            Some(Basis::Workload { period, .. } | Basis::Idle(period)) => {
+                format!("usage in a workload of {:.1} s, in {bytes}", period.as_secs_f64())
+            }
+            Some(Basis::Burst(_)) => format!("usage while each link carries a burst, in {bytes}"),
             None => format!("usage in {bytes}"),
         }
     }
@@ -132,7 +144,7 @@ struct Merged<'a>(&'a Findings);
 
 impl fmt::Display for Merged<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.report().write(f, |f| match self.0.table() {
+        self.0.report().write(f, &self.0.overloaded(), |f| match self.0.table() {
             (_, rows) if rows.is_empty() => Ok(()),
             (head, rows) => writeln!(f, "\n{}", self.0.basis()).and_then(|()| table(f, &head, &rows)),
         })
@@ -154,7 +166,8 @@ impl Serialize for Merged<'_> {
             delay_counts incidents steps places clients load_span_us events calm_publications calm_crossings
             calm_shortest calm_shared_tree stretch flooding seconds control tables settles closes complaints
         );
-        map.serialize_entry("workload_us", &self.0.period_us)?;
+        map.serialize_entry("workload_us", &self.0.basis.map(|basis| basis.length().as_micros() as u64))?;
+        map.serialize_entry("overloaded", &self.0.overloaded())?;
         map.serialize_entry("links", &join(&self.0.report().links, &self.0.usage))?;
         map.end()
     }

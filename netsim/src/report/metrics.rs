@@ -3,12 +3,15 @@
 use super::incidents::Incidents;
 use super::latency::{LatencyTracker, Subscriber};
 use super::load::Load;
+use super::period::Period;
 use super::usage::Usage;
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
-use enroute_broker::{Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, event_of, is_parcel};
-use enroute_filter::Limits;
+use enroute_broker::{
+    Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, TrafficKind, event_of, is_parcel,
+};
+use enroute_filter::{Event, Limits};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -113,16 +116,17 @@ impl Metrics {
         self.links[link].event_bytes += bytes;
     }
 
-    /// Counts bytes for messages that leave one side of a link.
-    pub(crate) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
+    /// Counts bytes that leave one side of a link.
+    pub(crate) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume, kind: TrafficKind) {
         self.load.add(link, side, at, volume.bytes);
-        self.usage.iter_mut().for_each(|usage| usage.count_traffic(link, side, volume));
+        if let Some(usage) = &mut self.usage {
+            usage.count(link, side, at, volume, kind);
+        }
     }
 
-    /// The same for heartbeats and pings.
-    pub(crate) fn count_upkeep(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
-        self.load.add(link, side, at, volume.bytes);
-        self.usage.iter_mut().for_each(|usage| usage.count_upkeep(link, side, volume));
+    /// The kind of a frame. Only the usage of links needs it, so other runs do not decode the frame.
+    pub(crate) fn kind_of(&self, frame: &EventFrame) -> TrafficKind {
+        if self.usage.is_some() { TrafficKind::of_frame(frame) } else { TrafficKind::Events }
     }
 
     /// Records the time that a frame spends in a link's queue.
@@ -136,7 +140,7 @@ impl Metrics {
         let longest = &mut self.links[link].longest_wait_us;
         *longest = wait.end.0.saturating_sub(wait.start.0).max(*longest);
         if let Some(usage) = self.usage.as_mut().filter(|_| !can_wait_in_broker(edge, side, frame)) {
-            usage.count_wait(link, side, wait);
+            usage.count_wait(link, side, wait.start, wait);
         }
     }
 
@@ -153,21 +157,34 @@ impl Metrics {
             && let Some((number, published)) = self.latency.publication(&event)
             && usage.reach(edge.hosts[1 - side], number, transit.end)
         {
-            usage.extend_period(transit.end);
-            usage.count_wait(link, side, usage.reached(edge.hosts[side], number).unwrap_or(published)..transit.start);
+            let reached = usage.reached(edge.hosts[side], number).unwrap_or(published);
+            usage.count_wait(link, side, published, reached..transit.start);
         }
     }
 
-    pub(crate) fn count_delivery(&mut self, to: Subscriber, client: Option<usize>, delivery: &Delivery, at: Time) {
-        if let Some(published) = self.latency.delivered(to, client, delivery, at) {
-            self.incidents.delivered(published, at);
-            self.extend_period(at);
-        }
+    pub(crate) fn count_publication(&mut self, event: &Event, now: Time) {
+        self.latency.published(event, now);
+        self.change_period(|period| period.note_publication(now));
     }
 
-    /// Makes the period of the workload include a time.
-    pub(crate) fn extend_period(&mut self, at: Time) {
-        self.usage.iter_mut().for_each(|usage| usage.extend_period(at));
+    /// Records a delivery, and returns its latency unless it is a redelivery.
+    pub(crate) fn count_delivery(
+        &mut self,
+        to: Subscriber,
+        client: Option<usize>,
+        delivery: &Delivery,
+        at: Time,
+    ) -> Option<Duration> {
+        let published = self.latency.delivered(to, client, delivery, at)?;
+        self.incidents.delivered(published, at);
+        Some(at.since(published))
+    }
+
+    /// Changes the period of the workload, if the usage of links is measured.
+    pub(crate) fn change_period(&mut self, change: impl FnOnce(&mut Period)) {
+        if let Some(usage) = &mut self.usage {
+            change(&mut usage.period);
+        }
     }
 
     /// Attributes the missing publications of a period to its faults, and starts the next period.

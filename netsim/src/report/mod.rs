@@ -9,6 +9,7 @@ pub(crate) mod incidents;
 pub(crate) mod latency;
 pub(crate) mod load;
 pub(crate) mod metrics;
+pub(crate) mod period;
 pub(crate) mod print;
 pub(crate) mod usage;
 
@@ -17,6 +18,7 @@ use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use usage::Overload;
 
 /// All figures of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -53,7 +55,7 @@ pub struct Report {
     pub steps: Vec<Moment>,
     /// The latitude and longitude of brokers in millidegrees, if the scenario has them.
     pub places: BTreeMap<String, [i32; 2]>,
-    /// The figures of each client.
+    /// The figures of each client, and then of each reader.
     pub clients: Vec<ClientLine>,
     /// The figures of each link.
     pub links: Vec<LinkLine>,
@@ -180,8 +182,24 @@ impl Settle {
     }
 }
 
-/// A longer queueing delay counts as overload, in microseconds.
-const OVERLOAD_THRESHOLD_US: u64 = 1_000_000;
+/// A longer wait for a link or a CPU counts as overload.
+const OVERLOAD_THRESHOLD: Duration = Duration::from_secs(1);
+
+impl LinkLine {
+    fn describe_overload(&self, overload: Option<Overload>) -> Option<String> {
+        let LinkLine { ends: [from, to], tally: LinkTally { dropped, longest_wait_us, .. }, .. } = self;
+        let mut wait = Duration::from_micros(*longest_wait_us);
+        let mut backlog = String::new();
+        if let Some(Overload { longest_wait, events, drain }) = overload {
+            wait = wait.max(longest_wait);
+            backlog = format!(", and a backlog of {events} took {:.1} s to drain", drain.as_secs_f64());
+        }
+        (*dropped > 0 || wait > OVERLOAD_THRESHOLD).then(|| {
+            let wait = wait.as_secs_f64();
+            format!("link {from} - {to}: events were queued for up to {wait:.3} s{backlog}; {dropped} were dropped")
+        })
+    }
+}
 
 impl Report {
     /// Whether there was no missed, duplicate or unexpected delivery and no other violation.
@@ -189,19 +207,19 @@ impl Report {
         self.total.missed + self.total.duplicates + self.total.wrong == 0 && self.complaints.is_empty()
     }
 
-    /// Describes the links and CPUs that could not keep up with their load.
+    /// Describes the links and CPUs that could not keep up with their load. This report knows only the links' queues,
+    /// whereas `netsim run` also counts the events that wait for a link in a log.
     pub fn overloaded(&self) -> Vec<String> {
-        let seconds = |us: u64| us as f64 / 1e6;
-        let links = self
-            .links
-            .iter()
-            .filter(|line| line.tally.dropped > 0 || line.tally.longest_wait_us > OVERLOAD_THRESHOLD_US);
-        let links = links.map(|LinkLine { ends: [from, to], tally, .. }| {
-            let (wait, dropped) = (seconds(tally.longest_wait_us), tally.dropped);
-            format!("link {from} - {to}: events were queued for up to {wait:.3} s; {dropped} were dropped")
-        });
-        let brokers = self.tables.iter().filter(|line| line.longest_wait_us > OVERLOAD_THRESHOLD_US).map(|line| {
-            format!("broker {}: events waited up to {:.3} s for the CPU", line.broker, seconds(line.longest_wait_us))
+        self.overloaded_with(|_| None)
+    }
+
+    /// The same, given the overload that the backlog of each link shows.
+    fn overloaded_with(&self, overload_of: impl Fn(usize) -> Option<Overload>) -> Vec<String> {
+        let links = self.links.iter().enumerate().filter_map(|(link, line)| line.describe_overload(overload_of(link)));
+        let brokers = self.tables.iter().filter_map(|line| {
+            let wait = Duration::from_micros(line.longest_wait_us);
+            (wait > OVERLOAD_THRESHOLD)
+                .then(|| format!("broker {}: events waited up to {:.3} s for the CPU", line.broker, wait.as_secs_f64()))
         });
         links.chain(brokers).collect()
     }
@@ -248,13 +266,13 @@ impl Report {
             unanswered: world.oracle.unanswered,
             unjudged: world.metrics.latency.in_flight(),
             partial: world.metrics.partial,
-            total: world.total(),
+            total: world.total_with_readers(),
             delays: world.metrics.latency.all.delays(),
             delay_counts: world.metrics.latency.all.counts().clone(),
             incidents: world.metrics.incidents.list.clone(),
             steps,
             places: places.map(|(name, place)| (name.clone(), place.map(millidegrees))).collect(),
-            clients: clients.collect(),
+            clients: clients.chain(world.reader_lines()).collect(),
             links: links.collect(),
             load_span_us: world.metrics.load.span_us,
             events: world.metrics.events,

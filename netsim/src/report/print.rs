@@ -8,7 +8,7 @@ pub(super) const MAX_ROWS: usize = 40;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, |_| Ok(()))
+        self.write(f, &self.overloaded(), |_| Ok(()))
     }
 }
 
@@ -17,6 +17,7 @@ impl Report {
     pub(super) fn write(
         &self,
         f: &mut fmt::Formatter<'_>,
+        overloaded: &[String],
         section: impl FnOnce(&mut fmt::Formatter<'_>) -> fmt::Result,
     ) -> fmt::Result {
         let links = self.links.len();
@@ -36,7 +37,6 @@ impl Report {
         section(f)?;
         self.write_control(f)?;
         self.write_tables(f)?;
-        let overloaded = self.overloaded();
         if !overloaded.is_empty() {
             writeln!(f, "\noverloaded: {}", overloaded.len())?;
             overloaded.iter().take(MAX_ROWS).try_for_each(|line| writeln!(f, "  {line}"))?;

@@ -1,10 +1,15 @@
 //! The figures that a planner needs of each link: its utilisation, its backlog and its volume in a month.
 //!
-//! Rates refer to the **period of the workload**, which leaves out the start of the network and the waits for
-//! convergence. A link's **backlog** consists of the events that its sender has, and that cross the link later.
+//! A link's rate is that of the workload's events, whenever they cross it, and of its upkeep during the workload. Both
+//! are divided by the [period](super::period) of the workload. Costs that arise once count only for the whole run.
+//!
+//! A link's **backlog** consists of the events that its sender has, and that cross the link later.
 
+use super::OVERLOAD_THRESHOLD;
+use super::period::{MIN_PERIOD, Period};
 use crate::wire::Volume;
-use enroute_broker::Time;
+use crate::world::network::link::Edge;
+use enroute_broker::{Time, TrafficKind};
 use serde::Serialize;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,8 +18,8 @@ use std::time::Duration;
 pub(crate) const HOURS_PER_MONTH: f64 = 30.0 * 24.0;
 /// An event that leaves sooner belongs to no backlog.
 const MIN_WAIT: Duration = Duration::from_millis(100);
-/// A shorter workload says nothing about a month.
-const MIN_PERIOD: Duration = Duration::from_secs(1);
+/// A link that sends for less of the time in which its backlog drains is not the cause of that backlog.
+const MIN_BUSY_SHARE: f64 = 0.75;
 
 /// The usage of a link. A pair has the direction from its first end, and then the reverse.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -31,6 +36,17 @@ pub(crate) struct LinkUsage {
     /// Both directions together in 30 days of the same workload, and the same with TCP/IP headers.
     pub(crate) month_bytes: Option<u64>,
     pub(crate) month_bytes_with_headers: Option<u64>,
+    /// Set if its own rate has kept a backlog waiting.
+    #[serde(skip)]
+    pub(crate) overload: Option<Overload>,
+}
+
+/// A backlog that has waited for a busy link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Overload {
+    pub(crate) longest_wait: Duration,
+    pub(crate) events: u64,
+    pub(crate) drain: Duration,
 }
 
 impl LinkUsage {
@@ -43,75 +59,138 @@ impl LinkUsage {
 /// The record of one direction of a link.
 #[derive(Clone, Debug, Default)]
 struct Direction {
-    bytes: u64,
-    /// The messages of the workload.
-    traffic: Volume,
-    /// The later messages, which belong to it if it goes on, and the end that it had when they were sent.
-    pending: (Volume, Time),
-    /// The heartbeats and pings of the whole run.
+    /// All traffic of the whole run.
+    total: Volume,
+    events: Volume,
+    /// The upkeep of the whole run, and the part of it during the workload.
     upkeep: Volume,
+    upkeep_in_period: Volume,
+    /// Samples of the time for which it had been sending until then, at least [`MIN_WAIT`] apart.
+    busy: Vec<(Time, Duration)>,
+    /// The waits of events at its sender. A limited link also has them with their time at earlier brokers.
     waits: Vec<Range<Time>>,
+    waits_since_publication: Vec<Range<Time>>,
 }
 
 impl Direction {
-    /// Adds the pending messages to a workload that has gone on until `end`.
-    fn extend(&mut self, end: Time) {
-        if self.pending.1 < end {
-            self.traffic += std::mem::replace(&mut self.pending, (Volume::default(), end)).0;
+    fn busy_until(&self, at: Time) -> Duration {
+        let next = self.busy.partition_point(|(sampled_at, _)| *sampled_at < at);
+        self.busy.get(next).map_or(self.total.time, |(_, busy)| *busy)
+    }
+
+    /// Its backlog, and its overload if it has any. A source keeps its events in its log until the slowest link of
+    /// their path has room, so the backlog of that link includes the events that have not reached its sender yet.
+    fn backlog(&self, span_us: u64) -> (Backlog, Option<Overload>) {
+        let of = |waits: &[Range<Time>]| {
+            let backlog = Backlog::of(waits, span_us);
+            let overload = self.overload(waits, &backlog);
+            (backlog, overload)
+        };
+        match of(&self.waits_since_publication) {
+            (_, None) => of(&self.waits),
+            overloaded => overloaded,
         }
     }
+
+    /// Events also wait for another link, or for a slow or absent reader. This link is then not busy.
+    fn overload(&self, waits: &[Range<Time>], backlog: &Backlog) -> Option<Overload> {
+        let longest_wait = waits.iter().map(|wait| wait.end.since(wait.start)).max()?;
+        let drain = backlog.drain_time();
+        let busy = self.busy_until(backlog.drain.end).saturating_sub(self.busy_until(backlog.drain.start));
+        let is_overloaded = longest_wait.min(drain) > OVERLOAD_THRESHOLD && busy >= drain.mul_f64(MIN_BUSY_SHARE);
+        is_overloaded.then_some(Overload { longest_wait, events: backlog.peak, drain })
+    }
+}
+
+/// The record of a link.
+#[derive(Clone, Debug, Default)]
+struct Link {
+    directions: [Direction; 2],
+    /// The time from the first to the last of its events after each publication. It is the period of bursts.
+    burst_time: Duration,
+    /// The time at which its last event has left.
+    last_event: Option<Time>,
 }
 
 /// The measurements during a run.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    period: Option<Range<Time>>,
-    /// The times at which the scenario has only waited for convergence.
-    pauses: Vec<Range<Time>>,
-    links: Vec<[Direction; 2]>,
+    pub(crate) period: Period,
+    links: Vec<Link>,
     /// The time at which a publication first reached a broker over a link.
     reached: HashMap<(usize, usize), Time>,
 }
 
+/// The time to which the rates refer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Basis {
+    /// The period of the workload, and the time of the `wait` steps outside it.
+    Workload { period: Duration, waited: Duration },
+    /// The workload takes less than a second, so each link has the time that it needs for its own events.
+    Burst(Duration),
+    /// Nothing is published, and the scenario waits for this long.
+    Idle(Duration),
+}
+
+impl Basis {
+    pub(super) fn length(self) -> Duration {
+        let (Basis::Workload { period, .. } | Basis::Burst(period) | Basis::Idle(period)) = self;
+        period
+    }
+}
+
 impl Usage {
-    fn link(&mut self, link: usize) -> &mut [Direction; 2] {
+    fn link(&mut self, link: usize) -> &mut Link {
         self.links.resize_with(self.links.len().max(link + 1), Default::default);
         &mut self.links[link]
     }
 
-    pub(super) fn extend_period(&mut self, at: Time) {
-        let period = self.period.get_or_insert(at..at);
-        period.end = period.end.max(at);
-    }
-
-    /// Leaves a `settle` step out of the workload, from its last delivery on.
-    pub(crate) fn pause(&mut self, step: Range<Time>) {
-        self.pauses.extend(self.period.as_ref().map(|period| period.end.max(step.start)..step.end));
-    }
-
-    pub(super) fn period(&self) -> Duration {
-        let Some(period) = &self.period else { return Duration::ZERO };
-        let pauses = self.pauses.iter().map(|pause| pause.end.min(period.end).since(pause.start));
-        period.end.since(period.start).saturating_sub(pauses.sum())
-    }
-
-    pub(super) fn count_traffic(&mut self, link: usize, side: usize, volume: Volume) {
-        let (end, direction) = (self.period.as_ref().map(|period| period.end), &mut self.link(link)[side]);
-        direction.bytes += volume.bytes;
-        if let Some(end) = end {
-            direction.extend(end);
-            direction.pending.0 += volume;
+    pub(super) fn basis(&self) -> Basis {
+        match (self.period.length(), self.period.last_publication) {
+            (period, _) if period >= MIN_PERIOD => Basis::Workload { period, waited: self.period.waited },
+            (period, Some(_)) => Basis::Burst(period),
+            (_, None) => Basis::Idle(self.period.waited),
         }
     }
 
-    pub(super) fn count_upkeep(&mut self, link: usize, side: usize, volume: Volume) {
-        self.link(link)[side].bytes += volume.bytes;
-        self.link(link)[side].upkeep += volume;
+    /// Counts bytes that begin to leave one side of a link at a time.
+    pub(super) fn count(&mut self, link: usize, side: usize, at: Time, volume: Volume, kind: TrafficKind) {
+        if kind == TrafficKind::Upkeep {
+            self.count_upkeep(link, side, at, volume);
+        }
+        let last_publication = self.period.last_publication;
+        let link = self.link(link);
+        let direction = &mut link.directions[side];
+        if !volume.time.is_zero() && direction.busy.last().is_none_or(|(last, _)| at.since(*last) >= MIN_WAIT) {
+            direction.busy.push((at, direction.total.time));
+        }
+        direction.total += volume;
+        if kind == TrafficKind::Events {
+            direction.events += volume;
+            let since = link.last_event.filter(|last| Some(*last) >= last_publication).unwrap_or(at);
+            let until = since.max(at + volume.time);
+            link.burst_time += until.since(since);
+            link.last_event = Some(until);
+        }
     }
 
-    pub(super) fn count_wait(&mut self, link: usize, side: usize, wait: Range<Time>) {
+    /// Adds upkeep to the rate of a link, but not to the bytes that it has carried.
+    pub(crate) fn count_upkeep(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
+        let is_in_period = self.period.contains(at);
+        let direction = &mut self.link(link).directions[side];
+        direction.upkeep += volume;
+        if is_in_period {
+            direction.upkeep_in_period += volume;
+        }
+    }
+
+    pub(super) fn count_wait(&mut self, link: usize, side: usize, published: Time, wait: Range<Time>) {
+        let direction = &mut self.link(link).directions[side];
+        if !direction.total.time.is_zero() && wait.end.since(published) >= MIN_WAIT {
+            direction.waits_since_publication.push(published..wait.end);
+        }
         if wait.end.since(wait.start) >= MIN_WAIT {
-            self.link(link)[side].waits.push(wait);
+            direction.waits.push(wait);
         }
     }
 
@@ -125,31 +204,37 @@ impl Usage {
     }
 
     /// The figures of a link after a run that ended at `end`, whose load has intervals of `span_us`.
-    pub(super) fn of(&mut self, link: usize, bandwidth: Option<u64>, end: Time, span_us: u64) -> LinkUsage {
-        let (period, mut directions) = (self.period(), std::mem::take(self.link(link)));
-        for direction in &mut directions {
-            direction.extend(self.period.as_ref().map_or(Time(0), |period| period.end));
-        }
+    pub(super) fn of(&mut self, link: usize, edge: &Edge, end: Time, span_us: u64) -> LinkUsage {
+        let basis = self.basis();
+        let Link { directions, burst_time, .. } = std::mem::take(self.link(link));
+        let period = match basis {
+            Basis::Burst(period) => period.max(burst_time + Duration::from_micros(edge.delay)),
+            Basis::Workload { period, .. } | Basis::Idle(period) => period,
+        };
         let rates = |size: fn(Volume) -> u64| {
             let rate = |volume, span: Duration| size(volume) as f64 / span.as_secs_f64();
-            directions.each_ref().map(|it| rate(it.traffic, period) + rate(it.upkeep, end.since(Time(0))))
+            directions.each_ref().map(|it| match basis {
+                Basis::Workload { .. } => rate(it.events, period) + rate(it.upkeep_in_period, period),
+                Basis::Burst(_) | Basis::Idle(_) => rate(it.events, period) + rate(it.upkeep, end.since(Time(0))),
+            })
         };
         let month = |size: fn(Volume) -> u64| {
             (period >= MIN_PERIOD).then(|| (rates(size).iter().sum::<f64>() * HOURS_PER_MONTH * 3_600.0) as u64)
         };
         let shares = || rates(|it| it.time.as_nanos() as u64).map(|nanoseconds| (nanoseconds / 1e9).min(1.0));
-        let is_limited = bandwidth.is_some() || directions.iter().any(|it| !it.traffic.time.is_zero());
-        let [there, back] = directions.each_ref().map(|it| Backlog::of(&it.waits, span_us));
+        let is_limited = edge.bandwidth.is_some() || directions.iter().any(|it| !it.total.time.is_zero());
+        let [(there, overload_there), (back, overload_back)] = directions.each_ref().map(|it| it.backlog(span_us));
         let in_interval = |at| [&there, &back].map(|it| it.intervals.get(at).copied().unwrap_or(0));
-        let (drain_us, max_backlog) = (there.drain_us, there.peak).max((back.drain_us, back.peak));
+        let (drain, max_backlog) = (there.drain_time(), there.peak).max((back.drain_time(), back.peak));
         LinkUsage {
-            wire_bytes: Some(directions.each_ref().map(|it| it.bytes)),
+            wire_bytes: Some(directions.each_ref().map(|it| it.total.bytes)),
             utilisation: (is_limited && !period.is_zero()).then(shares),
             backlog: (0..there.intervals.len().max(back.intervals.len())).map(in_interval).collect(),
             max_backlog: Some(max_backlog),
-            drain_us: Some(drain_us),
+            drain_us: Some(drain.as_micros() as u64),
             month_bytes: month(|it| it.bytes),
             month_bytes_with_headers: month(Volume::with_headers),
+            overload: overload_there.max(overload_back),
         }
     }
 }
@@ -159,7 +244,8 @@ impl Usage {
 struct Backlog {
     intervals: Vec<u64>,
     peak: u64,
-    drain_us: u64,
+    /// From the first departure after the peak until no event waits.
+    drain: Range<Time>,
 }
 
 impl Backlog {
@@ -176,10 +262,14 @@ impl Backlog {
             waiting = waiting.saturating_add_signed(change);
             backlog.intervals[interval] = backlog.intervals[interval].max(waiting);
             if let Some(since) = falling_since.take_if(|_| waiting == 0) {
-                backlog.drain_us = at - since;
+                backlog.drain = Time(since)..Time(at);
             }
         }
         backlog
+    }
+
+    fn drain_time(&self) -> Duration {
+        self.drain.end.since(self.drain.start)
     }
 }
 
@@ -191,6 +281,6 @@ mod tests {
     fn the_largest_backlog_drains_from_its_first_departure() {
         let waits = [0..5, 12..40, 13..45, 21..52, 70..99].map(|it| Time(it.start)..Time(it.end));
         let intervals = vec![1, 2, 3, 3, 3, 1, 0, 1, 1, 1];
-        assert_eq!(Backlog::of(&waits, 10), Backlog { intervals, peak: 3, drain_us: 12 });
+        assert_eq!(Backlog::of(&waits, 10), Backlog { intervals, peak: 3, drain: Time(40)..Time(52) });
     }
 }

@@ -11,8 +11,8 @@ pub enum ScenarioError {
     /// The file is not a valid scenario.
     #[error("{0}")]
     Syntax(#[from] toml::de::Error),
-    /// There are no brokers, or too many.
-    #[error("the number of brokers must be between 1 and {limit}, but is {brokers}")]
+    /// There are no core brokers, or too many.
+    #[error("the number of core brokers must be between 1 and {limit}, but is {brokers}")]
     Brokers {
         /// The requested number.
         brokers: usize,

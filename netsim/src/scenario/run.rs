@@ -1,5 +1,6 @@
 //! Runs a scenario.
 
+use crate::report::period::Pace;
 use crate::report::usage::Usage;
 use crate::scenario::Step;
 use crate::scenario::setup::network;
@@ -91,15 +92,12 @@ impl Run {
             if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
                 world.play(number, script.expand(number, injected)?);
             }
+            world.metrics.change_period(|period| period.begin_step(pace(&step), world.now));
             match step {
                 Step::Settle { within_ms: None } => world.settle_at(number, None),
-                Step::Wait { .. } | Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) => {
-                    world.metrics.extend_period(world.now);
-                    world.play(number, script.expand(number, step)?);
-                    world.metrics.extend_period(world.now);
-                }
                 step => world.play(number, script.expand(number, step)?),
             }
+            world.metrics.change_period(|period| period.end_step(world.now));
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
@@ -108,6 +106,14 @@ impl Run {
         world.end_recovery();
         world.catch_up_wires();
         Ok((Report::of(&mut world, &scenario, seed, moments), world))
+    }
+}
+
+fn pace(step: &Step) -> Pace {
+    match step {
+        Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) | Step::Chaos(_) => Pace::Publishes,
+        Step::Wait { .. } => Pace::Waits,
+        _ => Pace::Other,
     }
 }
 

@@ -9,10 +9,15 @@ use enroute_filter::Filter;
 use enroute_link::keep_alive::KEEP_ALIVE_MS;
 use rand::RngExt;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// The limit on clients, which protects the machine's memory.
 pub(crate) const MAX_CLIENTS: usize = 2_000_000;
+
+/// More leaves take very long to simulate.
+const MANY_LEAVES: usize = 10_000;
+/// The limit on leaves, which protects the machine's memory.
+const MAX_LEAVES: usize = 10_000_000;
 
 /// A client that exists from the start.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +36,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
     let keep_alive_ms = scenario.links.compression().and(scenario.times.keep_alive_ms);
     ensure(keep_alive_ms.is_none_or(|it| KEEP_ALIVE_MS.contains(&it)), "times.keep_alive_ms must be from 50 to 60000")?;
     scenario.capacity.as_ref().map_or(Ok(()), |capacity| capacity.check())?;
+    check_leaves(scenario)?;
     let topology = scenario.network()?;
     let mut brokers = topology.names()?;
     let mut uplinks = BTreeMap::new();
@@ -99,6 +105,21 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         domain: scenario.domain,
         seed,
     })
+}
+
+fn check_leaves(scenario: &Scenario) -> Result<(), ScenarioError> {
+    let leaves = scenario.leaves.as_ref().map_or(0, |leaves| leaves.count).saturating_add(scenario.leaf_plans.len());
+    ensure(leaves <= MAX_LEAVES, format!("the number of leaves must be at most {MAX_LEAVES}, but is {leaves}"))?;
+    if leaves > MANY_LEAVES {
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            eprintln!(
+                "netsim: warning: the scenario has {leaves} leaves, and more than {MANY_LEAVES} may take hours; \
+                 simulate a sample of them"
+            );
+        });
+    }
+    Ok(())
 }
 
 /// Gives one of a leaf's uplinks its own properties.

@@ -62,7 +62,7 @@ fn default_branching() -> usize {
     2
 }
 
-/// The limit on brokers, which keeps run times reasonable.
+/// The limit on core brokers, which keeps run times reasonable.
 pub(crate) const MAX_BROKERS: usize = 10_000;
 
 /// The limit on links, which protects the machine's memory.

@@ -7,16 +7,18 @@
 //! A [`Wire`] needs a timer only while events wait. It catches up with its heartbeats whenever it is next used, so an
 //! idle link adds nothing to a simulation's queue.
 
+mod mix;
 mod queue;
 
 use crate::world::network::link::draw;
 use crate::{Compression, Random, resent};
 use bytes::BytesMut;
-use enroute_broker::{EventFrame, Time};
+use enroute_broker::{EventFrame, Time, TrafficKind};
 use enroute_link::compression::{Compressor, MIN_FIRST_COMPRESSED_BYTES};
 use enroute_link::keep_alive::{KeepAlive, PING_PAUSE};
 use enroute_link::window::Window;
 use enroute_wire::{encode_event_frame, event_frame_size};
+use mix::Mix;
 use queue::Queue;
 use std::collections::VecDeque;
 use std::ops::AddAssign;
@@ -36,6 +38,8 @@ const MAX_RECORD_BYTES: u64 = 16 << 10;
 /// The size of a heartbeat or a probe, and of a probe's acknowledgement.
 const EMPTY_FRAME_BYTES: u64 = 5;
 const ACK_BYTES: u64 = 10;
+/// A heartbeat with its headers.
+const HEARTBEAT: Volume = Volume::new(EMPTY_FRAME_BYTES + STREAM_BYTES + RECORD_BYTES, 1);
 /// The payload of a full packet.
 pub(crate) const PACKET_BYTES: u64 = 1_400;
 /// The IPv4 and TCP headers of a packet and of its acknowledgement.
@@ -108,10 +112,10 @@ pub(crate) struct Terms {
 
 /// The output of one side of a [`Wire`].
 pub(crate) enum Sent {
-    /// Bytes for messages begin to leave.
-    Traffic(Time, Volume),
-    /// Bytes for heartbeats or pings begin to leave.
-    Upkeep(Time, Volume),
+    /// Bytes begin to leave.
+    Traffic(Time, Volume, TrafficKind),
+    /// Messages that arise once have made a heartbeat unnecessary, which would otherwise have been sent by this time.
+    SavedHeartbeat(Time, Volume),
     /// An event has been written, and cannot be taken back.
     Event { frame: EventFrame, queued_at: Time, passage: Passage },
 }
@@ -158,11 +162,15 @@ struct Side {
     /// The arrival times of the probes and of the acknowledgements that are on their way to this side.
     probes: VecDeque<Time>,
     acks: VecDeque<Time>,
+    /// The contents of the write that each of those probes has followed. Its acknowledgement is a cost of them.
+    probed: VecDeque<Mix>,
     /// The time at which the last written byte has left.
     free_at: Duration,
     /// The last write to each [`Channel`]. The writes of one instant share their headers.
     written_at: [Option<Time>; 2],
     control_sent_at: Time,
+    /// The part of a heartbeat's interval by which messages that arise once have postponed its heartbeats.
+    postponed: f64,
     /// The time of the next decision about a ping.
     ping_at: Time,
     /// The time of the last ping, and the bytes in each direction since then.
@@ -198,9 +206,11 @@ impl Wire {
             compressor: None,
             probes: VecDeque::new(),
             acks: VecDeque::new(),
+            probed: VecDeque::new(),
             free_at: Duration::ZERO,
             written_at: [None; 2],
             control_sent_at: up_at,
+            postponed: 0.0,
             ping_at: up_at + PING_PAUSE,
             last_ping: (up_at, [0; 2]),
         };
@@ -208,9 +218,38 @@ impl Wire {
     }
 
     /// Writes a control message.
-    pub(crate) fn send_control(&mut self, side: usize, bytes: u64, now: Time, sink: Sink<'_>) -> Passage {
+    pub(crate) fn send_control(
+        &mut self,
+        side: usize,
+        bytes: u64,
+        kind: TrafficKind,
+        now: Time,
+        sink: Sink<'_>,
+    ) -> Passage {
         self.run_before(now, sink);
-        self.write(side, Channel::Control, bytes, now, sink)
+        if kind == TrafficKind::Setup {
+            self.note_postponed_heartbeat(side, now, sink);
+        }
+        self.write(side, Channel::Control, bytes, Mix::only(kind), now, sink)
+    }
+
+    /// A message that arises once replaces a heartbeat, whose cost would otherwise be missing from the link's rate.
+    fn note_postponed_heartbeat(&mut self, number: usize, now: Time, sink: Sink<'_>) {
+        let Some(line) = self.line else { return };
+        let due = self.heartbeat_due(number, line);
+        let side = &mut self.sides[number];
+        side.postponed += now.since(side.control_sent_at).div_duration_f64(due.since(side.control_sent_at));
+        if side.postponed >= 1.0 {
+            side.postponed -= 1.0;
+            sink(number, Sent::SavedHeartbeat(now, HEARTBEAT.at(line.bandwidth)));
+        }
+    }
+
+    fn heartbeat_due(&self, number: usize, line: Line) -> Time {
+        let sent_at = self.sides[number].control_sent_at;
+        let heard_at = Time(self.sides[1 - number].control_sent_at.0 + line.delay_us[0]);
+        let has_dialled = number == self.terms.dialler;
+        Time(0) + self.terms.keep_alive.heartbeat_due(has_dialled, elapsed(sent_at), elapsed(heard_at))
     }
 
     /// Queues an event that the broker's CPU has finished at `ready_at`.
@@ -283,7 +322,7 @@ impl Wire {
 
     fn next_task(&self) -> Option<(Time, Task, usize)> {
         let next_of = |number: usize| {
-            let (side, other) = (&self.sides[number], &self.sides[1 - number]);
+            let side = &self.sides[number];
             let write = match side.writer {
                 Writer::Starting(at) => Some((at, Task::FirstProbe)),
                 Writer::Ready(at) => side.queue.ready_at().map(|ready_at| (at.max(ready_at), Task::WriteEvents)),
@@ -291,12 +330,10 @@ impl Wire {
                 Writer::Finished => return None,
             };
             let Some(line) = self.line else { return write };
-            let (sent_at, heard_at) = (side.control_sent_at, Time(other.control_sent_at.0 + line.delay_us[0]));
-            let has_dialled = number == self.terms.dialler;
-            let heartbeat = self.terms.keep_alive.heartbeat_due(has_dialled, elapsed(sent_at), elapsed(heard_at));
+            let heartbeat = self.heartbeat_due(number, line);
             let reads = [(side.probes.front(), Task::ReadProbe), (side.acks.front(), Task::ReadAck)];
             let reads = reads.into_iter().filter_map(|(at, task)| Some((*at?, task)));
-            reads.chain(write).chain([(Time(0) + heartbeat, Task::Heartbeat), (side.ping_at, Task::Ping)]).min()
+            reads.chain(write).chain([(heartbeat, Task::Heartbeat), (side.ping_at, Task::Ping)]).min()
         };
         (0..2).filter_map(|side| next_of(side).map(|(at, task)| (at, task, side))).min()
     }
@@ -306,11 +343,12 @@ impl Wire {
         match task {
             Task::FirstProbe => {
                 side.writer = Writer::Ready(now);
-                self.write_with_probe(number, 0, now, sink);
+                self.write_with_probe(number, 0, Mix::only(TrafficKind::Setup), now, sink);
             }
             Task::ReadProbe => {
                 side.probes.pop_front();
-                let Passage { arrival, .. } = self.write(number, Channel::Control, ACK_BYTES, now, sink);
+                let mix = side.probed.pop_front().expect("each probe has its contents");
+                let Passage { arrival, .. } = self.write(number, Channel::Control, ACK_BYTES, mix, now, sink);
                 push_in_order(&mut self.sides[1 - number].acks, arrival);
             }
             Task::ReadAck => {
@@ -322,7 +360,7 @@ impl Wire {
             }
             Task::WriteEvents if side.window.needs_empty_probe() => {
                 side.writer = Writer::Ready(now);
-                self.write_with_probe(number, 0, now, sink);
+                self.write_with_probe(number, 0, Mix::only(TrafficKind::Events), now, sink);
             }
             Task::WriteEvents if side.window.try_send() => {
                 side.writer = Writer::Ready(now + WRITE_TIME);
@@ -331,8 +369,7 @@ impl Wire {
             Task::WriteEvents => side.writer = Writer::Blocked,
             Task::Heartbeat => {
                 side.control_sent_at = now;
-                let bytes = EMPTY_FRAME_BYTES + STREAM_BYTES + RECORD_BYTES;
-                self.write_upkeep(number, Volume::new(bytes, 1), now, sink);
+                self.write_upkeep(number, HEARTBEAT, now, sink);
             }
             Task::Ping => {
                 side.ping_at = now + PING_PAUSE;
@@ -368,26 +405,30 @@ impl Wire {
             compressor.compress(&frames, &mut blocks).expect("any bytes can be compressed");
             bytes = blocks.len();
         }
-        let passage = self.write_with_probe(number, bytes, now, sink);
+        let mix = events.iter().fold(Mix::default(), |mix, (_, frame)| {
+            mix.with(TrafficKind::of_frame(frame), event_frame_size(frame) as u64)
+        });
+        let passage = self.write_with_probe(number, bytes, mix, now, sink);
         for (queued_at, frame) in events {
             sink(number, Sent::Event { frame, queued_at, passage });
         }
     }
 
-    fn write_with_probe(&mut self, number: usize, bytes: usize, now: Time, sink: Sink<'_>) -> Passage {
+    fn write_with_probe(&mut self, number: usize, bytes: usize, mix: Mix, now: Time, sink: Sink<'_>) -> Passage {
         let side = &mut self.sides[number];
         let has_backlog = side.queue.ready_at().is_some_and(|at| at <= now);
         let has_probe = side.window.on_write(bytes, has_backlog, elapsed(now));
         let bytes = bytes as u64 + if has_probe { EMPTY_FRAME_BYTES } else { 0 };
-        let passage = self.write(number, Channel::Events, bytes, now, sink);
+        let passage = self.write(number, Channel::Events, bytes, mix, now, sink);
         if has_probe {
             push_in_order(&mut self.sides[1 - number].probes, passage.arrival);
+            self.sides[1 - number].probed.push_back(mix);
         }
         passage
     }
 
     /// Writes to one stream, with the headers of the multiplexer and of TLS.
-    fn write(&mut self, number: usize, channel: Channel, bytes: u64, now: Time, sink: Sink<'_>) -> Passage {
+    fn write(&mut self, number: usize, channel: Channel, bytes: u64, mix: Mix, now: Time, sink: Sink<'_>) -> Passage {
         let Some(line) = self.line else { return Passage { start: now, arrival: now } };
         let side = &mut self.sides[number];
         let records = u64::from(!side.written_at.contains(&Some(now)));
@@ -398,7 +439,9 @@ impl Wire {
         }
         let volume = Volume::new(bytes, records + bytes / PACKET_BYTES).at(line.bandwidth);
         let start = self.occupy(number, line, volume, now);
-        sink(number, Sent::Traffic(start, volume));
+        for (part, kind) in mix.divide(volume) {
+            sink(number, Sent::Traffic(start, part, kind));
+        }
         let delay = line.delay_us[channel as usize].saturating_add(draw(&mut self.random, [0, line.jitter_us]));
         Passage { start, arrival: Time(0) + self.sides[number].free_at + Duration::from_micros(delay) }
     }
@@ -408,7 +451,7 @@ impl Wire {
         let has_room = self.sides[number].free_at < elapsed(now) + PING_PAUSE;
         if let Some(line) = self.line.filter(|_| has_room) {
             let volume = volume.at(line.bandwidth);
-            sink(number, Sent::Upkeep(self.occupy(number, line, volume, now), volume));
+            sink(number, Sent::Traffic(self.occupy(number, line, volume, now), volume, TrafficKind::Upkeep));
         }
     }
 

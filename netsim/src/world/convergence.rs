@@ -112,12 +112,13 @@ impl World {
     }
 
     /// Like [`World::settle`]. The default limit counts from the last `later` step. Where links or CPUs are limited, it
-    /// also starts again with each new delivery, because a backlog that drains is no fault.
+    /// also starts again with each new delivery or large control message, because a backlog that drains is no fault.
     fn converge(&mut self, quiet: Duration, within: Option<Duration>) -> Result<Duration, Unsettled> {
         let (start, bound) = (self.now, within.unwrap_or(DEFAULT_SETTLE_TIMEOUT));
         let deadline = |world: &World| {
             let progress = if world.has_limited_rates() { world.metrics.latency.last_delivery } else { start };
-            within.map_or(start.max(progress).max(world.scheduler.planned_until), |_| start) + bound
+            let download = world.oracle.control_delay.last_download.min(start + EXTENDED_SETTLE_TIMEOUT);
+            within.map_or(start.max(progress).max(download).max(world.scheduler.planned_until), |_| start) + bound
         };
         let mut due = start + bound;
         loop {
@@ -141,7 +142,9 @@ impl World {
         }
         let took = self.scheduler.last_activity.since(start);
         self.judge();
-        self.oracle.calm = self.answers_come_in_time();
+        let margin = self.answer_margin();
+        self.oracle.calm = !margin.is_zero();
+        self.oracle.control_delay.restart(margin);
         self.oracle.settled = true;
         Ok(took)
     }
@@ -177,9 +180,9 @@ impl World {
             self.settle(quiet, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
         });
         let Ok(took) = settled else { return };
-        self.metrics.usage.iter_mut().for_each(|usage| usage.pause(begin..self.now));
+        self.count_readers();
         self.note_settled(step);
-        self.metrics.record_settle(step, took, self.oracle.history.total());
+        self.metrics.record_settle(step, took, self.total_with_readers());
     }
 
     /// Whether the network has converged and has had no request since.
@@ -187,13 +190,13 @@ impl World {
         self.oracle.settled && self.metrics.latency.in_flight() == 0
     }
 
-    /// Whether every round trip between brokers fits into the publish timeout. Otherwise, events may be lost without a
-    /// fault, as their receipts say.
-    fn answers_come_in_time(&self) -> bool {
+    /// The part of the publish timeout that the longest round trip between brokers leaves. Without any, events may be
+    /// lost without a fault, as their receipts say.
+    fn answer_margin(&self) -> Duration {
         let links = self.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| (edge.hosts, edge.delay));
         let furthest = Graph::new(self.hosts.len(), links).distances(0).into_iter().flatten().max().unwrap_or(0);
         // No path is longer than twice this distance, and a round trip takes two paths.
-        Duration::from_micros(4 * furthest) < self.settings.config.publish_wait
+        self.settings.config.publish_wait.saturating_sub(Duration::from_micros(4 * furthest))
     }
 
     /// Describes why the network has not converged in time.

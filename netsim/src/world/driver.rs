@@ -13,6 +13,7 @@ use crate::{Random, World};
 use enroute_broker::output::Output;
 use enroute_broker::{
     ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Position, Time,
+    TrafficKind,
 };
 use rand::RngExt;
 use std::time::Duration;
@@ -46,6 +47,7 @@ struct Outgoing {
     channel: Channel,
     /// Whether it only renews a lease.
     idle: bool,
+    kind: TrafficKind,
     bytes: u64,
     /// The time at which the broker's CPU has finished with it.
     leaves: Time,
@@ -217,17 +219,20 @@ impl World {
 
     /// Measures a delivery to a reader, a durable subscription or a group. A client's replay has no latency.
     fn time_consumption(&mut self, host: usize, output: &Output) {
-        let (client, delivery) = match output {
-            Output::DeliverDurably { client, delivery, .. } => (self.clients.of(*client), delivery),
-            Output::Deliver { client, delivery } if self.readers.owns(*client) => (None, delivery),
+        let (session, delivery) = match output {
+            Output::DeliverDurably { client, delivery, .. } => (*client, delivery),
+            Output::Deliver { client, delivery } if self.readers.owns(*client) => (*client, delivery),
             _ => return,
         };
+        let client = self.clients.of(session);
         let subscriber = match delivery.subscriptions.first().cloned().unwrap_or_default() {
             name if client.is_some() && *name == *REPLAY => return,
             name if self.oracle.groups.is_group(&name) => Subscriber::Group(name),
             name => Subscriber::Named(host, name),
         };
-        self.metrics.count_delivery(subscriber, client, delivery, self.now);
+        if let Some(latency) = self.metrics.count_delivery(subscriber, client, delivery, self.now) {
+            self.readers.count_delivery(session, latency);
+        }
     }
 
     /// Limits the open gap of a restore or a dismissal to the ids that exist now, so that it excuses no later loss.
@@ -287,14 +292,21 @@ impl World {
         self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
         self.send_to_deposed(link, |link| Input::Message { link, message: message.clone() });
         let (idle, whole) = (is_lease(&message), bytes + self.omitted_bytes(&message));
-        if let Some(passage) = self.drive_wire(number, |wire, now, sink| wire.send_control(side, whole, now, sink)) {
+        let kind = TrafficKind::of_message(&message);
+        if let Some(passage) =
+            self.drive_wire(number, |wire, now, sink| wire.send_control(side, whole, kind, now, sink))
+        {
             let Some(Connection { ends, broken: None, .. }) = self.net.connections.get_mut(&number) else { return };
             let not_before = ends[1 - side].up_at;
             let (at, channel) = (ends[side].control.push(message, passage, not_before), Channel::Control);
-            return self.schedule(at, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });
+            self.schedule(at, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });
+        } else {
+            let parcel = Outgoing { number, side, channel: Channel::Control, idle, kind, bytes, leaves: self.now };
+            self.pass(parcel, |end, transmission| end.control.send(message, transmission));
         }
-        let parcel = Outgoing { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
-        self.pass(parcel, |end, transmission| end.control.send(message, transmission));
+        if !idle {
+            self.note_control_delay(number, side, bytes);
+        }
     }
 
     fn forward(&mut self, host: usize, link: LinkId, frame: EventFrame) {
@@ -328,13 +340,14 @@ impl World {
         let queued_at = leaves.max(self.net.edges[edge].impairments.stalled_until);
         let start = queued_at + connection.ends[side].events.backlog(queued_at);
         self.metrics.count_wait((edge, &self.net.edges[edge]), side, &frame, self.now..start);
-        let parcel = Outgoing { number, side, channel: Channel::Events, idle: false, bytes, leaves };
+        let kind = self.metrics.kind_of(&frame);
+        let parcel = Outgoing { number, side, channel: Channel::Events, idle: false, kind, bytes, leaves };
         self.pass(parcel, |end, transmission| end.events.send(frame, transmission));
     }
 
     /// Queues a message on a connection that has no wire, and schedules its arrival.
     fn pass(&mut self, parcel: Outgoing, send: impl FnOnce(&mut End, Transmission) -> Time) {
-        let Outgoing { number, side, channel, idle, bytes, leaves } = parcel;
+        let Outgoing { number, side, channel, idle, kind, bytes, leaves } = parcel;
         let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         let edge = &self.net.edges[connection.edge];
@@ -347,7 +360,13 @@ impl World {
             not_before: connection.ends[1 - side].up_at,
         };
         let waits = transmission.now + connection.ends[side].backlog_of(channel, transmission.now);
-        self.metrics.count_traffic(connection.edge, side, waits, Volume::new(bytes, 0).at(transmission.bandwidth));
+        self.metrics.count_traffic(
+            connection.edge,
+            side,
+            waits,
+            Volume::new(bytes, 0).at(transmission.bandwidth),
+            kind,
+        );
         let arrival = send(&mut connection.ends[side], transmission);
         if connection.broken.is_none() {
             self.schedule(arrival, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });

@@ -508,8 +508,7 @@ impl World {
         match &input {
             Input::LinkUp { .. } | Input::LinkDown { .. } => self.trace(host, &input),
             Input::PublishAs { event, .. } => {
-                self.metrics.latency.published(event, self.now);
-                self.metrics.extend_period(self.now);
+                self.metrics.count_publication(event, self.now);
                 self.charge_input(host, event.as_bytes().len());
             }
             Input::Event { frame, .. } => self.charge_input(host, frame.event.len()),

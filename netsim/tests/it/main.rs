@@ -12,6 +12,7 @@ mod durable;
 mod explore;
 mod failover;
 mod faults;
+mod figures;
 mod filter_sets;
 mod fleet;
 mod groups;

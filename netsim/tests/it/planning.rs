@@ -15,7 +15,7 @@ fn scenario(network: &str, steps: &[&str]) -> Scenario {
 }
 
 /// The JSON report of a run that must have no violation.
-fn report(network: &str, steps: &[&str]) -> Value {
+pub(crate) fn report(network: &str, steps: &[&str]) -> Value {
     let findings = Run::new(scenario(network, steps), 1).and_then(Run::run_with_usage).unwrap();
     assert!(findings.is_good(), "{findings}");
     serde_json::to_value(findings).unwrap()
@@ -28,7 +28,7 @@ fn publish(mode: &str, count: u32, gap_us: u32) -> String {
 }
 
 #[track_caller]
-fn assert_near(value: &Value, expected: f64, tolerance: f64) {
+pub(crate) fn assert_near(value: &Value, expected: f64, tolerance: f64) {
     assert!((value.as_f64().unwrap() / expected - 1.0).abs() <= tolerance, "{value} instead of {expected}");
 }
 

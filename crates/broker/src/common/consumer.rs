@@ -17,6 +17,12 @@ const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
 /// The most bytes that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
+/// Whether a consumer with these unacknowledged events and bytes gets no more. The simulator's consumers use it too.
+#[doc(hidden)]
+pub fn is_window_full(events: usize, bytes: usize) -> bool {
+    events >= MAX_UNACKNOWLEDGED_EVENTS || bytes >= MAX_UNACKNOWLEDGED_BYTES
+}
+
 /// Whether an event of this age has exceeded its time to live.
 pub(crate) fn is_expired(event: &Event, age: Duration) -> bool {
     time_to_live(event).is_some_and(|ttl| age.as_secs_f64() > ttl)
@@ -168,7 +174,7 @@ struct InFlight {
 
 impl Window {
     pub(crate) fn has_room(&self) -> bool {
-        self.unacknowledged.len() < MAX_UNACKNOWLEDGED_EVENTS && self.bytes < MAX_UNACKNOWLEDGED_BYTES
+        !is_window_full(self.unacknowledged.len(), self.bytes)
     }
 
     pub(crate) fn len(&self) -> usize {

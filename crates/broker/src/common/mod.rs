@@ -19,6 +19,7 @@ pub use bound::{Bound, is_revocation};
 pub use checkpoint::Checkpoint;
 pub(crate) use checkpoint::{Deferred, Piece};
 pub use cleanup::CleanupBudget;
+pub use consumer::is_window_full;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, counted_cover, cover};
 pub(crate) use expense::Expense;

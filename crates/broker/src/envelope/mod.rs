@@ -24,6 +24,7 @@ mod signal;
 mod stored;
 mod stream;
 mod test_marks;
+mod traffic;
 mod trail;
 mod unknown_ages;
 
@@ -67,6 +68,7 @@ pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, may_have_marks, plain_part,
     widen, with_marks, without_implied, without_tests,
 };
+pub use traffic::TrafficKind;
 pub(crate) use trail::{BASE_SHIFT, LostRange, Trail, Verdict, Witness, is_same_run, random_base};
 pub(crate) use unknown_ages::{EventRange, UnknownAges};
 

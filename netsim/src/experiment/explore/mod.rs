@@ -221,6 +221,7 @@ fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
         let per_broker =
             MAX_EVENTS_PER_BROKER * brokers.div_ceil(10) + waits.sum::<u64>() / 1_000 * IDLE_EVENTS_PER_SECOND;
         run.world_mut().set_max_events(per_broker * brokers);
+        run.world.readers.are_unlisted = true;
         run.run_extended()
     };
     IS_PANIC_REPORTED.set(true);

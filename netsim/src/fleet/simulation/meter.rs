@@ -5,7 +5,7 @@ use crate::fleet::Plan;
 use crate::fleet::plan::KEEP_ALIVE;
 use crate::wire::{HANDSHAKE, Line, Sent, Sink, Terms, Volume, Wire};
 use crate::{Compression, seeded};
-use enroute_broker::Time;
+use enroute_broker::{Time, TrafficKind};
 use enroute_link::keep_alive::KeepAlive;
 use enroute_wire::message_size;
 use std::time::Duration;
@@ -42,7 +42,9 @@ impl Meter {
 
     pub(super) fn count(&mut self, side: usize, frame: &Frame, now: Time) {
         self.drive(|wire, sink| match frame {
-            Frame::Control(message) => _ = wire.send_control(side, message_size(message) as u64, now, sink),
+            Frame::Control(message) => {
+                wire.send_control(side, message_size(message) as u64, TrafficKind::of_message(message), now, sink);
+            }
             Frame::Event(frame) => wire.send_event(side, frame.clone(), now),
         });
     }
@@ -56,7 +58,7 @@ impl Meter {
     fn drive(&mut self, act: impl FnOnce(&mut Wire, Sink<'_>)) {
         let Some(wire) = &mut self.wire else { return };
         act(wire, &mut |_, sent| {
-            if let Sent::Traffic(_, volume) | Sent::Upkeep(_, volume) = sent {
+            if let Sent::Traffic(_, volume, _) = sent {
                 self.volume += volume;
             }
         });

@@ -38,7 +38,7 @@ pub(super) fn render(report: &Report, findings: Option<&Findings>) -> String {
     );
     tiles(&mut page, &summary(report));
     list(&mut page, "wrong", &report.complaints);
-    list(&mut page, "overloaded", &report.overloaded());
+    list(&mut page, "overloaded", &findings.map_or_else(|| report.overloaded(), Findings::overloaded));
     usage::network(&mut page, report, findings);
     if let Some(findings) = findings {
         usage::links(&mut page, findings);

@@ -9,14 +9,14 @@ use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
 use enroute_broker::{
     Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, FilterChange, Input, Position,
-    Refusal, RejectionKind, Reply, Time,
+    Refusal, RejectionKind, Reply, Time, is_window_full,
 };
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most unacknowledged events per consumer of a shared durable subscription.
+/// The most unacknowledged events per consumer of a shared durable subscription, unless consumers are prompt.
 const MAX_IN_FLIGHT: u16 = 3;
 
 /// A client's state as a consumer of durable subscriptions.
@@ -26,10 +26,36 @@ pub(crate) struct Consumer {
     pub(crate) wanted: BTreeMap<Arc<str>, Option<(Filter, bool)>>,
     /// The ordering keys that it asks for, by subscription name.
     pub(crate) keys: BTreeMap<Arc<str>, Arc<str>>,
-    /// The log positions that were delivered over the current connection.
-    positions: BTreeMap<Arc<str>, Vec<Position>>,
+    /// The events of its own subscriptions that were delivered over the current connection.
+    received: BTreeMap<Arc<str>, Received>,
     /// The unacknowledged events of shared subscriptions on the current connection.
     pub(crate) in_flight: InFlight,
+}
+
+/// The deliveries to the sole consumer of a subscription.
+#[derive(Debug, Default)]
+struct Received {
+    /// The log position and the size of each.
+    events: Vec<(Position, usize)>,
+    /// The number of those that it has acknowledged.
+    acknowledged: usize,
+    unacknowledged_bytes: usize,
+}
+
+impl Received {
+    fn is_window_full(&self) -> bool {
+        is_window_full(self.events.len() - self.acknowledged, self.unacknowledged_bytes)
+    }
+
+    /// Marks all but the last events as acknowledged, and returns the position of the last marked one.
+    fn acknowledge(&mut self, but: usize) -> Option<Position> {
+        let count = self.events.len().checked_sub(but)?;
+        let (upto, _) = *self.events[..count].last()?;
+        let newly = self.events.get(self.acknowledged..count).unwrap_or_default();
+        self.unacknowledged_bytes -= newly.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        self.acknowledged += newly.len();
+        Some(upto)
+    }
 }
 
 /// A request about a durable subscription that awaits its reply.
@@ -91,10 +117,11 @@ impl World {
             self.when_awake(place.0, move |world| world.repeat_attachment(client, session, &place));
             return None;
         }
-        self.clients[client].consumer.positions.remove(name);
+        self.clients[client].consumer.received.remove(name);
         let is_unchanged = self.oracle.durable.confirmed_filter(&place) == Some(&filter);
         self.oracle.durable.attach(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
-        let shared = shares.then_some(ConsumerLimits { at_once: MAX_IN_FLIGHT, within: None });
+        let at_once = if self.has_prompt_consumers() { ConsumerLimits::default().at_once } else { MAX_IN_FLIGHT };
+        let shared = shares.then_some(ConsumerLimits { at_once, within: None });
         let (name, changes) = (place.1.clone(), self.oracle.durable.filter_changes(&place));
         let answer = PendingRequest::Durable(DurableRequest::Attach(place, filter.clone(), changes));
         let key = self.clients[client].consumer.keys.get(&name).filter(|_| shares).cloned();
@@ -120,8 +147,7 @@ impl World {
 
     /// Acknowledges the events that were delivered over the current connection, except for the last `but` of them.
     pub fn acknowledge(&mut self, client: usize, name: &str, but: usize) -> Option<Ticket> {
-        let positions = self.clients[client].consumer.positions.get(name)?;
-        let upto = *positions.get(positions.len().checked_sub(1 + but)?)?;
+        let upto = self.clients[client].consumer.received.get_mut(name)?.acknowledge(but)?;
         let place = self.clients.durable_id(client, name);
         if self.oracle.durable.has_consumer(&place, self.clients[client].session?.0) {
             self.oracle.durable.acknowledge(&place, upto);
@@ -203,7 +229,7 @@ impl World {
 
     /// Detaches a client whose connection has ended.
     pub(crate) fn detach(&mut self, client: usize, session: ClientId) {
-        self.clients[client].consumer.positions.clear();
+        self.clients[client].consumer.received.clear();
         self.clients[client].consumer.in_flight.clear();
         self.oracle.durable.session_ends(session.0);
     }
@@ -224,9 +250,32 @@ impl World {
                 self.check_key_order(client, &place, attempt.at, delivery);
                 self.on_shared_delivery(client, session, &place, attempt);
             } else {
-                self.clients[client].consumer.positions.entry(name.clone()).or_default().push(attempt.at);
+                self.on_sole_delivery(client, name, attempt.at, delivery.event.len());
             }
         }
+    }
+
+    /// Records a delivery to a sole consumer, which acknowledges by itself only when its window is full.
+    fn on_sole_delivery(&mut self, client: usize, name: &Arc<str>, at: Position, bytes: usize) {
+        let received = self.clients[client].consumer.received.entry(name.clone()).or_default();
+        received.events.push((at, bytes));
+        received.unacknowledged_bytes += bytes;
+        if received.is_window_full() {
+            let name = name.clone();
+            let acknowledge = move |world: &mut World| {
+                if world.clients[client].consumer.received.get(&name).is_some_and(Received::is_window_full) {
+                    world.acknowledge(client, &name, 0);
+                }
+            };
+            // The broker's other outputs for this input come first.
+            self.later(Duration::ZERO, Box::new(acknowledge));
+        }
+    }
+
+    /// Whether shared consumers and the members of groups acknowledge each event immediately. A scenario that counts the
+    /// bytes on the wire predicts a real network. Any other tests the brokers, with slow consumers that reject events.
+    pub(crate) fn has_prompt_consumers(&self) -> bool {
+        self.net.transport.compression.is_some()
     }
 
     /// Checks that a detached consumer was really replaced, or that its subscription was moved or deleted.
@@ -235,7 +284,7 @@ impl World {
         if let Some((client, place)) = self.clients.of(session).zip(place.as_ref())
             && self.clients.seeks.contains_key(place)
         {
-            self.clients[client].consumer.positions.remove(name);
+            self.clients[client].consumer.received.remove(name);
             self.clients[client].consumer.in_flight.retain(|(other, _)| other != place);
             self.oracle.durable.detach(place, session.0);
         }

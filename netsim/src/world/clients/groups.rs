@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most unacknowledged events per member.
+/// The most unacknowledged events per member, unless consumers are prompt.
 const MAX_IN_FLIGHT: u16 = 2;
 
 /// A client's state as a member of groups.
@@ -29,7 +29,8 @@ impl World {
         self.clients[client].memberships.wanted.insert(name.clone(), (filter.clone(), by.clone()));
         self.clients[client].session?;
         self.oracle.groups.join(&(client, name.clone()), &filter);
-        let sharing = MemberOptions { at_once: MAX_IN_FLIGHT, by };
+        let at_once = if self.has_prompt_consumers() { MemberOptions::default().at_once } else { MAX_IN_FLIGHT };
+        let sharing = MemberOptions { at_once, by };
         self.ask(client, PendingRequest::Member((client, name.clone())), Command::Join { name, filter, sharing })
     }
 
@@ -76,7 +77,7 @@ impl World {
         }
     }
 
-    /// Handles a delivery to a member, which acknowledges it a few milliseconds later.
+    /// Handles a delivery to a member, which acknowledges it a few milliseconds later unless it is prompt.
     pub(crate) fn on_group_delivery(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
         let Some(client) = self.clients.of(session) else {
             return self.complain(format!("a group event was delivered to the closed connection {session:?}"));
@@ -90,7 +91,7 @@ impl World {
         }
         self.on_request_delivered(session, delivery);
         self.clients[client].memberships.in_flight.push_back((group.clone(), at, number));
-        let work = Duration::from_millis(1 + at.number % 16);
+        let work = Duration::from_millis(if self.has_prompt_consumers() { 0 } else { 1 + at.number % 16 });
         self.schedule(self.now + work, SimEvent::MemberDone { client, session });
     }
 

@@ -323,6 +323,11 @@ impl<T> Pipe<T> {
         self.free_at.since(now)
     }
 
+    /// The arrival time of the last message that was sent.
+    pub(crate) fn last_arrival(&self) -> Time {
+        self.last_arrival
+    }
+
     /// The time at which the next message to arrive began to leave.
     pub(crate) fn next_start(&self) -> Option<Time> {
         self.in_flight.front().map(|(start, _)| *start)

@@ -80,6 +80,12 @@ impl Network {
         self.uplinks_of(host).find(|it| it.carries()).map(|connection| self.edges[connection.edge].hosts[1])
     }
 
+    /// The parent of each leaf that has one.
+    pub(crate) fn parents(&self) -> BTreeMap<usize, usize> {
+        let used = self.connections.values().filter(|it| it.carries()).map(|it| &self.edges[it.edge]);
+        used.filter(|edge| edge.uplink).map(|edge| (edge.hosts[0], edge.hosts[1])).collect()
+    }
+
     /// The connection numbers and sides at which a broker is an end.
     pub(crate) fn ends_of(&self, host: usize) -> Vec<(u64, usize)> {
         let ends = self.connections.iter().flat_map(|(&number, it)| [0, 1].map(|side| (number, side, it.edge)));

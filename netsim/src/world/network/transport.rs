@@ -4,7 +4,7 @@ use super::link::{Connection, Edge};
 use crate::wire::{Channel, HANDSHAKE, Line, Sent, Sink, Terms, Wire};
 use crate::world::SimEvent;
 use crate::{Compression, World, seeded};
-use enroute_broker::{Message, Time};
+use enroute_broker::{Message, Time, TrafficKind};
 use enroute_link::keep_alive::{DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, metered_ms};
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl World {
         let keep_alive = self.keep_alive_at(edge, 1);
         let terms = Terms { compression, has_own_contexts: edge < MAX_LINKS_WITH_CONTEXTS, keep_alive, dialler };
         for side in 0..2 {
-            self.metrics.count_traffic(edge, side, self.now, HANDSHAKE);
+            self.metrics.count_traffic(edge, side, self.now, HANDSHAKE, TrafficKind::Setup);
         }
         let random = seeded(self.settings.seed, &format!("wire {}", self.net.next_connection));
         Some(Box::new(TimedWire { wire: Wire::new(terms, self.line(edge), up_at, random), wake_at: None }))
@@ -97,8 +97,12 @@ impl World {
         let Connection { edge, broken, ends, wire, .. } = self.net.connections.get_mut(&number)?;
         let (TimedWire { wire, wake_at }, now) = (&mut **wire.as_mut()?, self.now);
         let result = act(wire, now, &mut |side, sent| match sent {
-            Sent::Traffic(at, volume) => self.metrics.count_traffic(*edge, side, at, volume),
-            Sent::Upkeep(at, volume) => self.metrics.count_upkeep(*edge, side, at, volume),
+            Sent::Traffic(at, volume, kind) => self.metrics.count_traffic(*edge, side, at, volume, kind),
+            Sent::SavedHeartbeat(at, volume) => {
+                if let Some(usage) = &mut self.metrics.usage {
+                    usage.count_upkeep(*edge, side, at, volume);
+                }
+            }
             Sent::Event { frame, queued_at, passage } => {
                 self.metrics.count_wait((*edge, &self.net.edges[*edge]), side, &frame, queued_at..passage.start);
                 let not_before = ends[1 - side].up_at.max(now);

@@ -199,7 +199,10 @@ impl World {
     }
 
     /// The publications that a reader must receive.
-    fn promised(&self, Reader { plan, host, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+    pub(super) fn promised(
+        &self,
+        Reader { plan, host, model, .. }: &Reader,
+    ) -> impl Iterator<Item = (usize, &ReliableEvent)> {
         // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
         let is_untraceable = |it: &ReliableEvent| {
             let (source, reader) = (&self.hosts[it.host], self.hosts[*host].id);
@@ -249,6 +252,6 @@ impl World {
 }
 
 /// Whether a reader has had the gap of a loss that includes an event.
-fn is_reported_lost(reader: &Reader, event: &ReliableEvent) -> bool {
+pub(super) fn is_reported_lost(reader: &Reader, event: &ReliableEvent) -> bool {
     reader.model.gaps.open_for(event).any(|gap| !gap.is_unreachable() && event.is_in(&gap))
 }

@@ -4,6 +4,7 @@
 
 mod check;
 mod session;
+mod tally;
 
 use crate::oracle::contract::ReaderModel;
 use crate::oracle::durable::DurableId;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which a reader collects events before it acknowledges them.
+/// The time for which a reader collects events before it acknowledges them, unless they fill its window.
 const ACK_DELAY: Duration = Duration::from_millis(300);
 
 /// The readers of a world.
@@ -26,6 +27,8 @@ pub(crate) struct Readers {
     by_name: BTreeMap<Arc<str>, Reader>,
     /// The reader of each connection so far.
     connections: BTreeMap<ClientId, Arc<str>>,
+    /// Whether the report leaves them out. Counting their events takes time.
+    pub(crate) are_unlisted: bool,
 }
 
 /// The fixed properties of a reader.
@@ -191,6 +194,7 @@ impl World {
             Output::CaughtUp { .. } => return reader.connection.is_caught_up = true,
             output => Err(format!("got an unexpected output: {output:?}")),
         };
+        let is_window_full = reader.is_window_full();
         match next {
             Ok(Some(request)) => self.send_from_reader(client, request),
             Ok(None) => {}
@@ -198,6 +202,9 @@ impl World {
                 let subject = reader.describe(&self.hosts);
                 self.complain(format!("{subject} {violation}"));
             }
+        }
+        if is_window_full {
+            self.acknowledge_for_reader(client);
         }
     }
 

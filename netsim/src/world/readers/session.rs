@@ -1,13 +1,14 @@
 //! One reader's side of the protocol: the requests that it sends, and its reactions to the broker's outputs.
 
 use super::ReaderPlan;
+use super::tally::Tally;
 use crate::ReaderKind;
 use crate::oracle::contract::ReaderModel;
 use crate::oracle::{Checked, Oracle};
 use crate::world::Host;
 use enroute_broker::{
     Attachment, BrokerId, ClientId, Command, CommandExt, Delivery, DurableCommand, EventId, Gap, Position, Refusal,
-    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, StateBytes, StateCommand, Time,
+    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, StateBytes, StateCommand, Time, is_window_full,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub(super) struct Reader {
     pub(super) plan: ReaderPlan,
     pub(super) host: usize,
     pub(super) model: ReaderModel,
+    pub(super) tally: Tally,
     pub(super) connection: Connection,
     /// The sources that were reported as unreachable, and neither as complete nor as lost since.
     pub(super) delays: BTreeMap<BrokerId, Delay>,
@@ -60,6 +62,9 @@ pub(super) struct Connection {
 pub(super) struct Batch {
     upto: Position,
     numbers: Vec<usize>,
+    /// The number and the size of all its events, also of those that the oracle does not follow.
+    events: usize,
+    bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +100,7 @@ impl Reader {
             plan,
             host,
             model,
+            tally: Tally::default(),
             connection,
             delays,
             has_unsettled_loss,
@@ -305,6 +311,8 @@ impl Reader {
         let received = self.receive(delivery, is_early, oracle);
         let batch = self.connection.unacknowledged.get_or_insert_default();
         batch.upto = at;
+        batch.events += 1;
+        batch.bytes += delivery.event.len();
         self.has_unsettled_loss = false;
         let Some((number, checked)) = received? else { return Ok(()) };
         if self.plan.kind.is_stored() {
@@ -319,6 +327,10 @@ impl Reader {
 
     pub(super) fn has_unacknowledged(&self) -> bool {
         self.connection.unacknowledged.is_some()
+    }
+
+    pub(super) fn is_window_full(&self) -> bool {
+        self.connection.unacknowledged.as_ref().is_some_and(|batch| is_window_full(batch.events, batch.bytes))
     }
 
     /// The requests that acknowledge all deliveries so far. A table stores its rows first.

@@ -1,0 +1,75 @@
+//! The time that control messages lose on links with a limited bandwidth.
+//!
+//! A new publisher waits for the subscriptions of the other brokers, and a slow link can make that wait time out. Its
+//! receipts then say so. In a converged network, the oracle accepts such a receipt only if the links explain it, and
+//! judges all other publications as strictly as before.
+
+use crate::World;
+use crate::wire::Volume;
+use enroute_broker::Time;
+use std::time::Duration;
+
+/// A message that occupies its link for this long is part of a download, and not of a loop of messages.
+const LONG_TRANSFER: Duration = Duration::from_secs(1);
+
+/// The delays since the network last converged.
+#[derive(Debug, Default)]
+pub(crate) struct ControlDelay {
+    /// The part of a publisher's wait that the round trips leave.
+    margin: Duration,
+    /// The time in which at least one control message was held up, and the end of that time.
+    total: Duration,
+    until: Time,
+    /// The arrival of the last long transfer.
+    pub(crate) last_download: Time,
+}
+
+impl ControlDelay {
+    pub(crate) fn restart(&mut self, margin: Duration) {
+        *self = ControlDelay { margin, ..ControlDelay::default() };
+    }
+
+    /// Half of the margin suffices, because a download in several parts takes further round trips.
+    pub(super) fn explains_timeout(&self) -> bool {
+        !self.total.is_zero() && 2 * self.total >= self.margin
+    }
+
+    fn add(&mut self, now: Time, held_until: Time) {
+        self.total += held_until.since(self.until.max(now));
+        self.until = self.until.max(held_until);
+    }
+}
+
+impl World {
+    /// Records the delay of the control message that one side of a connection has just sent.
+    pub(crate) fn note_control_delay(&mut self, connection: u64, side: usize, bytes: u64) {
+        let Some(connection) = self.net.connections.get(&connection) else { return };
+        let edge = &self.net.edges[connection.edge];
+        let bandwidth @ Some(_) = edge.impairments.bandwidth.or(edge.bandwidth) else { return };
+        let arrival = connection.ends[side].control.last_arrival();
+        let delay = &mut self.oracle.control_delay;
+        delay.add(self.now, Time(arrival.0.saturating_sub(edge.delay)));
+        if Volume::new(bytes, 0).at(bandwidth).time >= LONG_TRANSFER {
+            delay.last_download = delay.last_download.max(arrival);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_delays_since_the_last_convergence_explain_a_timeout() {
+        let mut delay = ControlDelay::default();
+        delay.restart(Duration::from_micros(100));
+        for _ in 0..10 {
+            delay.add(Time(0), Time(30));
+        }
+        assert!(!delay.explains_timeout(), "simultaneous delays count once");
+        delay.add(Time(500), Time(520));
+        assert!(delay.explains_timeout());
+        delay.restart(Duration::from_micros(100));
+        assert!(!delay.explains_timeout());
+    }
+}
