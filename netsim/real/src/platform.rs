@@ -132,7 +132,9 @@ fn native(signal: Signal) -> rustix::process::Signal {
 /// Sends a signal, if one is given, to a process group. Returns whether the group still has a member.
 #[cfg(unix)]
 pub(crate) fn signal_group(group: u32, signal: Option<Signal>) -> bool {
-    rustix::process::Pid::from_raw(group.cast_signed()).is_some_and(|group| match signal {
+    // To the system, the group 1 means every process.
+    let group = i32::try_from(group).ok().filter(|group| *group > 1);
+    group.and_then(rustix::process::Pid::from_raw).is_some_and(|group| match signal {
         Some(signal) => rustix::process::kill_process_group(group, native(signal)).is_ok(),
         None => rustix::process::test_kill_process_group(group).is_ok(),
     })
