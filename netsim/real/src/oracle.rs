@@ -6,7 +6,7 @@
 //! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A fault explains
 //! it if there was no path between the two brokers at publication, if the network had not yet converged after the last
 //! fault, or if another fault occurred before it next converged. A converged network without faults loses nothing,
-//! unless a link has a limited bandwidth and the receipt says that the subscriptions were not yet synchronised.
+//! unless a link has a limited bandwidth, and the publisher has had only incomplete receipts since the convergence.
 //!
 //! The loss of a reliable event is explained only if its publisher's broker was killed, or if there is still no path
 //! between the two brokers. After a fault, a subscriber at a leaf may also get a gap that covers it.
@@ -38,6 +38,7 @@ struct Publication {
     event: Event,
     /// Whether the network had converged and has had no fault since.
     calm: bool,
+    publisher: usize,
     host: usize,
     /// The value of [`Oracle::parts`] at publication.
     parts: Arc<[usize]>,
@@ -75,6 +76,8 @@ pub(crate) struct Oracle {
     pub(crate) leaves: BTreeSet<usize>,
     /// Whether a link has a bandwidth, so that a publisher's wait for the subscriptions may time out.
     pub(crate) has_limited_link: bool,
+    /// The clients that have had a complete receipt since the last convergence.
+    synchronised: BTreeSet<usize>,
     /// The broker of each client.
     homes: Vec<usize>,
     publications: BTreeMap<usize, Publication>,
@@ -120,6 +123,7 @@ impl Oracle {
         let publication = Publication {
             event: event.clone(),
             calm: self.calm,
+            publisher: client,
             host: self.homes[client],
             parts: Arc::clone(&self.parts),
             mode,
@@ -139,6 +143,11 @@ impl Oracle {
         if let Some(publication) = self.publications.get_mut(&number) {
             publication.outcome = Outcome::Published { complete };
             publication.id = Some(id);
+            if complete {
+                self.synchronised.insert(publication.publisher);
+            } else if self.has_limited_link && !self.synchronised.contains(&publication.publisher) {
+                publication.calm = false;
+            }
         }
     }
 
@@ -239,6 +248,7 @@ impl Oracle {
             }
         }
         self.calm = true;
+        self.synchronised.clear();
         self.history.close();
     }
 
@@ -268,7 +278,6 @@ impl Oracle {
     /// Classifies the absence of a required event.
     fn explain(&mut self, number: usize, publication: &Publication, client: usize) -> Loss {
         let at_leaf = self.leaves.contains(&self.homes[client]);
-        let is_incomplete = publication.outcome == Outcome::Published { complete: false };
         if at_leaf && !publication.calm && publication.mode != Mode::BestEffort && self.has_gap(publication, client) {
             |verdict| &mut verdict.lost_and_told
         } else if publication.mode == Mode::Reliable && self.is_joined(publication, client) && !publication.killed {
@@ -276,11 +285,11 @@ impl Oracle {
             |verdict| &mut verdict.missed
         } else if publication.parts[publication.host] != publication.parts[self.homes[client]] {
             |verdict| &mut verdict.lost_without_path
-        } else if publication.calm && !(is_incomplete && self.has_limited_link) {
+        } else if publication.calm {
             let outcome = publication.outcome;
             self.history.complain(format!("client {client} missed publication {number}, which is {outcome:?}"));
             |verdict| &mut verdict.missed
-        } else if is_incomplete {
+        } else if publication.outcome == (Outcome::Published { complete: false }) {
             |verdict| &mut verdict.lost_incomplete
         } else {
             |verdict| &mut verdict.lost_with_link
@@ -385,11 +394,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_limited_link_excuses_an_incomplete_receipt_in_a_converged_network() {
-        for (has_limited_link, incomplete_and_missed) in [(true, (1, 1)), (false, (0, 2))] {
+    fn only_a_limited_link_excuses_the_first_incomplete_receipts_in_a_converged_network() {
+        for (has_limited_link, incomplete_and_missed) in [(true, (1, 2)), (false, (0, 3))] {
             let mut oracle = Oracle { has_limited_link, ..settled() };
             publish(&mut oracle, false, 0);
             publish(&mut oracle, true, 0);
+            publish(&mut oracle, false, 0);
             then(&mut oracle).judge();
             let total = oracle.history.total();
             assert_eq!((total.lost_incomplete, total.missed), incomplete_and_missed);

@@ -97,9 +97,10 @@ impl Run {
             moments: Vec::new(),
             timeline: File::create(folder.join(TIMELINE))?,
         };
-        let mut bandwidths =
-            layout.settings.own.values().map(|link| link.bandwidth).chain([run.scenario.links.bandwidth]);
-        run.oracle.with(|oracle| oracle.has_limited_link = bandwidths.any(|it| it.is_some()));
+        let has_limited_link = run.scenario.links.bandwidth.is_some()
+            || layout.settings.own.values().any(|link| link.bandwidth.is_some())
+            || run.acts.iter().any(|act| matches!(act.step(), Some(Step::Slow { bandwidth: Some(_), .. })));
+        run.oracle.with(|oracle| oracle.has_limited_link = has_limited_link);
         run.oracle.with(|oracle| oracle.leaves = layout.settings.uplinks.into_keys().collect());
         run.network.start_all().await?;
         run.disturb();

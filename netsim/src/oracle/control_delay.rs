@@ -15,7 +15,8 @@ const LONG_TRANSFER: Duration = Duration::from_secs(1);
 /// The delays since the network last converged.
 #[derive(Debug, Default)]
 pub(crate) struct ControlDelay {
-    /// The part of a publisher's wait that the round trips leave.
+    /// The longest wait of a publisher, and the part of it that the round trips leave.
+    timeout: Duration,
     margin: Duration,
     /// The time in which at least one control message was held up, and the end of that time.
     total: Duration,
@@ -25,13 +26,14 @@ pub(crate) struct ControlDelay {
 }
 
 impl ControlDelay {
-    pub(crate) fn restart(&mut self, margin: Duration) {
-        *self = ControlDelay { margin, ..ControlDelay::default() };
+    pub(crate) fn restart(&mut self, timeout: Duration, margin: Duration) {
+        *self = ControlDelay { timeout, margin, ..ControlDelay::default() };
     }
 
-    /// Half of the margin suffices, because a download in several parts takes further round trips.
-    pub(super) fn explains_timeout(&self) -> bool {
-        !self.total.is_zero() && 2 * self.total >= self.margin
+    /// Half of the margin suffices, because a download in several parts takes further round trips. A wait that has begun
+    /// after the last delay is not explained.
+    pub(super) fn explains_timeout(&self, now: Time) -> bool {
+        !self.total.is_zero() && 2 * self.total >= self.margin && now.since(self.until) <= self.timeout
     }
 
     fn add(&mut self, now: Time, held_until: Time) {
@@ -62,14 +64,15 @@ mod tests {
     #[test]
     fn only_long_delays_since_the_last_convergence_explain_a_timeout() {
         let mut delay = ControlDelay::default();
-        delay.restart(Duration::from_micros(100));
+        delay.restart(Duration::from_micros(200), Duration::from_micros(100));
         for _ in 0..10 {
             delay.add(Time(0), Time(30));
         }
-        assert!(!delay.explains_timeout(), "simultaneous delays count once");
+        assert!(!delay.explains_timeout(Time(30)), "simultaneous delays count once");
         delay.add(Time(500), Time(520));
-        assert!(delay.explains_timeout());
-        delay.restart(Duration::from_micros(100));
-        assert!(!delay.explains_timeout());
+        assert!(delay.explains_timeout(Time(720)));
+        assert!(!delay.explains_timeout(Time(721)));
+        delay.restart(Duration::from_micros(200), Duration::from_micros(100));
+        assert!(!delay.explains_timeout(Time(720)));
     }
 }

@@ -290,7 +290,7 @@ impl Oracle {
         }
         self.reliable.answered(number, receipt.id, self.history.moment());
         self.requests.name(receipt.id, number);
-        let has_timed_out = !receipt.complete && self.control_delay.explains_timeout();
+        let has_timed_out = !receipt.complete && self.control_delay.explains_timeout(now);
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Published(receipt);
             publication.calm &= !has_timed_out;

@@ -144,7 +144,7 @@ impl World {
         self.judge();
         let margin = self.answer_margin();
         self.oracle.calm = !margin.is_zero();
-        self.oracle.control_delay.restart(margin);
+        self.oracle.control_delay.restart(self.settings.config.publish_wait, margin);
         self.oracle.settled = true;
         Ok(took)
     }
