@@ -93,7 +93,9 @@ impl Findings {
         match self.basis {
             Some(Basis::Workload { period, waited }) if !waited.is_zero() => {
                 let [period, waited] = [period, waited].map(|time| time.as_secs_f64());
-                format!("usage in a workload of {period:.1} s, without {waited:.1} s of waiting, in {bytes}")
+                format!(
+                    "usage in a workload of {period:.1} s, without {waited:.1} s of waiting for repairs, in {bytes}"
+                )
             }
             Some(Basis::Workload { period, .. } | Basis::Idle(period)) => {
                 format!("usage in a workload of {:.1} s, in {bytes}", period.as_secs_f64())

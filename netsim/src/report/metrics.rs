@@ -164,7 +164,7 @@ impl Metrics {
 
     pub(crate) fn count_publication(&mut self, event: &Event, now: Time) {
         self.latency.published(event, now);
-        self.change_period(|period| period.note_publication(now));
+        self.change_period(|period| period.has_publications = true);
     }
 
     /// Records a delivery, and returns its latency unless it is a redelivery.

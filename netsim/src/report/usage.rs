@@ -6,7 +6,7 @@
 //! A link's **backlog** consists of the events that its sender has, and that cross the link later.
 
 use super::OVERLOAD_THRESHOLD;
-use super::period::{MIN_PERIOD, Period};
+use super::period::{MIN_PERIOD, Membership, Pace, Period};
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use enroute_broker::{Time, TrafficKind};
@@ -62,9 +62,10 @@ struct Direction {
     /// All traffic of the whole run.
     total: Volume,
     events: Volume,
-    /// The upkeep of the whole run, and the part of it during the workload.
+    /// The upkeep of the whole run, the part of it during the workload, and the part of which that is not yet known.
     upkeep: Volume,
     upkeep_in_period: Volume,
+    doubtful_upkeep: Volume,
     /// Samples of the time for which it had been sending until then, at least [`MIN_WAIT`] apart.
     busy: Vec<(Time, Duration)>,
     /// The waits of events at its sender. A limited link also has them with their time at earlier brokers.
@@ -80,10 +81,10 @@ impl Direction {
 
     /// Its backlog, and its overload if it has any. A source keeps its events in its log until the slowest link of
     /// their path has room, so the backlog of that link includes the events that have not reached its sender yet.
-    fn backlog(&self, span_us: u64) -> (Backlog, Option<Overload>) {
+    fn backlog(&self, span_us: u64, outages: &[Range<Time>]) -> (Backlog, Option<Overload>) {
         let of = |waits: &[Range<Time>]| {
             let backlog = Backlog::of(waits, span_us);
-            let overload = self.overload(waits, &backlog);
+            let overload = self.overload(waits, &backlog, outages);
             (backlog, overload)
         };
         match of(&self.waits_since_publication) {
@@ -93,11 +94,13 @@ impl Direction {
     }
 
     /// Events also wait for another link, or for a slow or absent reader. This link is then not busy.
-    fn overload(&self, waits: &[Range<Time>], backlog: &Backlog) -> Option<Overload> {
+    fn overload(&self, waits: &[Range<Time>], backlog: &Backlog, outages: &[Range<Time>]) -> Option<Overload> {
         let longest_wait = waits.iter().map(|wait| wait.end.since(wait.start)).max()?;
         let drain = backlog.drain_time();
         let busy = self.busy_until(backlog.drain.end).saturating_sub(self.busy_until(backlog.drain.start));
-        let is_overloaded = longest_wait.min(drain) > OVERLOAD_THRESHOLD && busy >= drain.mul_f64(MIN_BUSY_SHARE);
+        let overlap = |it: &Range<Time>| it.end.min(backlog.drain.end).since(it.start.max(backlog.drain.start));
+        let up = drain.saturating_sub(outages.iter().map(overlap).sum());
+        let is_overloaded = longest_wait.min(up).min(busy) > OVERLOAD_THRESHOLD && busy >= up.mul_f64(MIN_BUSY_SHARE);
         is_overloaded.then_some(Overload { longest_wait, events: backlog.peak, drain })
     }
 }
@@ -106,10 +109,12 @@ impl Direction {
 #[derive(Clone, Debug, Default)]
 struct Link {
     directions: [Direction; 2],
-    /// The time from the first to the last of its events after each publication. It is the period of bursts.
+    /// The time from its first event to its last, without the gaps that exceed [`MIN_PERIOD`]. It is the period of bursts.
     burst_time: Duration,
     /// The time at which its last event has left.
     last_event: Option<Time>,
+    /// The times from the last event on one connection to the start of the next connection.
+    outages: Vec<Range<Time>>,
 }
 
 /// The measurements during a run.
@@ -146,10 +151,36 @@ impl Usage {
     }
 
     pub(super) fn basis(&self) -> Basis {
-        match (self.period.length(), self.period.last_publication) {
-            (period, _) if period >= MIN_PERIOD => Basis::Workload { period, waited: self.period.waited },
-            (period, Some(_)) => Basis::Burst(period),
-            (_, None) => Basis::Idle(self.period.waited),
+        let period = self.period.length();
+        let waited = self.period.waited;
+        match self.period.has_publications {
+            true if period >= MIN_PERIOD => Basis::Workload { period, waited },
+            true => Basis::Burst(period),
+            false => Basis::Idle(period + waited),
+        }
+    }
+
+    /// `incidents` is the number of faults and repairs so far.
+    pub(crate) fn begin_step(&mut self, pace: Pace, incidents: usize, now: Time) {
+        if pace == Pace::Publishes
+            && let Some(membership) = self.period.end_pause(incidents)
+        {
+            for direction in self.links.iter_mut().flat_map(|link| &mut link.directions) {
+                let upkeep = std::mem::take(&mut direction.doubtful_upkeep);
+                if membership == Membership::Inside {
+                    direction.upkeep_in_period += upkeep;
+                }
+            }
+        }
+        self.period.begin_step(pace, incidents, now);
+    }
+
+    /// Records that a link gets a new connection.
+    pub(crate) fn note_connection(&mut self, link: usize, now: Time) {
+        let link = self.link(link);
+        if let Some(last_event) = link.last_event {
+            link.outages.pop_if(|outage| outage.start == last_event);
+            link.outages.push(last_event..now);
         }
     }
 
@@ -158,7 +189,6 @@ impl Usage {
         if kind == TrafficKind::Upkeep {
             self.count_upkeep(link, side, at, volume);
         }
-        let last_publication = self.period.last_publication;
         let link = self.link(link);
         let direction = &mut link.directions[side];
         if !volume.time.is_zero() && direction.busy.last().is_none_or(|(last, _)| at.since(*last) >= MIN_WAIT) {
@@ -167,7 +197,7 @@ impl Usage {
         direction.total += volume;
         if kind == TrafficKind::Events {
             direction.events += volume;
-            let since = link.last_event.filter(|last| Some(*last) >= last_publication).unwrap_or(at);
+            let since = link.last_event.filter(|last| at.since(*last) <= MIN_PERIOD).unwrap_or(at);
             let until = since.max(at + volume.time);
             link.burst_time += until.since(since);
             link.last_event = Some(until);
@@ -176,11 +206,13 @@ impl Usage {
 
     /// Adds upkeep to the rate of a link, but not to the bytes that it has carried.
     pub(crate) fn count_upkeep(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
-        let is_in_period = self.period.contains(at);
+        let membership = self.period.membership(at);
         let direction = &mut self.link(link).directions[side];
         direction.upkeep += volume;
-        if is_in_period {
-            direction.upkeep_in_period += volume;
+        match membership {
+            Membership::Inside => direction.upkeep_in_period += volume,
+            Membership::Doubtful => direction.doubtful_upkeep += volume,
+            Membership::Outside => {}
         }
     }
 
@@ -206,7 +238,7 @@ impl Usage {
     /// The figures of a link after a run that ended at `end`, whose load has intervals of `span_us`.
     pub(super) fn of(&mut self, link: usize, edge: &Edge, end: Time, span_us: u64) -> LinkUsage {
         let basis = self.basis();
-        let Link { directions, burst_time, .. } = std::mem::take(self.link(link));
+        let Link { directions, burst_time, outages, .. } = std::mem::take(self.link(link));
         let period = match basis {
             Basis::Burst(period) => period.max(burst_time + Duration::from_micros(edge.delay)),
             Basis::Workload { period, .. } | Basis::Idle(period) => period,
@@ -223,7 +255,8 @@ impl Usage {
         };
         let shares = || rates(|it| it.time.as_nanos() as u64).map(|nanoseconds| (nanoseconds / 1e9).min(1.0));
         let is_limited = edge.bandwidth.is_some() || directions.iter().any(|it| !it.total.time.is_zero());
-        let [(there, overload_there), (back, overload_back)] = directions.each_ref().map(|it| it.backlog(span_us));
+        let [(there, overload_there), (back, overload_back)] =
+            directions.each_ref().map(|it| it.backlog(span_us, &outages));
         let in_interval = |at| [&there, &back].map(|it| it.intervals.get(at).copied().unwrap_or(0));
         let (drain, max_backlog) = (there.drain_time(), there.peak).max((back.drain_time(), back.peak));
         LinkUsage {
@@ -252,12 +285,15 @@ impl Backlog {
     fn of(waits: &[Range<Time>], span_us: u64) -> Backlog {
         let mut changes: Vec<(u64, i64)> = waits.iter().flat_map(|it| [(it.start.0, 1), (it.end.0, -1)]).collect();
         changes.sort_unstable();
-        let (mut backlog, mut waiting, mut falling_since) = (Backlog::default(), 0, None);
+        let mut backlog = Backlog::default();
+        let mut waiting = 0;
+        let mut falling_since = None;
         for (at, change) in changes {
             let interval = (at / span_us) as usize;
             backlog.intervals.resize(interval + 1, waiting);
             if change < 0 && waiting >= backlog.peak {
-                (backlog.peak, falling_since) = (waiting, Some(at));
+                backlog.peak = waiting;
+                falling_since = Some(at);
             }
             waiting = waiting.saturating_add_signed(change);
             backlog.intervals[interval] = backlog.intervals[interval].max(waiting);

@@ -92,12 +92,12 @@ impl Run {
             if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
                 world.play(number, script.expand(number, injected)?);
             }
-            world.metrics.change_period(|period| period.begin_step(pace(&step), world.now));
+            world.begin_step(&step);
             match step {
                 Step::Settle { within_ms: None } => world.settle_at(number, None),
                 step => world.play(number, script.expand(number, step)?),
             }
-            world.metrics.change_period(|period| period.end_step(world.now));
+            world.end_step();
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
@@ -109,11 +109,31 @@ impl Run {
     }
 }
 
-fn pace(step: &Step) -> Pace {
-    match step {
-        Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) | Step::Chaos(_) => Pace::Publishes,
-        Step::Wait { .. } => Pace::Waits,
-        _ => Pace::Other,
+impl World {
+    /// Tells the period of the workload what a step does with its time.
+    fn begin_step(&mut self, step: &Step) {
+        let pace = match step {
+            Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) | Step::Chaos(_) => Pace::Publishes,
+            Step::Wait { .. } => Pace::Waits { during_outage: self.has_outage() },
+            _ => Pace::Other,
+        };
+        if let Some(usage) = &mut self.metrics.usage {
+            usage.begin_step(pace, self.metrics.incidents.list.len(), self.now);
+        }
+    }
+
+    fn end_step(&mut self) {
+        let incidents = self.metrics.incidents.list.len();
+        self.metrics.change_period(|period| period.end_step(incidents, self.now));
+    }
+
+    /// Whether a link is cut or stalled, or a broker that has run is down or suspended.
+    fn has_outage(&self) -> bool {
+        let is_absent =
+            |host: usize| self.is_suspended(host) || self.hosts[host].core.is_none() && self.hosts[host].generation > 0;
+        self.net.stalled_until > self.now
+            || self.net.edges.iter().any(|edge| edge.cut)
+            || (0..self.hosts.len()).any(is_absent)
     }
 }
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 const SETTLE: &str = "{ do = 'settle' }";
 const CUT: &str = "{ do = 'cut', link = ['south', 'hub'] }";
 const HEAL: &str = "{ do = 'heal-all' }";
+const MINUTE: &str = "{ do = 'wait', ms = 60_000 }";
 const HOUR: &str = "{ do = 'wait', ms = 3_600_000 }";
 const BACKEND: &str = "{ do = 'subscribe-durably', client = 'hub-1', name = 'all', filter = 'x = 1' }";
 
@@ -54,7 +55,34 @@ fn the_month_of_a_site_depends_neither_on_the_length_of_the_run_nor_on_another_s
     assert_same_usage(&north(&[CUT, &repair, &five_minutes]), &usual, 0.02);
     assert_same_usage(&north(&[CUT, &five_minutes, HOUR, HEAL, SETTLE, SETTLE]), &usual, 0.02);
     let half = readings(15, 10_000);
-    assert_same_usage(&north(&[&half, CUT, HOUR, HEAL, &half]), &usual, 0.1);
+    assert_same_usage(&north(&[&half, CUT, HOUR, HEAL, MINUTE, &half]), &usual, 0.1);
+    let one = r#"{ do = 'publish', client = 'south-1', event = '{"x":1}', mode = 'durable' }"#;
+    assert_same_usage(&north(&[&five_minutes, CUT, one, HOUR, HEAL]), &usual, 0.02);
+    assert_same_usage(&north(&[CUT, &five_minutes, HOUR]), &usual, 0.02);
+}
+
+#[test]
+fn a_periodic_workload_keeps_its_interval_through_an_outage_of_another_site() {
+    for upload in [readings(15, 0), readings(15, 100)] {
+        let north = |parts: &[&[&str]]| {
+            figures(&sites("64 kbit/s"), &[&[BACKEND, SETTLE], &parts.concat()[..]].concat())["links"][0].take()
+        };
+        let rounds = [upload.as_str(), MINUTE].repeat(3);
+        let usual = north(&[&rounds, &rounds]);
+        assert!(usual["month_bytes"].as_u64() < Some(50_000_000), "{usual}");
+        assert_same_usage(&north(&[&[CUT], &rounds, &rounds, &[HEAL]]), &usual, 0.05);
+        assert_same_usage(&north(&[&rounds, &[CUT], &rounds, &[HOUR, HEAL]]), &usual, 0.05);
+        assert_same_usage(&north(&[&rounds, &[CUT, HOUR, HEAL], &rounds]), &usual, 0.1);
+    }
+}
+
+#[test]
+fn a_cut_hides_no_overload() {
+    let cut = format!("{{ do = 'later', after_ms = 30_000, step = {CUT} }}");
+    let heal = format!("{{ do = 'later', after_ms = 600_000, step = {HEAL} }}");
+    let made = figures(&sites("1 kbit/s"), &[BACKEND, SETTLE, &cut, &heal, &readings(3_000, 0)]);
+    let line = made["overloaded"].as_array().unwrap().last().unwrap().as_str().unwrap();
+    assert!(line.starts_with("link south - hub") && line.contains("s to drain"), "{line}");
 }
 
 #[test]
@@ -100,12 +128,13 @@ fn events_that_wait_for_a_link_further_on_overload_only_that_link() {
 }
 
 #[test]
-fn the_workload_has_the_pauses_of_bursts_and_the_time_of_background_publishers() {
+fn the_workload_has_its_pauses_and_the_time_of_background_publishers() {
     let seconds = |steps: &[&str]| figures(&sites("64 kbit/s"), steps)["workload_us"].as_u64().unwrap() / 1_000_000;
     let burst = readings(5, 0);
-    assert_eq!(seconds(&[SETTLE, HOUR, &burst, HOUR, &burst, HOUR, CUT, HOUR]), 7_200);
+    assert_eq!(seconds(&[SETTLE, HOUR, &burst, HOUR, &burst, HOUR, CUT, HOUR]), 10_800);
+    assert_eq!(seconds(&[SETTLE, &readings(10, 3_000), MINUTE, SETTLE, MINUTE]), 150);
     let steady = "{ do = 'keep-publishing', client = 'north-1', topic = 't', mode = 'durable', count = 60, interval_ms = 1_000 }";
-    assert_eq!(seconds(&[SETTLE, steady, steady, HOUR]), 60);
+    assert_eq!(seconds(&[SETTLE, steady, steady, SETTLE]), 60);
     assert_eq!(seconds(&[SETTLE, &readings(10, 3_000), "{ do = 'traffic', seconds = 70, rate = 0 }"]), 100);
 }
 

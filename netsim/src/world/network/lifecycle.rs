@@ -223,7 +223,11 @@ impl World {
         let answered = self.after([delay, 2 * delay]);
         let comes = answered + Duration::from_micros(delay);
         let ends = [0, 1].map(|end| End::new(if end == side { comes } else { answered }));
-        let (wire, number) = (self.new_wire(edge, side, comes), self.net.next_connection);
+        if let Some(usage) = &mut self.metrics.usage {
+            usage.note_connection(edge, self.now);
+        }
+        let wire = self.new_wire(edge, side, comes);
+        let number = self.net.next_connection;
         self.net.next_connection += 1;
         for (side, end) in ends.iter().enumerate() {
             self.schedule(end.up_at, SimEvent::Up { connection: number, side });
