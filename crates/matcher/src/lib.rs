@@ -24,7 +24,8 @@
 //! index.insert(SubscriptionId(1), Owner(7), &Filter::from(late));
 //!
 //! let event = Event::builder().attribute("dep_delay", 75).build().unwrap();
-//! let (mut scratch, mut ids) = (Scratch::default(), Vec::new());
+//! let mut scratch = Scratch::default();
+//! let mut ids = Vec::new();
 //! index.matches(&event, &mut scratch, &mut ids);
 //! assert_eq!(ids, [SubscriptionId(1)]);
 //! ```

@@ -252,8 +252,8 @@ impl Enindex {
     }
 
     fn add_variant(&mut self, variants: u32, subscription: u32, flags: u32, constants: &[f64]) {
-        let (id, owner) = (self.subscribers.id(subscription), self.subscribers.owner_of(subscription));
-        let member = Member { number: subscription, owner };
+        let id = self.subscribers.id(subscription);
+        let member = Member { number: subscription, owner: self.subscribers.owner_of(subscription) };
         self.sets.formulas.variants[variants].add(id, member, constants, flags & ALONE != 0);
     }
 

@@ -164,7 +164,8 @@ impl Enindex {
 
     /// Rates predicates with the histograms of the current generation, and builds any that are missing.
     fn rate(&mut self, predicates: &[Predicate]) -> PerPredicate<RatedPredicate> {
-        let (current, parity) = (self.generations.current, self.generations.parity());
+        let current = self.generations.current;
+        let parity = self.generations.parity();
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
         let rows = self.row_count.max(1) as f32;
         predicates
@@ -202,7 +203,8 @@ impl Enindex {
     /// Returns the best key among the codes and buckets of an entry, and the least probability of any of them.
     fn choose_key(&self, rated: &[RatedPredicate]) -> (Choice, f32) {
         let parity = self.generations.parity() as usize;
-        let (mut best, mut least_probability) = (None::<Choice>, 1.0_f32);
+        let mut best = None::<Choice>;
+        let mut least_probability = 1.0_f32;
         for (index, rated) in rated.iter().enumerate() {
             // The key of a range is at least as probable as the range, and looking it up is a cache miss.
             let is_hopeless = |best: Choice| rated.is_range() && rated.probability() > best.cost();
@@ -473,7 +475,8 @@ impl Enindex {
 
     /// Reposts the stale entries of the next few subscriptions.
     fn repost_some(&mut self) {
-        let (mut examined, mut placed) = (0, 0);
+        let mut examined = 0;
+        let mut placed = 0;
         while examined < SWEEP_PER_INSERT && placed < REPOSTS_PER_INSERT {
             let Some(subscription) = self.sweep.next() else {
                 self.generations.is_mixed = false;

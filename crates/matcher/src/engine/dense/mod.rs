@@ -151,7 +151,8 @@ impl Dense {
     /// Removes an entry by moving the last one of its partition into its place.
     pub(super) fn remove(&mut self, index: usize, rows: &mut Rows) {
         let gone = self.record_mut(index).buckets();
-        let (partition, at) = (&mut self.partitions[index >> INDEX_BITS], index % (1 << INDEX_BITS));
+        let partition = &mut self.partitions[index >> INDEX_BITS];
+        let at = index % (1 << INDEX_BITS);
         let record = partition.tiles.last_mut().and_then(Tile::pop).expect("there is an entry to remove");
         partition.tiles.pop_if(|tile| tile.len() == 0);
         if at < partition.len() {
@@ -169,7 +170,8 @@ impl Dense {
     }
 
     fn record_mut(&mut self, index: usize) -> &mut Record {
-        let (partition, at) = (&mut self.partitions[index >> INDEX_BITS], index % (1 << INDEX_BITS));
+        let partition = &mut self.partitions[index >> INDEX_BITS];
+        let at = index % (1 << INDEX_BITS);
         partition.tiles[at / TILE].record_mut(at % TILE)
     }
 
@@ -205,7 +207,8 @@ impl Dense {
         for (number, &view) in self.views.iter().enumerate() {
             event.buckets[number] = state.buckets[view as usize];
             if self.wants_positions && event.buckets[number] != 0 {
-                let (slot, key) = (&slots[view >> 1], state.keys[view as usize >> 1]);
+                let slot = &slots[view >> 1];
+                let key = state.keys[view as usize >> 1];
                 event.positions[number] = slot.histograms[view as usize & 1].position(slot.aspect.full_key(key));
             }
         }

@@ -78,7 +78,8 @@ impl Record {
     /// Returns whether the event may match, and whether it certainly does.
     #[inline(always)]
     pub(super) fn evaluate(&self, event: &EventBuckets) -> (bool, bool) {
-        let (mut fails, mut recheck) = (false, false);
+        let mut fails = false;
+        let mut recheck = false;
         match &self.data {
             RecordData::Positions { views, firsts, spans } => {
                 for lane in 0..MAX_RANGES {

@@ -123,7 +123,8 @@ impl Tile {
 
     /// Replaces a record, and flips the bits that differ in the first `views` views.
     pub(super) fn set_record(&mut self, index: usize, record: Record, views: usize) {
-        let (old, new) = (std::mem::replace(&mut self.records[index as u32], record).buckets(), record.buckets());
+        let old = std::mem::replace(&mut self.records[index as u32], record).buckets();
+        let new = record.buckets();
         for view in 0..views {
             let differing = old.failing(view) ^ new.failing(view);
             if differing != 0 && self.failing.len() <= 2 * view {
@@ -146,15 +147,18 @@ impl Tile {
         std::hint::black_box(indexes.iter().fold(0, |rows, &index| rows ^ self.records[index].row));
         for indexes in indexes.chunks(64) {
             // The results are unpredictable, so they are collected without branches.
-            let (mut sure, mut uncertain) = (0_u64, 0_u64);
-            let (mut rows, mut tag) = ([0; 64], [0; 64]);
+            let mut sure = 0_u64;
+            let mut uncertain = 0_u64;
+            let mut rows = [0; 64];
+            let mut tag = [0; 64];
             for (at, &index) in indexes.iter().enumerate() {
                 let record = &self.records[index];
                 let (may, surely) = record.evaluate(event);
                 let surely = surely & !state.has_inexact;
                 sure |= u64::from(surely) << at;
                 uncertain |= u64::from(may & !surely) << at;
-                (rows[at], tag[at]) = (record.row, record.tag.0);
+                rows[at] = record.row;
+                tag[at] = record.tag.0;
             }
             set_bits(sure).for_each(|at| state.add_match(rows[at], OwnerTag(tag[at])));
             set_bits(uncertain).for_each(|at| state.candidates.push(rows[at]));

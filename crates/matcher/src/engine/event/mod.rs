@@ -145,7 +145,8 @@ impl EventState {
     #[inline(always)]
     fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attributes = event.raw_attributes();
-        let (count, mut missing) = (attributes.len(), slots.attribute_count);
+        let count = attributes.len();
+        let mut missing = slots.attribute_count;
         let start = start.min(count);
         self.names.first = count;
         for step in start..start + count {
@@ -169,7 +170,8 @@ impl EventState {
     fn read_filtered(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attributes = event.raw_attributes();
         for first in (0..attributes.len()).step_by(64) {
-            let (mut hit, mut known) = ([NameHit::NONE; 64], 0_u64);
+            let mut hit = [NameHit::NONE; 64];
+            let mut known = 0_u64;
             for (at, attribute) in (first..first + 64).map_while(|index| attributes.get(index)).enumerate() {
                 hit[at] = slots.filter_name(attribute.name());
                 known |= u64::from(hit[at].is_any()) << at;
@@ -300,7 +302,8 @@ impl EventState {
             let slot = &slots[number];
             let key = self.keys[number as usize];
             for parity in generations.live() {
-                let (view, histogram) = (view(number, parity) as usize, &slot.histograms[parity as usize]);
+                let view = view(number, parity) as usize;
+                let histogram = &slot.histograms[parity as usize];
                 if histogram.generation == 0 {
                     continue;
                 }
@@ -410,7 +413,8 @@ impl EventState {
     ) -> bool {
         let mut rest = &row[HEADER..];
         while let [head, first, last, ref later @ ..] = *rest {
-            let (slot, key) = (head >> 4, self.keys[head as usize >> 4]);
+            let slot = head >> 4;
+            let key = self.keys[head as usize >> 4];
             let code = code_of(key);
             // Most predicates are plain ranges with the value strictly inside.
             if (head & 15 <= Kind::Keys as u32) & (first < code) & (code < last) {
@@ -483,8 +487,8 @@ impl EventState {
 
     #[cold]
     fn passes_test(&self, test: u32, event: &Event, sets: &Sets) -> bool {
-        let (attribute, constraint) = (sets[test].attribute, &sets[test].constraint);
-        constraint.matches(self.value(attribute, constraint.attribute(), event))
+        let constraint = &sets[test].constraint;
+        constraint.matches(self.value(sets[test].attribute, constraint.attribute(), event))
     }
 }
 

@@ -50,7 +50,8 @@ impl NameCache {
     /// Returns the attribute number for the name at `index` in an event, if a predicate uses it.
     #[inline(always)]
     pub(crate) fn attribute_number(&mut self, index: usize, name: RawText<'_>, slots: &Slots) -> Option<u32> {
-        let (head, length) = (name.head(), name.length());
+        let head = name.head();
+        let length = name.length();
         if let Some(known) = self.known.get(index)
             && known.head == head
             && known.length == length

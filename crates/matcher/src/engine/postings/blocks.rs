@@ -132,7 +132,8 @@ impl Block {
     /// Returns the entries, each identified by its [`OwnerTag`] or by its row.
     #[inline(always)]
     pub(crate) fn entries(&self, with_tags: bool) -> Entries<'_> {
-        let (stride, parts) = (self.capacity() / LANES, self.len().div_ceil(LANES));
+        let stride = self.capacity() / LANES;
+        let parts = self.len().div_ceil(LANES);
         let numbers = &self.numbers.as_chunks().0[if with_tags { 0 } else { stride }..][..parts];
         Entries { count: self.len(), words: self.words.as_chunks().0, stride, numbers }
     }

@@ -134,7 +134,8 @@ impl Group {
             }
             let words: SmallVec<[u16; 16]> =
                 (0..columns).map(|column| block.words[column * block.capacity() + lane]).collect();
-            let (row, tag) = (block.row(lane), block.tag(lane));
+            let row = block.row(lane);
+            let tag = block.tag(lane);
             if let Some(last) = block.swap_remove(lane, columns) {
                 moved(last, number * BLOCK + lane);
             }
@@ -201,7 +202,8 @@ impl Group {
     /// unexpected value rules out all entries.
     #[inline(always)]
     fn probes(&self, state: &EventState, probes: &mut [Probe; MAX_COLUMNS]) -> Option<usize> {
-        let (mut column, mut count) = (0, 0);
+        let mut column = 0;
+        let mut count = 0;
         for &(view, layout) in &self.predicates {
             let position = state.positions[view as usize];
             if (position == 0) != (layout == ColumnLayout::Absence) {

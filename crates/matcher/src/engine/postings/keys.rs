@@ -289,7 +289,8 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
     let sharpen = |position: u16, sharp: u16| if is_sharp(position) { sharp } else { position };
     let (from, to) = match predicate.kind {
         Kind::Codes | Kind::Keys | Kind::KeysWithLows => {
-            let ((first, last), (least, greatest)) = (predicate.keys(), aspect.ends());
+            let (first, last) = predicate.keys();
+            let (least, greatest) = aspect.ends();
             (
                 if first <= least { BEFORE_ALL } else { sharpen(from, from - 1) },
                 if last >= greatest { AFTER_ALL } else { sharpen(to, to + 1) },

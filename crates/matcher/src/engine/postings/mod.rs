@@ -130,10 +130,16 @@ impl Lists {
     /// Posts an entry under `key`, and writes its index into its row. Returns the rows that the caller must repost,
     /// because they now have a group or because their words are incomplete.
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
-        let (hash, secret) = (self.hash(key), self.secret);
+        let hash = self.hash(key);
+        let secret = self.secret;
         let tag = OwnerTag::of(row, rows.header_mut(row));
-        let (words, positions) = (shape.words(), shape.positions());
-        let mut entry = UngroupedEntry { row, words, positions, tag, shape: shape.hash(Form::Loose) };
+        let mut entry = UngroupedEntry {
+            row,
+            words: shape.words(),
+            positions: shape.positions(),
+            tag,
+            shape: shape.hash(Form::Loose),
+        };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
             let posting = Posting { key, list: row | INLINE, word: entry.words[0] };
@@ -152,13 +158,15 @@ impl Lists {
         }
         set_list(rows.header_mut(row), posting.list);
         let list = &mut self.lists[posting.list];
-        let (mut group, mut others) = (None, Vec::new());
+        let mut group = None;
+        let mut others = Vec::new();
         if list.len() >= MIN_GROUPED_LEN && !shape.is_empty() {
             group = list.group_for(shape).map(Some).unwrap_or_else(|form| {
                 entry.shape = shape.hash(form);
                 let frequent = list.ungrouped.rows_of_shape(entry.shape, min_group_len(row_count))?;
                 let group = list.add(Group::new(shape, form))?;
-                (others, self.has_groups) = (frequent, true);
+                others = frequent;
+                self.has_groups = true;
                 Some(group)
             });
         }
@@ -198,7 +206,8 @@ impl Lists {
         if header[5] & LISTED == 0 {
             return;
         }
-        let (list, index) = (&mut self.lists[header[2]], header[4]);
+        let list = &mut self.lists[header[2]];
+        let index = header[4];
         if index & GROUPED != 0 {
             let group = (index >> INDEX_BITS & ((1 << GROUP_BITS) - 1)) as usize;
             list.groups[group].set_tag((index & ((1 << INDEX_BITS) - 1)) as usize, tag);
@@ -213,7 +222,8 @@ impl Lists {
         if header[5] & LISTED == 0 {
             return self.remove_posting(rows::key(&header));
         }
-        let (number, index) = (header[2], header[4]);
+        let number = header[2];
+        let index = header[4];
         let list = &mut self.lists[number];
         let key = list.key;
         if index & GROUPED != 0 {
@@ -232,7 +242,8 @@ impl Lists {
         match (list.ungrouped.len(), list.grouped) {
             (0, 0) => self.remove_posting(key),
             (1, 0) => {
-                let (row, word) = (list.ungrouped.row(0), list.ungrouped.first_word(0));
+                let row = list.ungrouped.row(0);
+                let word = list.ungrouped.first_word(0);
                 rows::set_key(rows.header_mut(row), key);
                 let hash = self.hash(key);
                 let posting = self.postings.find_mut(hash, |posting| posting.key == key);
@@ -245,7 +256,8 @@ impl Lists {
     }
 
     fn remove_posting(&mut self, key: u64) {
-        let (hash, secret) = (self.hash(key), self.secret);
+        let hash = self.hash(key);
+        let secret = self.secret;
         self.postings.remove(hash, |posting| posting.key == key, |posting| hash_number(posting.key, secret));
     }
 
@@ -287,10 +299,12 @@ impl Lists {
     /// Each stage runs over all lists and prefetches for the next, so that the cache misses overlap.
     #[inline(always)]
     fn scan_ungrouped(&self, state: &mut EventState) {
-        let (mut indexes, mut ungrouped) = (std::mem::take(&mut state.indexes), std::mem::take(&mut state.ungrouped));
+        let mut indexes = std::mem::take(&mut state.indexes);
+        let mut ungrouped = std::mem::take(&mut state.ungrouped);
         indexes.clear();
         for &(number, is_key_exact) in &state.lists {
-            let (list, before) = (&self.lists[number], indexes.len());
+            let list = &self.lists[number];
+            let before = indexes.len();
             if state.is_memory_bound {
                 list.groups.iter().filter(|group| group.may_match(state)).for_each(Group::prefetch);
             }
@@ -308,7 +322,8 @@ impl Lists {
         for (number, is_key_exact, range) in &ungrouped {
             self.lists[*number].ungrouped.evaluate(&indexes[range.clone()], *is_key_exact, state);
         }
-        (state.indexes, state.ungrouped) = (indexes, ungrouped);
+        state.indexes = indexes;
+        state.ungrouped = ungrouped;
     }
 
     /// Collects the grouped entries that the event may match, in the lists that [`Lists::scan`] found.

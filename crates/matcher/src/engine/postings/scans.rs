@@ -30,7 +30,8 @@ impl BlockScan<'_> {
     /// Records the entries that certainly match. Those that need a recheck become candidates.
     #[inline(always)]
     fn run(&self, recheck: &mut RecheckMask, state: &mut EventState) {
-        let (reports_tags, before) = (self.is_certain && state.wants_ids, state.candidates.len());
+        let reports_tags = self.is_certain && state.wants_ids;
+        let before = state.candidates.len();
         let entries = self.block.entries(reports_tags);
         let into = if reports_tags { &mut state.tags } else { &mut state.candidates };
         let needs_recheck = select(self.probes(), entries, into, recheck);

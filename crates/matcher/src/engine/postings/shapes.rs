@@ -124,8 +124,15 @@ impl EncodedPredicate {
                 }
             }
         };
-        let (word, is_range) = (rated.word(), rated.is_range());
-        EncodedPredicate { view: rated.view, layout, words, positions: rated.positions, word, is_range, probability }
+        EncodedPredicate {
+            view: rated.view,
+            layout,
+            words,
+            positions: rated.positions,
+            word: rated.word(),
+            is_range: rated.is_range(),
+            probability,
+        }
     }
 
     /// Returns the column values for a layout.

@@ -116,7 +116,8 @@ impl Ungrouped {
         let words = vec![0_u32; capacity as usize * (COLUMNS + DETAILS)].into();
         let other = std::mem::replace(self, Ungrouped { words, count: self.count, capacity });
         let count = self.len();
-        let (columns, details) = ((0..COLUMNS).map(|column| (column, count)), (COLUMNS, count * DETAILS));
+        let columns = (0..COLUMNS).map(|column| (column, count));
+        let details = (COLUMNS, count * DETAILS);
         for (column, count) in columns.chain([details]) {
             let (to, from) = (self.at(column, 0), other.at(column, 0));
             self.words[to..][..count].copy_from_slice(&other.words[from..][..count]);
@@ -185,7 +186,8 @@ impl Ungrouped {
     /// Appends the indexes of the entries whose first words pass, and prefetches their second words.
     #[inline(always)]
     pub(crate) fn filter_first(&self, buckets: &[u8], indexes: &mut Vec<u32>) {
-        let (before, seconds) = (indexes.len(), self.column(SECOND));
+        let before = indexes.len();
+        let seconds = self.column(SECOND);
         find_passing(self.column(FIRST), buckets, indexes);
         for &index in &indexes[before..] {
             prefetch(&seconds[index as usize]);
@@ -211,11 +213,15 @@ impl Ungrouped {
     #[inline(always)]
     pub(crate) fn evaluate(&self, indexes: &[u32], is_key_exact: bool, state: &mut EventState) {
         let details = self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0;
-        let (firsts, seconds) = (self.column(FIRST), self.column(SECOND));
+        let firsts = self.column(FIRST);
+        let seconds = self.column(SECOND);
         for index in indexes.iter().map(|&index| index as usize) {
-            let (buckets, first, second) = (&state.buckets[..], firsts[index], seconds[index]);
+            let buckets = &state.buckets[..];
+            let first = firsts[index];
+            let second = seconds[index];
             let [tag, row, ref more @ ..] = details[index];
-            let (mut may_match, mut is_certain) = (true, is_key_exact);
+            let mut may_match = true;
+            let mut is_certain = is_key_exact;
             match *more {
                 [POSITIONS, a, b, _] if state.has_positions => {
                     for (word, positions) in [(first, a), (second, b)] {

@@ -154,7 +154,8 @@ impl Slots {
     /// Returns the number of the attribute with this name, if a predicate uses it.
     #[inline(always)]
     pub(crate) fn attribute_number(&self, name: RawText<'_>) -> Option<u32> {
-        let (head, hash) = (name.head(), self.hash(name));
+        let head = name.head();
+        let hash = self.hash(name);
         let found = self.by_name.find(hash, |&(hash_tag, number)| {
             hash_tag == hash_tag_of(hash) && self.attributes[number].has_name(name, head)
         });

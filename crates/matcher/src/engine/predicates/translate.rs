@@ -84,7 +84,9 @@ impl Translator<'_> {
         }
         let (mut predicates, formulas) = self.acquire_indexed(conjunction, further);
         let is_alone = predicates.is_empty();
-        let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
+        let mut tests = Vec::new();
+        let mut outline = Outline::default();
+        let mut constants = Vec::new();
         for test in &formulas {
             let promotion = match is_condition(test) {
                 true if !predicates.is_empty() => Promotion::Never,
@@ -134,8 +136,10 @@ impl Translator<'_> {
         conjunction: &Conjunction,
         further: &[Search],
     ) -> (PerPredicate<Predicate>, Vec<FormulaTest>) {
-        let (mut predicates, mut arrays) = (PerPredicate::new(), Vec::new());
-        let (mut formulas, mut undecided) = (Vec::new(), Vec::new());
+        let mut predicates = PerPredicate::new();
+        let mut arrays = Vec::new();
+        let mut formulas = Vec::new();
+        let mut undecided = Vec::new();
         let mut tests = PerPredicate::new();
         for test in conjunction.formulas() {
             match Body::indexed(test) {
@@ -291,7 +295,8 @@ impl Translator<'_> {
     }
 
     fn string_interval(&mut self, constraint: &Constraint, first: &str, end: Option<&str>) -> Predicate {
-        let (first_code, is_first_sharp) = (string_code(first), is_least_of_code(first));
+        let first_code = string_code(first);
+        let is_first_sharp = is_least_of_code(first);
         let (last_code, is_last_sharp) = match end {
             None => (u32::MAX, true),
             Some(end) if is_least_of_code(end) => (string_code(end) - 1, true),

@@ -10,7 +10,8 @@ const EIGHT: usize = 8;
 
 /// For each byte value, the indexes of its set bits, one per byte and lowest first.
 static ONES: [u64; 256] = {
-    let (mut ones, mut byte) = ([0; 256], 1_usize);
+    let mut ones = [0; 256];
+    let mut byte = 1_usize;
     while byte < 256 {
         ones[byte] = ones[byte & (byte - 1)] << 8 | byte.trailing_zeros() as u64;
         byte += 1;
@@ -33,7 +34,8 @@ pub(super) fn select<const N: usize>(
     into: &mut Vec<u32>,
     recheck: &mut RecheckMask,
 ) -> bool {
-    let (zero, all) = (_mm256_setzero_si256(), |word: u16| _mm256_set1_epi16(word as i16));
+    let zero = _mm256_setzero_si256();
+    let all = |word: u16| _mm256_set1_epi16(word as i16);
     // SAFETY: each half of the lanes has exactly the 32 bytes that are loaded, and the load needs no alignment.
     let load =
         |lanes: &[u16; LANES], half: usize| unsafe { _mm256_loadu_si256(lanes[half * LANES / 2..].as_ptr().cast()) };
@@ -43,10 +45,13 @@ pub(super) fn select<const N: usize>(
     };
     let columns = probes.map(|probe| entries.columns(probe));
     into.reserve(entries.numbers.len() * LANES);
-    let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    let room = into.spare_capacity_mut().as_mut_ptr();
+    let mut count = 0;
+    let mut any = 0;
     for (part, (numbers, recheck)) in entries.numbers.iter().zip(recheck).enumerate() {
         // `outside` is non-zero where the event fails a range. `inside` is its least margin within all ranges.
-        let (mut outside, mut inside) = ([zero; 2], [all(u16::MAX); 2]);
+        let mut outside = [zero; 2];
+        let mut inside = [all(u16::MAX); 2];
         for (probe, [words, spans]) in probes.iter().zip(&columns) {
             for half in 0..2 {
                 let distance = _mm256_sub_epi16(all(probe.base), load(&words[part], half));
@@ -89,7 +94,10 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
     let padding = parts * EIGHT - numbers.len();
     numbers.extend_from_slice(&[u32::MAX; EIGHT]);
     ids.reserve(parts * EIGHT);
-    let (start, room, mut taken, mut kept) = (numbers.as_mut_ptr(), ids.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    let start = numbers.as_mut_ptr();
+    let room = ids.spare_capacity_mut().as_mut_ptr();
+    let mut taken = 0;
+    let mut kept = 0;
     for part in 0..parts {
         // SAFETY: the eight numbers of a part are read. Eight ids, which are `u64`, and eight numbers are written, at
         // offsets no greater than the part's own. So the ids fit in the reserved capacity, and later parts are not
@@ -119,7 +127,8 @@ pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     let bound = _mm256_set1_epi32(buckets.len().saturating_sub(3).min(1 << 16) as i32);
     let low_byte = _mm256_set1_epi32(0xFF);
     into.reserve(words.len());
-    let (room, mut count) = (into.spare_capacity_mut(), 0);
+    let room = into.spare_capacity_mut();
+    let mut count = 0;
     let (parts, rest) = words.as_chunks::<EIGHT>();
     for (number, part) in parts.iter().enumerate() {
         // SAFETY: the eight words of the part are read. All views are checked to be below `bound`, so `buckets` has
@@ -156,7 +165,8 @@ pub(super) fn gram_hits(words: &[u32], hasher: GramHasher, text: &[u8]) -> u64 {
     // An index with its highest bit set yields zero, which masks the gram.
     let shuffle = |first: u32, mask: u32| _mm256_or_si256(_mm256_add_epi32(low, all(first)), all(!mask));
     let shuffles = [shuffle(0x0302_0100, hasher.masks[0]), shuffle(0x0706_0504, hasher.masks[1])];
-    let (shift, mut hits) = (all(u32::BITS - words.len().ilog2().min(31)), 0);
+    let shift = all(u32::BITS - words.len().ilog2().min(31));
+    let mut hits = 0;
     for (start, group) in grams::groups(text) {
         // SAFETY: a group has the 16 bytes that are loaded, and the load needs no alignment.
         let bytes = _mm256_broadcastsi128_si256(unsafe { _mm_loadu_si128(group.as_ptr().cast()) });

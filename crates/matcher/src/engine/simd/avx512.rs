@@ -19,12 +19,15 @@ pub(super) fn select<const N: usize>(
     let load = |lanes: &[u16; LANES]| unsafe { _mm512_loadu_si512(lanes.as_ptr().cast()) };
     let columns = probes.map(|probe| entries.columns(probe));
     into.reserve(entries.numbers.len() * LANES);
-    let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    let room = into.spare_capacity_mut().as_mut_ptr();
+    let mut count = 0;
+    let mut any = 0;
     // Non-zero in the occupied lanes.
     let mut left = _mm512_subs_epu16(all(entries.count as u16), load(&std::array::from_fn(|lane| lane as u16)));
     for (part, (numbers, recheck)) in entries.numbers.iter().zip(recheck).enumerate() {
         // `maybe` marks the entries that may match. `inside` is the event's least margin within all their ranges.
-        let (mut maybe, mut inside) = (_mm512_test_epi16_mask(left, left), all(u16::MAX));
+        let mut maybe = _mm512_test_epi16_mask(left, left);
+        let mut inside = all(u16::MAX);
         left = _mm512_subs_epu16(left, all(LANES as u16));
         for (probe, [words, spans]) in probes.iter().zip(&columns) {
             let distance = _mm512_and_si512(_mm512_sub_epi16(all(probe.base), load(&words[part])), all(probe.bits));

@@ -114,7 +114,8 @@ impl<'a> Entries<'a> {
     /// Returns the first and the last column of a probe, cut to the length of `numbers`.
     #[inline(always)]
     fn columns(self, probe: Probe) -> [&'a [[u16; LANES]]; 2] {
-        let ([first, last], parts) = (probe.columns(), self.numbers.len());
+        let [first, last] = probe.columns();
+        let parts = self.numbers.len();
         [&self.words[first * self.stride..][..parts], &self.words[last * self.stride..][..parts]]
     }
 
@@ -186,7 +187,8 @@ fn select_without_avx512(
 
 fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, recheck: &mut RecheckMask) -> bool {
     for (part, numbers) in entries.numbers.iter().enumerate() {
-        let (mut maybe, mut certain) = ([u16::MAX; LANES], [u16::MAX; LANES]);
+        let mut maybe = [u16::MAX; LANES];
+        let mut certain = [u16::MAX; LANES];
         for &probe in probes {
             let [words, spans] = entries.columns(probe);
             let (words, spans) = (&words[part], &spans[part]);
@@ -198,7 +200,8 @@ fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, rec
                 certain[lane] &= if margin != 0 { u16::MAX } else { 0 };
             }
         }
-        let (maybe, certain) = (bits(&maybe) & entries.used(part), bits(&certain));
+        let maybe = bits(&maybe) & entries.used(part);
+        let certain = bits(&certain);
         set_bits(maybe & certain).for_each(|lane| into.push(numbers[lane]));
         recheck[part] = maybe & !certain;
     }
@@ -250,7 +253,8 @@ pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
 }
 
 fn find_passing_each(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
-    let (start, mut count) = (into.len(), 0);
+    let start = into.len();
+    let mut count = 0;
     into.resize(start + words.len(), 0);
     for (index, &word) in words.iter().enumerate() {
         // This avoids a branch, which would be unpredictable.

@@ -261,7 +261,8 @@ const MAX_RARE_COUNT: usize = 2;
 /// Estimates the probability of one infrequent value from a sorted sample. The fewer such values occur twice, the more
 /// distinct ones exist.
 fn rare_probability(codes: &[u32]) -> f32 {
-    let (mut once, mut twice) = (0, 0);
+    let mut once = 0;
+    let mut twice = 0;
     for equal in codes.chunk_by(|a, b| a == b) {
         match equal.len() {
             1 => once += 1,

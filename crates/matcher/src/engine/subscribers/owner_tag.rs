@@ -16,7 +16,8 @@ impl OwnerTag {
 
     /// Returns the tag of the row with this header.
     pub(crate) fn of(row: u32, header: &[u32]) -> OwnerTag {
-        let (group, id) = (header[0] & !SHARED, rows::id(header).0);
+        let group = header[0] & !SHARED;
+        let id = rows::id(header).0;
         match (header[5] & VARIANTS != 0, header[0] & SHARED != 0) {
             (false, true) if group < OwnerTag::GROUP => OwnerTag(group | OwnerTag::GROUP),
             (false, false) if header[5] & ALONE != 0 && id < OwnerTag::GROUP.into() => OwnerTag(id as u32),

@@ -122,7 +122,8 @@ impl Variants {
                 new[..kept].copy_from_slice(&old[..kept]);
             }
         }
-        (self.constants, self.room) = (constants, room as u32);
+        self.constants = constants;
+        self.room = room as u32;
         self.ids.shrink_to(room);
         self.members.shrink_to(room);
     }
@@ -179,8 +180,13 @@ impl Variants {
     }
 
     pub(crate) fn constants(&self) -> Constants<'_> {
-        let (room, count) = (self.room as usize, self.members.len());
-        Constants { columns: &self.constants, room, count, largest: self.largest, alike: self.alike }
+        Constants {
+            columns: &self.constants,
+            room: self.room as usize,
+            count: self.members.len(),
+            largest: self.largest,
+            alike: self.alike,
+        }
     }
 
     pub(crate) fn memory_usage(&self) -> usize {

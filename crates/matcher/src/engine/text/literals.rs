@@ -138,8 +138,16 @@ impl Literals {
         if let Some(text) = self.texts_of(attribute).iter().find(is_same) {
             return *text;
         }
-        let (secret, counts, few) = (random_secrets()[0], Default::default(), Some(Vec::new()));
-        let text = self.texts.insert(Text { attribute, scope, form, posted: 0, whole: 0, counts, secret, few });
+        let text = self.texts.insert(Text {
+            attribute,
+            scope,
+            form,
+            posted: 0,
+            whole: 0,
+            counts: [0; GRAM_BYTES.len()],
+            secret: random_secrets()[0],
+            few: Some(Vec::new()),
+        });
         self.by_attribute.resize(self.by_attribute.len().max(attribute as usize + 1), SmallVec::new());
         self.by_attribute[attribute as usize].push(text);
         text
@@ -272,7 +280,8 @@ impl Literals {
 
     /// Appends the framed form of a string to `out`, and adds the literals of `text` that occur in it to `found`.
     pub(super) fn find(&self, text: u32, string: &str, out: &mut Vec<u8>, found: &mut Found) {
-        let (Text { scope, form, whole, counts, few, .. }, start) = (&self.texts[text], out.len());
+        let Text { scope, form, whole, counts, few, .. } = &self.texts[text];
+        let start = out.len();
         scope.frame(*form, string, out);
         let length = out.len() - start;
         found.literals.reserve(self.literals.bound());
@@ -314,7 +323,8 @@ impl Literals {
     /// Looks up the grams of one length at each of the first `length` positions.
     #[inline(always)]
     fn probe(&self, text: u32, class: usize, padded: &[u8], length: usize, found: &mut Found) {
-        let (mask, secret) = (u64::MAX >> (64 - 8 * GRAM_BYTES[class]), self.texts[text].secret);
+        let mask = u64::MAX >> (64 - 8 * GRAM_BYTES[class]);
+        let secret = self.texts[text].secret;
         let gram_of = |bytes: &[u8]| bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes)) & mask;
         for first in (0..length).step_by(BLOCK) {
             let hits = self.filter.hits(GramHasher::new(mask, secret), &padded[first..]);

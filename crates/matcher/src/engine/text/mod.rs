@@ -129,7 +129,8 @@ impl Searches {
 
     /// Events are not sampled for literals. One that many filters ask for is assumed to be in many events.
     pub(crate) fn rate(&self, number: u32) -> Rating {
-        let (Stored { program, users, .. }, mut keys) = (&self.searches[number], Vec::new());
+        let Stored { program, users, .. } = &self.searches[number];
+        let mut keys = Vec::new();
         program::choose_keys(program, 0, &|literal| self.literals.cost_as_key(literal), &mut keys);
         let popularity = keys.iter().map(|key| self.literals.users(*key)).max().unwrap_or(1);
         // Between searches, only the shortest literals count as frequent by their length.
@@ -155,7 +156,8 @@ impl Searches {
             self.unpost(search);
         }
         let Stored { program, sets, keys: posted, text, .. } = &mut self.searches[search];
-        let (mut postings, mut keys) = (Vec::new(), Vec::new());
+        let mut postings = Vec::new();
+        let mut keys = Vec::new();
         for start in program::alternatives(program) {
             program::choose_keys(program, start, &|literal| self.literals.cost_as_key(literal), &mut keys);
             let start = match program[start] {
@@ -211,7 +213,8 @@ impl Searches {
     }
 
     fn read_text(&self, text: u32, string: &str, scratch: &mut TextScratch) {
-        let (start, bound) = (scratch.framed.len(), self.literals.texts.bound());
+        let start = scratch.framed.len();
+        let bound = self.literals.texts.bound();
         scratch.results.reserve(self.searches.bound());
         scratch.read.reserve(bound);
         scratch.read.add(text);
