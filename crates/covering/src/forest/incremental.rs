@@ -206,8 +206,10 @@ impl Forest {
     /// Withdraws some roots while TRUE has owners. Once it has none, announces them again and finally withdraws TRUE.
     fn update_hidden(&mut self, budget: &WorkBudget) -> RootChange {
         let Some(everything) = &self.everything else { return RootChange::default() };
-        let (is_wanted, slots) = (!everything.owners.is_empty(), self.nodes.slots());
-        let (mut hidden, mut roots) = (self.deferred.hidden.min(slots), Vec::new());
+        let is_wanted = !everything.owners.is_empty();
+        let slots = self.nodes.slots();
+        let mut hidden = self.deferred.hidden.min(slots);
+        let mut roots = Vec::new();
         while budget.may_move_more() && hidden != if is_wanted { slots } else { 0 } {
             let id = NodeId(if is_wanted { hidden } else { hidden - 1 });
             hidden = if is_wanted { hidden + 1 } else { hidden - 1 };

@@ -138,7 +138,8 @@ impl Joined {
         if is_alone && change.removed.is_empty() {
             return change.clone();
         }
-        let (budget, mut roots) = (WorkBudget::default(), RootDifference::default());
+        let budget = WorkBudget::default();
+        let mut roots = RootDifference::default();
         for root in &change.added {
             if self.sides[part as usize].retired.remove(root).is_some() {
                 if self.sides[part as usize].hidden.contains_key(root) {

@@ -152,7 +152,8 @@ impl Forest {
         wanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
         unwanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
     ) -> RootChange {
-        let (budget, mut roots) = (WorkBudget::default(), RootDifference::default());
+        let budget = WorkBudget::default();
+        let mut roots = RootDifference::default();
         for (owner, it) in wanted {
             roots.apply(self.insert_with(owner, it, &budget));
         }
@@ -338,7 +339,8 @@ impl Forest {
 
     /// Counts the owners of a root and of its descendants.
     fn owners_below(&self, root: NodeId) -> usize {
-        let (mut owners, mut rest) = (0, vec![root]);
+        let mut owners = 0;
+        let mut rest = vec![root];
         while let Some(id) = rest.pop() {
             owners += self.nodes.owner_count(id);
             rest.extend(self.nodes.children(id));
@@ -350,7 +352,9 @@ impl Forest {
     ///
     /// If `may_cover_roots` is false, the search for covered roots is skipped.
     fn place(&mut self, id: NodeId, may_cover_roots: bool, moves: &mut Moves) -> Option<NodeId> {
-        let (nodes, unowned, budget) = (&self.nodes, &self.deferred.unowned, moves.budget);
+        let nodes = &self.nodes;
+        let unowned = &self.deferred.unowned;
+        let budget = moves.budget;
         let mut query = self.index.analyze_next(nodes.conjunction(id));
         let may_cover = |root| !unowned.contains(&root) && is_above(nodes, root, id, budget);
         if let Some(root) = self.index.find_coverer(nodes.conjunction(id), &query, budget, may_cover) {
@@ -461,7 +465,8 @@ impl RootDifference {
     /// Adds a change.
     pub fn apply(&mut self, change: RootChange) {
         if self.last == 0 && change.added.len() + change.removed.len() == 1 {
-            (self.only, self.last) = (change, 1);
+            self.only = change;
+            self.last = 1;
             return;
         }
         for root in change.added {

@@ -157,7 +157,9 @@ impl Nodes {
             self.node_mut(next).previous = child;
         }
         let node = self.node_mut(child);
-        (node.parent, node.previous, node.next) = (parent, NONE, next);
+        node.parent = parent;
+        node.previous = NONE;
+        node.next = next;
     }
 
     /// Detaches a node from its parent.

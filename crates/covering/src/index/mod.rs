@@ -291,7 +291,8 @@ impl RootIndex {
         }
         self.prefetched.clear();
         let room = INLINE_CONSTRAINTS * conjunctions.len();
-        let (mut searched, mut joined) = (Vec::with_capacity(room), Vec::with_capacity(room));
+        let mut searched = Vec::with_capacity(room);
+        let mut joined = Vec::with_capacity(room);
         let small = conjunctions.iter().filter(|it| it.constraints().len() <= 2 * INLINE_CONSTRAINTS);
         for &conjunction in small.take(MAX_PREFETCHED) {
             let mut query = self.analyze(conjunction);
@@ -333,7 +334,8 @@ impl RootIndex {
             self.unnumbered.insert(node);
             return UNNUMBERED;
         };
-        let (constraints, mut is_renumbered) = (nodes.conjunction(node).constraints(), false);
+        let constraints = nodes.conjunction(node).constraints();
+        let mut is_renumbered = false;
         for (digest, constraint) in query.digests.iter_mut().zip(constraints) {
             if digest.attribute == UNKNOWN {
                 digest.attribute = self.number(constraint.attribute());
@@ -352,7 +354,8 @@ impl RootIndex {
             let ranks_of = |postings: &[Posting]| records.ranks(postings, digest.attribute);
             let keys_of = |postings: &[Posting]| records.keys(postings, digest.attribute, nodes);
             let attribute = &mut self.attributes[digest.attribute as usize];
-            let (key, hint) = (key(span), query.hint(constraint));
+            let key = key(span);
+            let hint = query.hint(constraint);
             if constraint != own {
                 attribute.others.insert(posting, key, hint[1], &mut self.credit, ranks_of, keys_of);
             } else if let Some(keys) = &keys {

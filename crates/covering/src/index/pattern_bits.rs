@@ -78,7 +78,8 @@ pub(crate) fn char_bits(symbols: impl IntoIterator<Item = Symbol>) -> u128 {
     let bit = |first: char, second: char| {
         1 << ((u64::from(first) << 21 | u64::from(second)).wrapping_mul(SPREAD) >> (u64::BITS - 7))
     };
-    let (mut bits, mut last) = (0, None);
+    let mut bits = 0;
+    let mut last = None;
     for symbol in symbols {
         let Symbol::Char(character) = symbol else {
             last = None;

@@ -90,7 +90,9 @@ impl Hulls {
     /// Offers an event to the samples. Returns whether the announced filters should be updated without waiting for a
     /// change.
     pub(crate) fn observe(&mut self, event: &Event) -> bool {
-        let (parts, forest, known) = (&self.parts, &self.forest, self.training.len() + self.validation.len());
+        let parts = &self.parts;
+        let forest = &self.forest;
+        let known = self.training.len() + self.validation.len();
         let is_training = self.training.seen() == self.validation.seen();
         let sample = if is_training { &mut self.training } else { &mut self.validation };
         let drawn = sample.observe(event, |event| {

@@ -46,7 +46,8 @@ pub struct Budget {
 /// use enroute_covering::{Forest, Merging, MergingConfig};
 /// use enroute_filter::Filter;
 ///
-/// let (mut forest, mut merging) = (Forest::new(), Merging::new(MergingConfig { perfect: true, imperfect: None }));
+/// let mut forest = Forest::new();
+/// let mut merging = Merging::new(MergingConfig { perfect: true, imperfect: None });
 /// for (owner, text) in ["dest = 'SFO' AND delay > 60", "dest = 'LAX' AND delay > 60"].into_iter().enumerate() {
 ///     let filter = Filter::parse(text).expect("is a filter");
 ///     for conjunction in filter.conjunctions() {

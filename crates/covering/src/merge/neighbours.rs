@@ -143,7 +143,8 @@ impl Neighbours<'_> {
     }
 
     fn join(&mut self, left: usize, right: usize, hull: Conjunction) {
-        let (made_of, next) = (std::mem::take(&mut self.places[right].made_of), self.places[right].next);
+        let made_of = std::mem::take(&mut self.places[right].made_of);
+        let next = self.places[right].next;
         self.places[right].changes += 1;
         let place = &mut self.places[left];
         place.conjunction = hull;

@@ -112,7 +112,8 @@ impl Groups {
     fn part(&self, of: &MemberKey, depth: u32) -> impl Iterator<Item = (&MemberKey, usize)> {
         let rest = u64::MAX.checked_shr(depth).unwrap_or(0);
         let first = MemberKey { group: of.group, part: of.part & !rest, conjunction: Conjunction::always() };
-        let (group, last) = (of.group, of.part | rest);
+        let group = of.group;
+        let last = of.part | rest;
         let from_first = self.members.range(first..).map(|(place, member)| (place, member.weight));
         from_first.take_while(move |(place, _)| place.group == group && place.part <= last)
     }
@@ -134,7 +135,8 @@ impl Stages {
 
 impl MemberKey {
     fn of(attribute: &str, conjunction: Conjunction) -> MemberKey {
-        let (mut group, mut part) = (DefaultHasher::new(), DefaultHasher::new());
+        let mut group = DefaultHasher::new();
+        let mut part = DefaultHasher::new();
         attribute.hash(&mut group);
         for constraint in conjunction.constraints() {
             if &**constraint.attribute() == attribute {

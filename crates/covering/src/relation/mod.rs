@@ -120,7 +120,8 @@ pub fn filter_overlaps(f: &Filter, g: &Filter) -> bool {
 /// assert_eq!(relation(&at_least(30), &at_least(60)).kind, Kind::Covers);
 /// ```
 pub fn relation(f: &Filter, g: &Filter) -> Relation {
-    let (covers, covered) = (decide_covers(f, g), decide_covers(g, f));
+    let covers = decide_covers(f, g);
+    let covered = decide_covers(g, f);
     let exactly = |kind| Relation { kind, exact: true };
     match (covers, covered) {
         (Answer::Yes, Answer::Yes) => exactly(Kind::Equal),

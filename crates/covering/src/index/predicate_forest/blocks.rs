@@ -141,7 +141,8 @@ impl Blocks {
             let block = Block { first: Box::new(first), postings: Postings::new(), max_rank: 0 };
             return self.0.items[0].insert(0, rank, block);
         }
-        (self.0.ranks[0], self.0.items[0].ranks[0]) = (rank, rank);
+        self.0.ranks[0] = rank;
+        self.0.items[0].ranks[0] = rank;
         *self.0.items[0].items[0].first = first;
     }
 

@@ -113,7 +113,8 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
             self.blocks.begin_with(full_key.clone());
             BlockPosition::default()
         });
-        let (rank, is_full) = (rank(&full_key), self.blocks.postings(position).len() >= MAX_BLOCK);
+        let rank = rank(&full_key);
+        let is_full = self.blocks.postings(position).len() >= MAX_BLOCK;
         let max_rank = self.blocks.max_rank_mut(position);
         // Postings of one predicate usually arrive in id order. Such a posting can start a new block after a full one,
         // without fetching any keys.

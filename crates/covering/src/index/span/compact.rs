@@ -88,7 +88,9 @@ fn bit(hash: u32) -> u32 {
 
 /// Returns one hashed bit per value, if the set of one type is a short list of single values.
 fn bits_of_list(set: &ValueSet) -> Option<u32> {
-    let (numbers, times, strings) = (set.numbers().intervals(), set.times().intervals(), set.strings().intervals());
+    let numbers = set.numbers().intervals();
+    let times = set.times().intervals();
+    let strings = set.strings().intervals();
     if !(2..=MAX_LIST_LEN).contains(&(numbers.len() + times.len() + strings.len())) || set.has_patterns() {
         return None;
     }
@@ -154,7 +156,8 @@ impl CompactSpan {
             (mine, _) if mine != ALL && self.is_list() && other.is_list() => other.high & !self.high == 0,
             (mine, _) if mine != ALL && self.is_list() => other.high & PATTERNS != 0,
             _ => {
-                let ((low, high), (first, last)) = (self.ends(), other.ends());
+                let (low, high) = self.ends();
+                let (first, last) = other.ends();
                 low <= first && last <= high
             }
         }

@@ -420,7 +420,8 @@ impl Span {
     /// Orders each span after those that contain it: by axis, low end and reversed high end.
     pub(crate) fn wider_first(&self, other: &Span) -> Ordering {
         let axis = |span: &Span| (Reverse(span.is_mixed()), span.group.axis);
-        let ((low, high), (other_low, other_high)) = (self.ends(), other.ends());
+        let (low, high) = self.ends();
+        let (other_low, other_high) = other.ends();
         axis(self).cmp(&axis(other)).then_with(|| low.cmp(&other_low)).then_with(|| other_high.cmp(&high))
     }
 }

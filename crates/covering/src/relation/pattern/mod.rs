@@ -228,7 +228,8 @@ impl<'a> Automaton<'a> {
     where
         'a: 'b,
     {
-        let (mut bounds, mut patterns) = (BTreeSet::new(), BTreeSet::new());
+        let mut bounds = BTreeSet::new();
+        let mut patterns = BTreeSet::new();
         for set in sets {
             let named = intervals(set).flat_map(|(start, end)| [Some(start), end]).flatten();
             bounds.extend(named.filter(|bound| !bound.is_empty()));
