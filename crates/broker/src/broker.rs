@@ -135,7 +135,8 @@ impl Broker {
         out: &mut Vec<Output>,
     ) -> usize {
         self.collect_outputs(now, out, |broker| {
-            let (mut taken, delivered) = (0, broker.net.cx.counters.delivered);
+            let mut taken = 0;
+            let delivered = broker.net.cx.counters.delivered;
             for input in inputs {
                 broker.dispatch(input);
                 taken += 1;

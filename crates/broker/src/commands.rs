@@ -34,9 +34,10 @@ impl Broker {
             }
             Command::Publisher { name } => streams.on_claim_producer(client, request, name, net),
             Command::Replay { name, filter, since, after } => {
-                let (receiver, selection) = (Receiver::Client(client), Selection::after_events(filter, since, after));
+                let selection = Selection::after_events(filter, since, after);
                 let options = ReplayOptions::for_client(&selection);
-                streams.on_replay(ReplayRequest { receiver, name, selection, options }, request, net);
+                let replay = ReplayRequest { receiver: Receiver::Client(client), name, selection, options };
+                streams.on_replay(replay, request, net);
             }
             Command::Refuse { name, at, reason } => {
                 let nack = Nack::new(at, &reason, Retry::Backoff);
@@ -104,7 +105,7 @@ impl Broker {
     /// As [`Broker::own_status`], without the predicates and roots of the forest, which are slow to collect.
     pub fn brief_status(&mut self) -> Status {
         let Broker { net, local, streams, .. } = self;
-        let (subscriptions, advertisements) = local.clients.filters();
+        let filters = local.clients.filter_counts();
         Status {
             id: net.cx.identity.id.to_string(),
             peer_id: net.cx.identity.peer_id.to_string(),
@@ -117,14 +118,14 @@ impl Broker {
             clients: local.clients.count() as u64,
             leaves: net.interest.leaves.status(),
             uplink: net.interest.uplink.as_ref().map(|uplink| uplink.status(net.interest.remote().count(PARENT))),
-            subscriptions: (subscriptions + streams.client_replays().count()) as u64,
+            subscriptions: (filters.subscriptions + streams.client_replays().count()) as u64,
             forest_nodes: net.interest.local().clients().len() as u64,
             forest_roots: net.interest.local().root_count() as u64,
             announced: net.interest.announced_count() as u64,
             merging: merging_status(net),
             predicates: Vec::new(),
             roots: Vec::new(),
-            advertisements: advertisements as u64,
+            advertisements: filters.advertisements as u64,
             scope: net.router.topology().scope(net.cx.identity.id).describe(),
             waiting_publications: (self.waiting.len() + streams.queued_publications()) as u64,
             parked_events: net.router.parked_events() as u64,

@@ -113,7 +113,8 @@ impl Requests {
 
     /// Routes a reply that originates at or below this broker. Returns whether there is a route to the requester.
     pub(crate) fn route_reply(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
-        let (id, request_id) = (reply.frame_id(), reply.request);
+        let id = reply.frame_id();
+        let request_id = reply.request;
         if let Some(open) = self.open.get_mut(&request_id) {
             // This leaf broker waits for the answer, and its core broker waits for the group's count.
             if reply.kind == ReplyKind::GroupResponders

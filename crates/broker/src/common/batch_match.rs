@@ -74,7 +74,8 @@ impl<T: Found> MatchCache<T> {
         if !(cfg!(enroute_small) || events.is_empty() || engine.is_empty()) {
             let threads = (*threads).clamp(1, events.len());
             let (lent, results) = pool.run(std::mem::take(engine), events, threads, &mut self.scratch, T::FIND);
-            (*engine, self.results) = (lent, results.into());
+            *engine = lent;
+            self.results = results.into();
         }
     }
 

@@ -96,7 +96,8 @@ impl Checkpoint {
     /// The same pieces, each encoded when it is needed. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn stream(&self) -> impl Iterator<Item = Bytes> {
-        let (mark, (blocks, places)) = (Bytes::from_static(&[HAS_BLOCKS]), self.blocks_after(&[]));
+        let mark = Bytes::from_static(&[HAS_BLOCKS]);
+        let (blocks, places) = self.blocks_after(&[]);
         let (mark, places) = (!self.blocks.is_empty()).then_some((mark, places)).unzip();
         mark.into_iter().chain(blocks).chain(self.ledger.iter().map(Piece::to_bytes)).chain(places)
     }
@@ -144,7 +145,8 @@ impl Checkpoint {
         // Two blocks that are alive and have the same memory have the same content.
         let identity = |block: &Bytes| (block.as_ptr(), block.len());
         let offsets: BTreeMap<_, _> = written.iter().map(|block| (identity(block), allocate(block))).collect();
-        let (mut pieces, mut places) = (Vec::new(), Vec::new());
+        let mut pieces = Vec::new();
+        let mut places = Vec::new();
         for piece in &self.blocks {
             let offset = offsets.get(&identity(piece)).copied().unwrap_or_else(|| {
                 pieces.push(piece.clone());

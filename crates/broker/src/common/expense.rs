@@ -14,7 +14,8 @@ pub(crate) struct Expense<'a> {
 impl Expense<'_> {
     pub(crate) fn into_status(self) -> ExpensiveSubscription {
         let mut status = ExpensiveSubscription::default();
-        (status.name, status.steps) = (self.name, self.steps);
+        status.name = self.name;
+        status.steps = self.steps;
         if let [first, others @ ..] = self.filter.conjunctions() {
             status.filter = format!("{first:.MAX_FILTER_CHARS$}{}", if others.is_empty() { "" } else { " OR …" });
         }

@@ -248,8 +248,8 @@ impl Context {
 
     pub(crate) fn next_event_id(&mut self) -> EventId {
         self.ids.last_event += 1;
-        let (origin, incarnation) = (self.identity.id, self.identity.incarnation);
-        let id = EventId { origin, incarnation, sequence: self.ids.last_event };
+        let id =
+            EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence: self.ids.last_event };
         self.record_own_event(id);
         id
     }

@@ -57,7 +57,8 @@ pub(crate) struct Lag {
 
 impl WallClock {
     pub(crate) fn set(&mut self, unix_time: Duration, now: Time) {
-        let (offset, until) = ((unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0), self.uncorrected(now));
+        let offset = (unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0);
+        let until = self.uncorrected(now);
         self.is_start_refuted |= self.start_offset.get_or_insert(offset).abs_diff(offset) > MAX_CLOCK_SKEW;
         let step = self.own_offset.replace(offset).and_then(|old| u64::try_from(offset.saturating_sub(old)).ok());
         let Some(micros) = step else { return };

@@ -27,7 +27,8 @@ impl Broker {
                 let Some(update) = interest.on_leaf_interest(link, part, router, cx) else { return Ok(()) };
                 self.apply_leaf_update(&update);
                 if let Some(step) = update.outcome? {
-                    let (requester, filter) = (Requester::Leaf { link, step }, Arc::new(Filter::always()));
+                    let requester = Requester::Leaf { link, step };
+                    let filter = Arc::new(Filter::always());
                     self.net.interest.await_propagation(requester, filter, &self.net.router, &mut self.net.cx);
                 }
             }

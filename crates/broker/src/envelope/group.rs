@@ -169,8 +169,10 @@ impl Assignment {
         };
         let number = |place: usize| Some(u64::from_le_bytes(*body.get(2 + 8 * place..)?.first_chunk()?));
         let id = EventId { origin: BrokerId(number(0)?), incarnation: number(1)?, sequence: number(2)? };
-        let (chooser, chosen) = (BrokerId(number(3)?), BrokerId(number(4)?));
-        let (attempts, length) = (*body.get(HEADER_BYTES - 2)?, usize::from(*body.get(HEADER_BYTES - 1)?));
+        let chooser = BrokerId(number(3)?);
+        let chosen = BrokerId(number(4)?);
+        let attempts = *body.get(HEADER_BYTES - 2)?;
+        let length = usize::from(*body.get(HEADER_BYTES - 1)?);
         let group = std::str::from_utf8(body.get(HEADER_BYTES..HEADER_BYTES + length)?).ok()?.into();
         let (count, rest) = body.get(HEADER_BYTES + length..)?.split_first()?;
         let (brokers, _) = rest.split_at_checked(8 * usize::from(*count))?.0.as_chunks::<8>();

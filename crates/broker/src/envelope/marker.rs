@@ -31,7 +31,8 @@ impl GroupMarker {
     /// Adds this marker to a member's filter, for announcing it.
     pub(crate) fn attach(&self, conjunction: &Conjunction) -> Option<Conjunction> {
         let GroupMarker { group, broker, members, ordering_key, confirms } = self;
-        let (flag, ordering_key) = (if *confirms { "0" } else { "" }, ordering_key.as_deref().unwrap_or_default());
+        let flag = if *confirms { "0" } else { "" };
+        let ordering_key = ordering_key.as_deref().unwrap_or_default();
         let name = format!("{GROUP_PREFIX}{broker}\u{1}{flag}{members}\u{1}{ordering_key}\u{1}{group}");
         let marker = Constraint::new(name, Test::Present);
         Conjunction::new(conjunction.constraints().iter().cloned().chain([marker]))
@@ -47,9 +48,15 @@ impl GroupMarker {
         let mut parts = first.attribute().strip_prefix(GROUP_PREFIX)?.splitn(4, '\u{1}');
         let broker = BrokerId(u64::from_str_radix(parts.next()?, 16).ok()?);
         let count = parts.next()?;
-        let (members, confirms) = (count.parse().ok()?, count.starts_with('0'));
+        let members = count.parse().ok()?;
         let ordering_key = parts.next().filter(|ordering_key| !ordering_key.is_empty()).map(Into::into);
-        let marker = GroupMarker { group: parts.next()?.into(), broker, members, ordering_key, confirms };
+        let marker = GroupMarker {
+            group: parts.next()?.into(),
+            broker,
+            members,
+            ordering_key,
+            confirms: count.starts_with('0'),
+        };
         Some((marker, Conjunction::new(rest.iter().cloned())?))
     }
 }

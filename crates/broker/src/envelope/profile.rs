@@ -123,7 +123,8 @@ impl PublishBound {
     /// A statement that is true if both are. It leaves out the earlier runs if those were unrestricted, so that a leaf
     /// can be confined later.
     pub(crate) fn merge(self, other: PublishBound) -> PublishBound {
-        let (first_run, confirmed) = (self.first_run.max(other.first_run), self.confirmed.max(other.confirmed));
+        let first_run = self.first_run.max(other.first_run);
+        let confirmed = self.confirmed.max(other.confirmed);
         let (later, earlier) = if other.last_run > self.last_run { (other, self) } else { (self, other) };
         if earlier.is_unrestricted() && earlier.last_run < later.last_run {
             return PublishBound { first_run: first_run.max(earlier.last_run + 1), confirmed, ..later };

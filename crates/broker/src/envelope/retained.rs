@@ -290,8 +290,12 @@ impl RetainedMessage {
                 return Some(RetainedMessage::Check { request, fingerprints: fingerprints.to_vec() });
             }
             (LACKING, &[request, is_complete, version, confirms, ref fingerprints @ ..]) => {
-                let (forgotten_upto, fingerprints) = ((is_complete != 0).then_some(version), fingerprints.to_vec());
-                let lacking = Lacking { request, forgotten_upto, is_confirmation: confirms != 0, fingerprints };
+                let lacking = Lacking {
+                    request,
+                    forgotten_upto: (is_complete != 0).then_some(version),
+                    is_confirmation: confirms != 0,
+                    fingerprints: fingerprints.to_vec(),
+                };
                 return Some(RetainedMessage::Lacking(lacking));
             }
             _ => {}
@@ -313,10 +317,13 @@ impl RetainedMessage {
                 let pattern = str::from_utf8(&header[8 * (6 + known.len())..]).ok()?.to_owned();
                 Some(RetainedMessage::Lookup { request, from, after: cursor, known, pattern })
             }
-            (FOUND, &[request, sent, next, ref forgotten @ ..]) => {
-                let (next, forgotten) = ((next > 0).then_some(next), Forgotten::of(padded(forgotten)));
-                Some(RetainedMessage::Found { request, sent, next, head: cursor, forgotten })
-            }
+            (FOUND, &[request, sent, next, ref forgotten @ ..]) => Some(RetainedMessage::Found {
+                request,
+                sent,
+                next: (next > 0).then_some(next),
+                head: cursor,
+                forgotten: Forgotten::of(padded(forgotten)),
+            }),
             _ => None,
         }
     }

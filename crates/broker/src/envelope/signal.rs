@@ -132,7 +132,9 @@ impl Recheck {
     }
 
     fn read(mut numbers: Numbers) -> Option<Recheck> {
-        let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
+        let id = numbers.position()?;
+        let source = BrokerId(numbers.number()?);
+        let after = numbers.position()?;
         let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
         let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
         let starts = numbers.number()?;

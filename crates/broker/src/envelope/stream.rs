@@ -214,7 +214,8 @@ impl FeedStart {
     pub(super) fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> {
         let mut starts = Vec::new();
         for _ in 0..Some(count).filter(|count| *count <= MAX_FEED_STARTS)? {
-            let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
+            let age = Duration::from_micros(numbers.fixed()?);
+            let length = usize::try_from(numbers.fixed()?).ok()?;
             starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? });
             numbers.rest.advance(length);
         }
@@ -236,7 +237,9 @@ impl FeedRequest {
     }
 
     pub(super) fn read(mut numbers: Numbers) -> Option<FeedRequest> {
-        let (feed, since, counts) = (numbers.position()?, numbers.duration()?, numbers.number()?);
+        let feed = numbers.position()?;
+        let since = numbers.duration()?;
+        let counts = numbers.number()?;
         // The length of the body limits this allocation.
         let mut after = Vec::new();
         for _ in 0..counts as u32 {
@@ -571,7 +574,8 @@ impl StreamMessage {
                 event: numbers.rest,
             },
             FEED_GAP => {
-                let (feed, after) = (numbers.position()?, numbers.position()?);
+                let feed = numbers.position()?;
+                let after = numbers.position()?;
                 let number = numbers.number()?;
                 let age = numbers.duration().unwrap_or_default();
                 StreamMessage::FeedGap { feed, number, after, age, lost: LostRange::read(&mut numbers) }

@@ -66,7 +66,8 @@ pub(crate) fn for_request(filter: &Filter) -> Filter {
 fn attach<'a>(conjunction: Conjunction, tests: impl IntoIterator<Item = &'a FormulaTest>) -> Conjunction {
     let free = Limit::FilterBytes.default_maximum().saturating_sub(conjunction.to_bytes().len() + GROUP_MARKER_BYTES);
     // The marks of a long test take one and a half times its bytes.
-    let (mut names, mut room) = (Vec::new(), MAX_MARKED_BYTES.min(free * 5 / 8));
+    let mut names = Vec::new();
+    let mut room = MAX_MARKED_BYTES.min(free * 5 / 8);
     let mut tests = Vec::from_iter(tests.into_iter().map(|test| (test, test.to_bytes())));
     if tests.len() > MAX_MARKED_TESTS || tests.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > room {
         let lacks_key = |test: &FormulaTest| Conjunction::from_test(test.clone()).is_none_or(|it| is_scanned(&it));

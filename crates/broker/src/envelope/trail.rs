@@ -131,8 +131,10 @@ impl Witness {
     }
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<Witness> {
-        let (reader, count) = (BrokerId(numbers.number()?), numbers.number()?);
-        let (prompt, at) = (numbers.position()?, numbers.position()?);
+        let reader = BrokerId(numbers.number()?);
+        let count = numbers.number()?;
+        let prompt = numbers.position()?;
+        let at = numbers.position()?;
         let trail = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
         Some(Witness { reader, prompt, at, trail })
     }
@@ -158,8 +160,12 @@ impl Verdict {
     }
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<Verdict> {
-        let (reader, prompt, at) = (BrokerId(numbers.number()?), numbers.position()?, numbers.position()?);
-        let (resume, lost_until) = (numbers.optional_position()?, numbers.optional_position()?);
-        Some(Verdict { reader, prompt, at, resume, lost_until })
+        Some(Verdict {
+            reader: BrokerId(numbers.number()?),
+            prompt: numbers.position()?,
+            at: numbers.position()?,
+            resume: numbers.optional_position()?,
+            lost_until: numbers.optional_position()?,
+        })
     }
 }

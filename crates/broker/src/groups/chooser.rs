@@ -154,7 +154,8 @@ impl Groups {
         net: &mut Network,
     ) -> SentCopies {
         let mut sent = SentCopies::default();
-        let (own, candidates) = (net.cx.identity.id, self.candidates_by_group(event, net));
+        let own = net.cx.identity.id;
+        let candidates = self.candidates_by_group(event, net);
         for (group, candidates) in candidates {
             sent.add(hash_group(&group));
             let assignment = Assignment {
@@ -236,7 +237,8 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        (assignment.attempts, assignment.chosen) = (assignment.attempts + 1, broker);
+        assignment.attempts += 1;
+        assignment.chosen = broker;
         if broker == net.cx.identity.id {
             return self.offer(assignment, requests, net);
         }

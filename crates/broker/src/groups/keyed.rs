@@ -146,7 +146,8 @@ impl Groups {
 
     /// Handles a probe at the holder, or its answer at the chooser (rule 5).
     pub(super) fn on_probe(&mut self, from: BrokerId, probe: Probe, requests: &mut Requests, net: &mut Network) {
-        let (key, id) = ((probe.ticket.group.clone(), probe.key), probe.ticket.id);
+        let key = (probe.ticket.group.clone(), probe.key);
+        let id = probe.ticket.id;
         if probe.is_answer {
             // The answer is stale if the assignment was returned and sent again in the meantime.
             if self.keyed.outbound.is_probed(&key, id) {
@@ -332,7 +333,9 @@ impl Groups {
     }
 
     fn tick_outbound(&mut self, requests: &mut Requests, net: &mut Network) {
-        let (now, own, topology) = (net.cx.now, net.cx.identity.id, net.router.topology());
+        let now = net.cx.now;
+        let own = net.cx.identity.id;
+        let topology = net.router.topology();
         self.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
         for key in self.keyed.outbound.expired_keys(now) {
             while let Some(assignment) = self.keyed.outbound.pop_expired(&key, now) {

@@ -76,7 +76,8 @@ impl Groups {
         if uses_reserved_attribute(&filter) || name.contains(char::is_control) {
             return net.cx.refuse(client, request, Refusal::Reserved);
         }
-        let (consumer, max_in_flight) = (Consumer::Client(client), usize::from(sharing.at_once.max(1)));
+        let consumer = Consumer::Client(client);
+        let max_in_flight = usize::from(sharing.at_once.max(1));
         // A member that joins again keeps its unacknowledged events.
         let before = self.filter_ids_of(name, consumer);
         let number = net.cx.new_subscription_id().0;
@@ -367,7 +368,8 @@ impl Groups {
 
     /// Delivers waiting assignments in order, as far as the members have room.
     fn serve(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
-        let (now, mut place) = (net.cx.now, 0);
+        let now = net.cx.now;
+        let mut place = 0;
         while place < MAX_SKIPPED
             && let Some(group) = self.local.get(name)
             && group.has_room(now)

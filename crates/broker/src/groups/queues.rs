@@ -176,8 +176,14 @@ impl<T: Copy + Eq> KeyQueues<T> {
             queue.is_recalled = false;
             queue.drain_deadline = now + DRAIN_TIMEOUT;
         }
-        let (ticket, upstream) = (assignment.ticket(), assignment.run);
-        queue.in_flight.push_back(InFlight { key: key.clone(), place, ticket, run: upstream, sent: now, probed: None });
+        queue.in_flight.push_back(InFlight {
+            key: key.clone(),
+            place,
+            ticket: assignment.ticket(),
+            run: assignment.run,
+            sent: now,
+            probed: None,
+        });
         self.keys.insert((assignment.id, key.0.clone()), key.1);
         Some((assignment, run))
     }
@@ -228,7 +234,8 @@ impl<T: Copy + Eq> KeyQueues<T> {
     /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the assignments that are no
     /// longer awaited, and the keys that may now be able to send.
     pub(super) fn tick(&mut self, now: Time, is_reachable: impl Fn(T) -> bool) -> (Vec<InFlight>, Vec<KeyId>) {
-        let (mut abandoned, mut resumed) = (Vec::new(), Vec::new());
+        let mut abandoned = Vec::new();
+        let mut resumed = Vec::new();
         for (key, queue) in &mut self.queues {
             let before = abandoned.len();
             let is_gone = !queue.holder.is_some_and(&is_reachable);

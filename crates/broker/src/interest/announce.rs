@@ -177,7 +177,8 @@ fn overlapping<'a>(
 
 /// Encodes and sorts conjunctions. Returns `None` if there are enough to stall the broker.
 fn encode_if_small<'a>(wanted: impl Iterator<Item = &'a Conjunction>) -> Option<Vec<AnnouncedFilter>> {
-    let (mut budget, mut all) = (MAX_INLINE_SYNC_BYTES, Vec::new());
+    let mut budget = MAX_INLINE_SYNC_BYTES;
+    let mut all = Vec::new();
     for filter in wanted.map(AnnouncedFilter::of) {
         budget = budget.checked_sub(filter.0.len() + FILTER_OVERHEAD)?;
         all.push(filter);
@@ -290,7 +291,8 @@ impl Interests {
             && let Some(part) = snapshots.part(of, number)
         {
             senders.sent_part(&part);
-            let (scope_version, last) = (senders.scope_version, part.last);
+            let scope_version = senders.scope_version;
+            let last = part.last;
             let sequence = router.send_reliably(to, Payload::Interest(Interest { scope_version, part }), cx);
             if last && let Some(senders) = self.announcements.senders.get_mut(&to) {
                 senders.sent(sequence, 0);
@@ -337,8 +339,10 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) {
-        let (topology, Announcements { version, marked, senders, .. }) = (router.topology(), &mut self.announcements);
-        let (scope, current) = (topology.scope(of), topology.scope_version(of));
+        let topology = router.topology();
+        let Announcements { version, marked, senders, .. } = &mut self.announcements;
+        let scope = topology.scope(of);
+        let current = topology.scope_version(of);
         let earlier = earlier.filter(|it| it.version.incarnation == current.incarnation && *scope != ScopeView::Nobody);
         let sender = senders.get_mut(&of).filter(|_| topology.incarnation(of) == Some(current.incarnation));
         let Some((sender, earlier)) = sender.zip(earlier).filter(|(it, earlier)| it.follows(earlier.version.sequence))
@@ -358,7 +362,8 @@ impl Interests {
 
     /// Hastens the withdrawals of a leaving broker. Returns whether all reachable publishers have acknowledged them.
     pub(crate) fn finish_withdrawal(&mut self, router: &mut Router, cx: &mut Context) -> bool {
-        let (remaining, senders) = (self.announced_count(), &self.announcements.senders);
+        let remaining = self.announced_count();
+        let senders = &self.announcements.senders;
         let behind = senders.iter().filter(|(_, sender)| sender.queued_removals() > remaining);
         for broker in Vec::from_iter(behind.map(|(broker, _)| *broker)) {
             self.start_full_sync(broker, router, cx);

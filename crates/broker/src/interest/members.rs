@@ -36,8 +36,10 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) {
-        let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let (broker, confirms) = (cx.identity.id, ordering_key.is_some());
+        let mut marked = RootChange::default();
+        let mut plain = RootChange::default();
+        let broker = cx.identity.id;
+        let confirms = ordering_key.is_some();
         let mark = |members| GroupMarker {
             group: group.clone(),
             broker,

@@ -56,14 +56,21 @@ pub(crate) struct RemoteInterest {
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        let (peers, summarised, answering, interested) = Default::default();
-        RemoteInterest { peers, filters, bytes: 0, summarised, answering, interested }
+        RemoteInterest {
+            peers: BTreeMap::new(),
+            filters,
+            bytes: 0,
+            summarised: BTreeSet::new(),
+            answering: BTreeSet::new(),
+            interested: Vec::new(),
+        }
     }
 
     pub(super) fn count_memory(&mut self, of: BrokerId, changes: &Changes) {
         let [added, removed] = [&changes.added, &changes.removed].map(|it| memory_of(it.iter().map(|it| &it.0)));
         if let Some(peer) = self.peers.get_mut(&of) {
-            (peer.bytes, self.bytes) = (peer.bytes + added - removed, self.bytes + added - removed);
+            peer.bytes = peer.bytes + added - removed;
+            self.bytes = self.bytes + added - removed;
         }
     }
 
@@ -187,7 +194,9 @@ impl Interests {
         if self.scope.is_nobody() {
             return false;
         }
-        let (version, whole, scope_version) = (interest.part.version, interest.part.whole, interest.scope_version);
+        let version = interest.part.version;
+        let whole = interest.part.whole;
+        let scope_version = interest.scope_version;
         let limit = cx.config.filters_per_broker;
         let before = self.remote.peers.get(&from).map_or(0, |peer| peer.interest.scope_version);
         match self.apply_interest(from, interest, limit, router, cx) {
@@ -232,7 +241,8 @@ impl Interests {
     /// has a scope.
     pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
         self.remote.peers.clear();
-        (self.remote.bytes, self.remote.summarised) = Default::default();
+        self.remote.bytes = 0;
+        self.remote.summarised.clear();
         self.remote.answering.clear();
         self.remote.filters.clear();
         self.changes.remote.clear();
@@ -255,7 +265,8 @@ impl Interests {
     ) {
         let Some(peer) = self.remote.peers.get_mut(&from) else { return };
         if peer.interest.is_verified {
-            (peer.is_resync_requested, peer.failures) = (false, 0);
+            peer.is_resync_requested = false;
+            peer.failures = 0;
             if !self.has_room_for(from, cx) {
                 cx.timers.set(Timer::Resync(from), None);
             }

@@ -98,7 +98,8 @@ impl Interests {
     ) -> (Progress, Changes) {
         let Some(peer) = self.remote.peers.get_mut(&from) else { return (Progress::Incomplete, Changes::default()) };
         let summary = peer.summary.get_or_insert_default();
-        let (before, removed) = (summary.cover(), if part.whole { &[][..] } else { &part.removed });
+        let before = summary.cover();
+        let removed = if part.whole { &[][..] } else { &part.removed };
         summary.count(&part.added, removed);
         summary.widen(&part.added);
         if part.last && summary.digest == Digest::default() {
@@ -108,12 +109,14 @@ impl Interests {
             listed.extend(groups_in(&part.added));
         }
         let listed_count = summary.listed_groups.as_ref().map_or(0, Vec::len);
-        let (after, listed) = (summary.cover(), summary.listed_groups.take_if(|_| part.last));
+        let after = summary.cover();
+        let listed = summary.listed_groups.take_if(|_| part.last);
         let removed = groups_in(removed).chain(before.into_iter().filter(|it| !after.contains(it))).collect();
         let is_whole = listed.is_some();
         let added = listed.unwrap_or_else(|| groups_in(&part.added).collect()).into_iter().chain(after).collect();
         if part.last {
-            (peer.interest.scope_version, peer.interest.is_verified) = (scope_version, summary.digest == part.digest);
+            peer.interest.scope_version = scope_version;
+            peer.interest.is_verified = summary.digest == part.digest;
         }
         let changes = self.remote.filters.change(from, is_whole, added, removed);
         match part.last {
@@ -151,8 +154,9 @@ impl Interests {
     fn summarise(&mut self, origin: BrokerId, part_of_share: usize, router: &mut Router, cx: &mut Context) {
         let stored: Vec<AnnouncedFilter> = self.remote.filters.of(origin).collect();
         let Some(peer) = self.remote.peers.get_mut(&origin) else { return };
-        let (mut summary, listed) = (Summary::default(), peer.interest.take_partial_sync());
-        summary.max_cover_bytes = MAX_COVER_BYTES.min(part_of_share / SHARE_PER_COVER_BYTE);
+        let listed = peer.interest.take_partial_sync();
+        let max_cover_bytes = MAX_COVER_BYTES.min(part_of_share / SHARE_PER_COVER_BYTE);
+        let mut summary = Summary { max_cover_bytes, ..Summary::default() };
         summary.count(listed.as_ref().unwrap_or(&stored), &[]);
         summary.listed_groups = listed.map(|listed| groups_in(&listed).collect());
         match stored.len() {

@@ -187,7 +187,8 @@ impl Interests {
 
     /// The deadline of one silent or joining broker that is not overdue. A leaf without a path waits for no broker.
     fn first_awaited(&mut self, router: &Router, cx: &Context) -> Option<Time> {
-        let (now, end) = (cx.now, answer_deadline(cx));
+        let now = cx.now;
+        let end = answer_deadline(cx);
         let mut joining: Vec<BrokerId> = self.joining_brokers(router).collect();
         joining.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
         let View { silent, response_deadlines, .. } = &mut self.view;
@@ -253,9 +254,9 @@ impl Interests {
         if self.tracks_silent_brokers() {
             self.view.silent =
                 router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).collect();
-            let (now, end) = (cx.now, answer_deadline(cx));
+            let end = answer_deadline(cx);
             for &broker in &self.view.silent {
-                self.view.response_deadlines.wait_for(broker, now, end);
+                self.view.response_deadlines.wait_for(broker, cx.now, end);
             }
         }
         let unknown = self.view.silent.iter().filter(|broker| !self.has_answered_stable_part(**broker, router));

@@ -27,7 +27,8 @@ impl Member {
     /// All brokers that a router knows, including its own.
     pub(crate) fn all(router: &Router, cx: &Context) -> BTreeMap<BrokerId, Member> {
         let member = |(record, _): (&Arc<LinkState>, bool)| {
-            let (id, route) = (record.origin, router.topology().route(record.origin));
+            let id = record.origin;
+            let route = router.topology().route(id);
             let member = Member {
                 record: Some(record.clone()),
                 placement: router.placement(id, cx).clone(),
@@ -176,7 +177,8 @@ impl View {
         neighbours: impl Iterator<Item = BrokerId>,
         may_pass: impl Fn(BrokerId) -> bool,
     ) -> BTreeSet<BrokerId> {
-        let (mut to_visit, mut seen) = (Vec::from_iter(neighbours), BTreeSet::from([self.me]));
+        let mut to_visit = Vec::from_iter(neighbours);
+        let mut seen = BTreeSet::from([self.me]);
         while let Some(broker) = to_visit.pop() {
             let member = self.members.get(&broker).filter(|it| !it.is_leaving() && may_pass(broker));
             let Some(member) = member.filter(|_| seen.insert(broker)) else { continue };

@@ -89,7 +89,10 @@ impl Broker {
                 let parent = net.interest.uplink.as_ref().and_then(Uplink::parent);
                 return self.on_session_packet(parent, PeerKind::Parent, packet);
             }
-            Envelope::Malformed => return net.cx.counters.strays += 1,
+            Envelope::Malformed => {
+                net.cx.counters.strays += 1;
+                return;
+            }
             Envelope::Lookup(_) | Envelope::Unknown => return net.cx.report_unknown_message(frame.id.origin),
         }
         let Some(event) = self.decode_own_event(&frame) else { return self.on_bad_event(link) };

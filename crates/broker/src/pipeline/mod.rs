@@ -131,7 +131,8 @@ impl Broker {
 
 /// Matches an event against the filters of the other core brokers, and sends it to those that want it.
 fn send_to_interested(id: EventId, event: &Event, net: &mut Network) -> SentCopies {
-    let (mut destinations, mut sent) = (SmallVec::new(), SentCopies::default());
+    let mut destinations = SmallVec::new();
+    let mut sent = SentCopies::default();
     for owner in net.interest.interested(event) {
         destinations.push(BrokerId(owner.0));
         sent.add(owner.0);

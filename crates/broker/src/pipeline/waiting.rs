@@ -75,7 +75,8 @@ impl Broker {
     }
 
     pub(crate) fn schedule_publish_deadline(&mut self) {
-        let (waiting, held) = (self.waiting.deadline(), self.held_request_deadline());
+        let waiting = self.waiting.deadline();
+        let held = self.held_request_deadline();
         let Network { cx, interest, router } = &mut self.net;
         let has_buffered_events =
             interest.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());

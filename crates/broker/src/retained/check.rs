@@ -107,7 +107,8 @@ impl Check {
     /// Handles a summary of the parent, before the comparison does.
     pub(super) fn on_summary(&mut self, parent: &Peer, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let Some(horizon) = summary.horizon else { return };
-        let (head, parent_map) = (summary.head.at, ParentMap { broker: parent.id, began: horizon.began });
+        let head = summary.head.at;
+        let parent_map = ParentMap { broker: parent.id, began: horizon.began };
         let is_first = self.stated.replace(Statement { map: parent_map, head, forgotten: horizon.forgotten }).is_none();
         let map = streams.journal.retained();
         match map.horizon.checked {
@@ -186,8 +187,14 @@ impl Check {
             // A first check also finds out which messages of an earlier release are shared.
             Some(_) | None => (result, ALL_VERSIONS),
         };
-        let (after, upto) = (RetainedMap::START, map.head());
-        self.round = Some(Round { result, versions, after, upto, stage: Stage::Copying, has_removed: false });
+        self.round = Some(Round {
+            result,
+            versions,
+            after: RetainedMap::START,
+            upto: map.head(),
+            stage: Stage::Copying,
+            has_removed: false,
+        });
         self.questions.retain(|question| question.page_end.is_none());
     }
 

@@ -269,7 +269,8 @@ impl Demand {
 
     fn send(&mut self, lookup: Lookup, streams: &Streams, net: &mut Network) {
         let Some(parent) = self.parent else { return };
-        let (pattern, from) = (lookup.pattern.clone(), lookup.from);
+        let pattern = lookup.pattern.clone();
+        let from = lookup.from;
         let answered = self.patterns.get(&pattern).and_then(|it| it.answered).filter(|(by, ..)| *by == parent);
         let (after, own_head) = answered.map(|(_, after, own_head)| (after, own_head)).unwrap_or_default();
         let mut known = Vec::new();
@@ -293,12 +294,16 @@ pub(super) fn serve(
     map: &RetainedMap,
     net: &mut Network,
 ) {
-    let (known, mut sent, mut bytes): (BTreeSet<u64>, _, _) = (known.iter().copied().collect(), 0, 0);
-    let (after, head) = (peer.position_of(after, map), peer.head(map));
+    let known: BTreeSet<u64> = known.iter().copied().collect();
+    let mut sent = 0;
+    let mut bytes = 0;
+    let after = peer.position_of(after, map);
+    let head = peer.head(map);
     let next = map.visit(pattern, from, |entry| {
         if entry.changed > after && !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
             let event = entry.event.as_bytes().clone();
-            (sent, bytes) = (sent + 1, bytes + event.len());
+            sent += 1;
+            bytes += event.len();
             let occasion = Occasion::Request(request);
             peer.path.send(peer.id, &RetainedMessage::Entry { occasion, version: entry.version, event }, net);
         }

@@ -146,7 +146,8 @@ impl Intake {
     /// log changes it.
     pub(super) fn store_positions(&mut self, streams: &mut Streams, cx: &mut Context) {
         cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));
-        let (stored, own) = (&streams.journal.retained().progress.sources, cx.identity.id);
+        let stored = &streams.journal.retained().progress.sources;
+        let own = cx.identity.id;
         let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);
         let caught_up_in = if is_caught_up { Some(cx.identity.incarnation) } else { stored.caught_up_in };
         let mut after = streams.replay_positions(&key(), cx);

@@ -122,7 +122,8 @@ impl Sweep {
             true => self.drop_alone(streams, net),
             false => knows_checks(&net.cx) && self.drop_in_network(peers, streams, net),
         };
-        let (map, cx) = (streams.journal.retained_mut(), &mut net.cx);
+        let map = streams.journal.retained_mut();
+        let cx = &mut net.cx;
         let is_due = |arrived: Time, seconds: f64| {
             cx.now.since(arrived.max(cx.started_at)).as_secs_f64() >= seconds.max(0.0) + PAYLOAD_GRACE.as_secs_f64()
         };
@@ -147,7 +148,8 @@ impl Sweep {
         streams: &mut Streams,
         net: &mut Network,
     ) -> bool {
-        let (now, has_log) = (net.cx.unix_micros(), streams.journal.last_appended().is_set());
+        let now = net.cx.unix_micros();
+        let has_log = streams.journal.last_appended().is_set();
         // A version that is far in the future must not hold up the tombstones behind it.
         let is_old = |version: u64, changed| {
             Duration::from_micros(now.abs_diff(version)) >= RETIREMENT_TIME && (changed <= self.horizon || !has_log)

@@ -194,7 +194,8 @@ impl Peer {
 
     /// The summary for the next message to this peer, which states `passed` as the cursor.
     fn summary(&mut self, passed: ChangeCursor, streams: &Streams, cx: &Context) -> MapSummary {
-        let (journal, map) = (&streams.journal, streams.journal.retained());
+        let journal = &streams.journal;
+        let map = journal.retained();
         // A leaf cannot tell a lower leaf from a former parent, which it may never meet again.
         let is_earlier =
             |it: &Dependent| *it == Dependent::EarlierRelease || *it == Dependent::Unknown && !cx.config.leaf;
@@ -209,7 +210,9 @@ impl Peer {
         if self.path != Path::Parent {
             horizon.is_stored = !is_volatile(streams, cx)
                 && streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
-            (horizon.began, horizon.passed, horizon.forgotten) = (map.horizon.began, passed.at, self.told);
+            horizon.began = map.horizon.began;
+            horizon.passed = passed.at;
+            horizon.forgotten = self.told;
         }
         let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
         MapSummary {
@@ -291,7 +294,8 @@ impl Peer {
 
     fn note_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let cx = &mut net.cx;
-        (self.has_map, self.horizon) = (Some(true), summary.horizon.filter(|_| knows_checks(cx)));
+        self.has_map = Some(true);
+        self.horizon = summary.horizon.filter(|_| knows_checks(cx));
         if let Some(horizon) = self.horizon.filter(|_| self.path == Path::Parent) {
             cx.wall_clock.set_parent(horizon.time, cx.now);
         }
@@ -399,7 +403,8 @@ impl Peer {
         map: &RetainedMap,
         net: &mut Network,
     ) -> Vec<u64> {
-        let (mut sent, mut bytes) = (0, 0);
+        let mut sent = 0;
+        let mut bytes = 0;
         let entries = wanted.iter().take(MAX_PAGE_CHANGES).filter_map(|wanted| map.with_fingerprint(*wanted));
         for entry in entries.filter(|entry| self.may_read(&entry.event)) {
             // No page is larger, so this limits only a pull that repeats or invents fingerprints.
@@ -407,7 +412,8 @@ impl Peer {
                 break;
             }
             let event = entry.event.as_bytes().clone();
-            (sent, bytes) = (sent + 1, bytes + event.len() as u64);
+            sent += 1;
+            bytes += event.len() as u64;
             let occasion = Occasion::Request(request);
             self.path.send(self.id, &RetainedMessage::Entry { occasion, version: entry.version, event }, net);
         }
@@ -421,7 +427,9 @@ impl Peer {
         let mut at = self.position_of(after, map);
         let head = self.shown.unwrap_or(map.head());
         let changes = map.changes_after(at).take_while(|entry| entry.changed <= head);
-        let (mut changes, mut fingerprints, mut bytes) = (changes.peekable(), Vec::new(), 0);
+        let mut changes = changes.peekable();
+        let mut fingerprints = Vec::new();
+        let mut bytes = 0;
         for entry in changes.by_ref().take(MAX_PAGE_CHANGES) {
             at = entry.changed;
             if self.may_read(&entry.event) {

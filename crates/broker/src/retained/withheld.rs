@@ -43,7 +43,8 @@ impl Withheld {
     pub(super) fn note_changes(&mut self, parent: &Peer, map: &RetainedMap, net: &mut Network) {
         let Some(shown) = parent.shown else { return };
         if self.examined <= shown {
-            (self.topics, self.examined) = (BTreeSet::new(), shown);
+            self.topics = BTreeSet::new();
+            self.examined = shown;
         }
         for entry in map.changes_after(std::mem::replace(&mut self.examined, map.head())) {
             let Some(topic) = retained_topic(&entry.event) else { continue };

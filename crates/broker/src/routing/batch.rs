@@ -40,8 +40,8 @@ pub(super) struct PendingBatch {
 impl PendingBatch {
     /// The size that a message would add to this batch.
     fn size_of(&self, message: &Routed) -> MessageSize {
-        let (alone, part) = (message.size_without_part(), message.body.part());
-        let Some(part) = part else { return MessageSize { bytes: alone, unpacked: alone, part: None } };
+        let alone = message.size_without_part();
+        let Some(part) = message.body.part() else { return MessageSize { bytes: alone, unpacked: alone, part: None } };
         let address = Arc::as_ptr(part).addr();
         match self.parts.get(&address) {
             Some(size) => MessageSize { bytes: alone, unpacked: alone + size, part: None },
@@ -80,7 +80,8 @@ impl PendingBatch {
 
     pub(super) fn take(&mut self) -> ControlBatch {
         self.immediate_sends = self.immediate_sends.saturating_sub(1);
-        (self.bytes, self.unpacked) = (0, 0);
+        self.bytes = 0;
+        self.unpacked = 0;
         self.parts.clear();
         ControlBatch(std::mem::take(&mut self.messages))
     }
@@ -122,7 +123,8 @@ impl Router {
 
     /// Sends the batches that are due, and schedules the others.
     pub(crate) fn send_batches(&mut self, cx: &mut Context) {
-        let (now, gather) = (cx.now, cx.config.gather);
+        let now = cx.now;
+        let gather = cx.config.gather;
         while let Some(id) = self.unsettled.batches.pop_first() {
             let Some(due) = self.links.get_mut(id).map(|link| link.batch.due(now, gather)) else { continue };
             if due <= now {

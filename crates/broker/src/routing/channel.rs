@@ -99,7 +99,8 @@ impl Channel {
     /// The messages in flight, starting at an index.
     fn bodies(&self, from: usize) -> Vec<RoutedBody> {
         let Some(pending) = &self.pending else { return Vec::new() };
-        let (epoch, first) = (self.epoch, self.acknowledged() + 1);
+        let epoch = self.epoch;
+        let first = self.acknowledged() + 1;
         let body = |index: usize| RoutedBody::Data {
             epoch,
             sequence: first + index as u64,
@@ -143,13 +144,15 @@ impl Channel {
 
     fn reset_backoff(&mut self) {
         if let Some(pending) = &mut self.pending {
-            (pending.resend_delay, pending.is_probing) = (Duration::ZERO, false);
+            pending.resend_delay = Duration::ZERO;
+            pending.is_probing = false;
         }
     }
 
     /// Starts a new epoch of the incoming direction, and drops its buffered messages.
     fn restart_receiving(&mut self, epoch: u64) {
-        (self.their_epoch, self.received) = (epoch, 0);
+        self.their_epoch = epoch;
+        self.received = 0;
         if let Some(pending) = &mut self.pending {
             pending.out_of_order.clear();
         }
@@ -158,7 +161,8 @@ impl Channel {
 
     /// Starts a new epoch of the outgoing direction, and drops its unacknowledged messages.
     fn restart_sending(&mut self, epoch: u64) {
-        (self.epoch, self.sent) = (epoch, 0);
+        self.epoch = epoch;
+        self.sent = 0;
         if let Some(pending) = &mut self.pending {
             **pending = Pending { out_of_order: std::mem::take(&mut pending.out_of_order), ..Pending::default() };
         }
@@ -219,7 +223,8 @@ impl Router {
     }
 
     fn schedule_resend(&mut self, to: BrokerId, cx: &mut Context) {
-        let (first, now) = (cx.config.resend.max(3 * self.round_trip(to, cx)), cx.now);
+        let first = cx.config.resend.max(3 * self.round_trip(to, cx));
+        let now = cx.now;
         let pending = self.channel(to).pending.as_mut().filter(|pending| pending.in_flight > 0);
         let resend_delay = pending.map(|pending| {
             pending.resend_delay = pending.resend_delay.max(first);

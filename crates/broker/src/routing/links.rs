@@ -54,10 +54,19 @@ pub(crate) struct LinkCounts {
 
 impl Link {
     fn new(neighbour: Neighbour, nonce: u64, in_sync: bool, is_bound: bool) -> Link {
-        let (cost, offered) = (Cost::new(neighbour.cost), BTreeMap::new());
-        let (they_synced, we_synced) = (in_sync, in_sync);
-        let (surcharge, counts, batch) = Default::default();
-        Link { neighbour, nonce, cost, surcharge, is_bound, offered, they_synced, we_synced, counts, batch }
+        let cost = Cost::new(neighbour.cost);
+        Link {
+            neighbour,
+            nonce,
+            cost,
+            surcharge: Surcharge::default(),
+            is_bound,
+            offered: BTreeMap::new(),
+            they_synced: in_sync,
+            we_synced: in_sync,
+            counts: LinkCounts::default(),
+            batch: PendingBatch::default(),
+        }
     }
 
     /// Whether both directions are in sync.
@@ -185,7 +194,8 @@ impl Router {
             return false;
         }
         let broker = neighbour.broker;
-        let (mut is_same_incarnations, mut cost) = (false, None);
+        let mut is_same_incarnations = false;
+        let mut cost = None;
         if let Some(older_id) = self.links.to(broker) {
             let older = &self.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
@@ -337,7 +347,8 @@ impl Router {
         if !last {
             return Ok(());
         }
-        let (offered, neighbour) = (std::mem::take(&mut link.offered), link.neighbour.clone());
+        let offered = std::mem::take(&mut link.offered);
+        let neighbour = link.neighbour.clone();
         // A restored broker can repeat an incarnation. The record of the earlier run makes it start a higher one.
         let is_other_run = |held: &std::sync::Arc<crate::LinkState>| {
             held.version.incarnation == neighbour.incarnation && held.start_nonce != neighbour.start_nonce

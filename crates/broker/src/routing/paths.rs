@@ -94,7 +94,8 @@ impl Routes {
 
     /// Computes all routes. The result equals that of [`Routes::update`] with all records as new.
     pub(super) fn from_scratch(me: u32, records: &LinkStateDb) -> Routes {
-        let (mut routes, mut candidates) = (Routes::new(me), BinaryHeap::new());
+        let mut routes = Routes::new(me);
+        let mut candidates = BinaryHeap::new();
         for &(neighbour, link) in records.links_of(me) {
             routes.relax(me, neighbour, link, &mut candidates);
         }

@@ -32,7 +32,8 @@ impl Router {
         for (link, neighbour) in links {
             self.insert_link(link, neighbour, true, None, cx);
         }
-        (self.starting, self.peers_tried) = (false, true);
+        self.starting = false;
+        self.peers_tried = true;
         cx.timers.set(Timer::StartPhaseEnd, None);
         self.renew_link_state(cx);
         self.topology.link_state(cx.identity.id)
@@ -41,6 +42,7 @@ impl Router {
     /// See [`Broker::know_settled`](crate::Broker::know_settled).
     pub(crate) fn load_members(&mut self, members: &Members, cx: &Context) {
         self.topology.load(members.0.clone(), cx.now);
-        (self.unsettled.links, self.unsettled.routes) = (false, false);
+        self.unsettled.links = false;
+        self.unsettled.routes = false;
     }
 }

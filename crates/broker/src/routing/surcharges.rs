@@ -93,7 +93,8 @@ impl Router {
     /// Records the placement that has come with another broker's new link state.
     pub(crate) fn place(&mut self, broker: BrokerId, placement: Placement, cx: &Context) {
         self.forget_region(broker);
-        let (own, known) = (&cx.config_ext.placement.region, &mut self.surcharges);
+        let own = &cx.config_ext.placement.region;
+        let known = &mut self.surcharges;
         let was_near = known.own_region.contains(&broker);
         known.forget(broker);
         let is_near = own.is_some() && placement.region == *own;
@@ -138,7 +139,8 @@ impl Router {
 
     /// The status of the reachable regions, without the bytes, which only the driver knows.
     pub(crate) fn regions(&self, cx: &Context) -> Vec<RegionStatus> {
-        let (me, crossings) = (cx.identity.id, self.crossings(cx));
+        let me = cx.identity.id;
+        let crossings = self.crossings(cx);
         let reachable = self.surcharges.placements.keys().filter(|broker| self.topology.route(**broker).is_some());
         let mut regions: BTreeMap<&str, RegionStatus> = BTreeMap::new();
         for &broker in [&me].into_iter().chain(reachable) {
@@ -164,12 +166,14 @@ impl Router {
         if !std::mem::take(&mut self.surcharges.is_stale) {
             return false;
         }
-        let (me, own) = (cx.identity.id, &cx.config_ext.placement);
+        let me = cx.identity.id;
+        let own = &cx.config_ext.placement;
         let apart = self.links.neighbours().map(|it| self.placement(it, cx)).filter(|it| it.is_apart_from(own));
         self.surcharges.adjacent = apart.filter_map(|it| it.region.clone()).collect();
         let crossings = if self.surcharges.adjacent.is_empty() { BTreeMap::new() } else { self.crossings(cx) };
         let surcharge = |(id, link): (LinkId, &Link)| {
-            let (neighbour, region) = (link.neighbour.broker, &self.placement(link.neighbour.broker, cx).region);
+            let neighbour = link.neighbour.broker;
+            let region = &self.placement(neighbour, cx).region;
             let mut rivals = region.as_deref().and_then(|region| crossings.get(region)).into_iter().flatten();
             let rival = rivals.find(|(_, ends)| *ends != rank(0, me, neighbour).1);
             let surcharge = self.surcharge_of(link, rival.copied(), cx);
@@ -185,8 +189,10 @@ impl Router {
 
     /// Applies the rules to one link. `rival` is the best other link to the neighbour's region.
     fn surcharge_of(&self, link: &Link, rival: Option<Rank>, cx: &Context) -> Surcharge {
-        let (me, neighbour) = (cx.identity.id, link.neighbour.broker);
-        let (own, theirs) = (&cx.config_ext.placement, self.placement(neighbour, cx));
+        let me = cx.identity.id;
+        let neighbour = link.neighbour.broker;
+        let own = &cx.config_ext.placement;
+        let theirs = self.placement(neighbour, cx);
         let fixed = self.surcharges.fixed_costs.get(&neighbour).copied();
         // The lower id lists the crossing, which saves the other end a link state in which it yields.
         if fixed.is_none() && own.is_apart_from(theirs) && me > neighbour {

@@ -362,7 +362,8 @@ impl Topology {
     /// Stores a scope if it is newer than the stored one and not from an earlier incarnation. It may arrive before its
     /// origin's link state.
     pub(super) fn accept_scope(&mut self, record: Arc<ScopeRecord>) -> Accepted {
-        let (origin, version) = (record.origin, record.version);
+        let origin = record.origin;
+        let version = record.version;
         let present = self.incarnation(origin);
         let numbers = &self.link_states.numbers;
         if !numbers.is_known(origin) && numbers.len() >= self.capacity {

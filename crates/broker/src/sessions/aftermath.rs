@@ -54,7 +54,8 @@ impl Aftermath {
 
     /// Whether an event has to be passed on, although it has arrived after its source seemed to be read.
     pub(super) fn owes(&self, event: &SessionDelivery, net: &Network) -> bool {
-        let (source, elapsed) = (event.id.origin, net.cx.now.since(self.accepted));
+        let source = event.id.origin;
+        let elapsed = net.cx.now.since(self.accepted);
         if !self.winner_drops_copies {
             return elapsed < event.age;
         }

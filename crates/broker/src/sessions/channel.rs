@@ -97,7 +97,10 @@ impl Channel {
                 self.incoming.extend_from_slice(new);
                 self.received += new.len() as u64;
             }
-            None => (self.missing_in, self.owes_header) = (Some(header.round), true),
+            None => {
+                self.missing_in = Some(header.round);
+                self.owes_header = true;
+            }
         }
         self.owes_header |= header.is_probe || self.received - self.reported >= PROMPT_ACK_BYTES;
         let has_progressed = newly_acked > 0 || goes_back;
@@ -124,13 +127,15 @@ impl Channel {
         let start = (self.sent - self.acked) as usize;
         let room = if self.is_up { (WINDOW_BYTES as usize).saturating_sub(start).min(SEGMENT_BYTES) } else { 0 };
         let data = Bytes::copy_from_slice(&self.outgoing[start..self.outgoing.len().min(start + room)]);
-        let (owes_header, is_probe) = (std::mem::take(&mut self.owes_header), std::mem::take(&mut self.owes_probe));
+        let owes_header = std::mem::take(&mut self.owes_header);
+        let is_probe = std::mem::take(&mut self.owes_probe);
         if data.is_empty() && !owes_header && !is_probe {
             return None;
         }
         let Channel { epoch, sent: offset, received, round, .. } = *self;
         let header = SegmentHeader { epoch, offset, received, round, missing_in: self.missing_in.take(), is_probe };
-        (self.sent, self.reported) = (offset + data.len() as u64, received);
+        self.sent = offset + data.len() as u64;
+        self.reported = received;
         Some(Packet::Segment(header, data))
     }
 
@@ -140,7 +145,8 @@ impl Channel {
     }
 
     pub(super) fn probe(&mut self) {
-        (self.owes_probe, self.probes) = (true, self.probes.saturating_add(1));
+        self.owes_probe = true;
+        self.probes = self.probes.saturating_add(1);
     }
 
     /// Probes without counting that against the other end.

@@ -304,8 +304,11 @@ impl Sessions {
         let own = lower.net.cx.identity.id;
         let Some((name, claim)) = self.claim(handle) else { return };
         let highest = places.iter().map(|(place, _)| place.standing.stamp.max(place.floor)).max().unwrap_or(0);
-        (claim.stamp, claim.missing_home) = (claim.stamp.max(highest.saturating_add(1)), None);
-        let (mode, stamp, is_shared) = (claim.mode, claim.stamp, claim.mode == OpenMode::Shared);
+        claim.stamp = claim.stamp.max(highest.saturating_add(1));
+        claim.missing_home = None;
+        let mode = claim.mode;
+        let stamp = claim.stamp;
+        let is_shared = mode == OpenMode::Shared;
         let current = places.iter().filter(|(place, _)| !place.is_superseded()).max_by_key(|(place, _)| place.rank());
         let resumable = current.filter(|(place, _)| mode != OpenMode::Clean && place.standing.is_persistent);
         match (current, resumable) {
@@ -335,8 +338,8 @@ impl Sessions {
                 claim.is_clean = mode == OpenMode::Clean || resumable.is_some();
                 let mut ending = BTreeSet::new();
                 for (Place { home, .. }, _) in places.iter().filter(|(_, is_reachable)| *is_reachable) {
-                    let (name, access, edit) = (name.clone(), Access::End, Edit::default());
-                    let opening = Opening { home: *home, name, access, stamp, edit };
+                    let opening =
+                        Opening { home: *home, name: name.clone(), access: Access::End, stamp, edit: Edit::default() };
                     ending.insert(self.open_for(handle, Target::Session(Box::new(opening)), lower.net));
                 }
                 if let Some((_, claim)) = self.claim(handle) {
@@ -393,8 +396,11 @@ impl Sessions {
             lower.streams.journal.set_place(&name, home, Some(Place { home, standing, floor: 0 }), cx);
         }
         let mut state = SessionState::default();
-        (state.is_present, state.home, state.idle) = (snapshot.is_present, home, snapshot.idle);
-        (state.backlog, state.lost) = (snapshot.backlog, snapshot.lost);
+        state.is_present = snapshot.is_present;
+        state.home = home;
+        state.idle = snapshot.idle;
+        state.backlog = snapshot.backlog;
+        state.lost = snapshot.lost;
         state.entries = if snapshot.is_present { snapshot.values } else { claim.ended_values };
         cx.reply_ext(handle.0, claim.request, ReplyExt::Session(Box::new(state)));
     }
@@ -421,7 +427,8 @@ impl Sessions {
 impl Sessions {
     pub(super) fn on_target_response(&mut self, circuit: CircuitId, response: Response, lower: &mut Layers) {
         let Some(&handle) = self.holders.by_circuit.get(&circuit) else { return };
-        let (client, cx) = (handle.0, &mut lower.net.cx);
+        let client = handle.0;
+        let cx = &mut lower.net.cx;
         match response {
             Response::Granted(findings) => self.on_granted(handle, findings, lower),
             Response::Opened(snapshot) => self.on_opened(handle, circuit, snapshot, lower),

@@ -198,7 +198,8 @@ impl Sessions {
     fn admit(&mut self, circuit: CircuitId, opening: Opening, lower: &mut Layers) -> Result<(), Refusal> {
         let Opening { name, access, stamp, edit, .. } = opening;
         let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
-        let (session, snapshot) = (journal.session(&name), journal.session_snapshot(&name, cx));
+        let session = journal.session(&name);
+        let snapshot = journal.session_snapshot(&name, cx);
         let standing = session.map(|session| session.standing);
         let is_expected = match access {
             Access::Create { .. } => standing.is_none(),
@@ -292,14 +293,14 @@ impl Sessions {
         let Some(Occupied { holders, .. }) = self.home.occupied.get_mut(name) else { return Step::Update };
         let index = holders.iter().position(|holder| holder.circuit == circuit);
         let holder = index.and_then(|index| holders.remove(index)).filter(|it| it.access != Access::Maintain);
-        let (Some(holder), journal) = (holder, &mut lower.streams.journal) else { return Step::Update };
+        let Some(holder) = holder else { return Step::Update };
         if !holders.is_empty() {
             lower.streams.durables.sessions.return_deliveries(name, holder.unacknowledged);
             return Step::Update;
         }
         let delivered = lower.streams.durables.sessions.stop_delivering(name);
         let sent = sent.filter(|_| !is_shared(holder.access)).map_or(delivered, |sent| sent.min(delivered));
-        Step::Release { at: journal.session_clock(&lower.net.cx), sent }
+        Step::Release { at: lower.streams.journal.session_clock(&lower.net.cx), sent }
     }
 
     /// Removes a holder that has not released the session.
@@ -444,7 +445,8 @@ impl Sessions {
             Then::Release => self.detach(&name, circuit, edit.sent, lower),
             Then::Delete => {
                 if may_expire {
-                    let (streams, is_cut_short) = (&mut *lower.streams, edit.change.alarm.is_some());
+                    let streams = &mut *lower.streams;
+                    let is_cut_short = edit.change.alarm.is_some();
                     streams.durables.sessions.note_session_expiry(
                         &name,
                         is_cut_short,
@@ -464,7 +466,8 @@ impl Sessions {
                 }
             }
         }
-        let (filter, needs_log) = (new_filters(&change), is_kept || publish.is_some());
+        let filter = new_filters(&change);
+        let needs_log = is_kept || publish.is_some();
         self.apply(&name, step, change, publish, lower);
         let response = Response::Edited { number, refusal: None };
         self.respond_later(&name, Pending { circuit, response, filter }, needs_log, lower);
@@ -560,7 +563,8 @@ impl Sessions {
             && let Some(delivery) =
                 lower.streams.durables.sessions.next_delivery(name, &mut lower.streams.journal, &mut lower.net.cx)
         {
-            let (holder, bytes) = (&mut holders[index], delivery.event.as_bytes().len());
+            let holder = &mut holders[index];
+            let bytes = delivery.event.as_bytes().len();
             holder.untaken.push_back(bytes);
             holder.untaken_bytes += bytes;
             if is_shared(holder.access) && delivery.queued_as().is_some() {

@@ -125,7 +125,8 @@ impl Sessions {
             return;
         }
         self.locks.ticket = self.locks.ticket.saturating_add(1);
-        let (ticket, mut pending) = (self.locks.ticket, self.peers.responsive(PeerKind::Core).collect::<BTreeSet<_>>());
+        let ticket = self.locks.ticket;
+        let mut pending = self.peers.responsive(PeerKind::Core).collect::<BTreeSet<_>>();
         for peer in &pending {
             self.peers.send(*peer, &SessionMessage::Query { name: name.clone(), ticket });
         }

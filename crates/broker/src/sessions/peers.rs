@@ -233,7 +233,8 @@ fn transmit(peer: BrokerId, kind: PeerKind, packet: &Packet, net: &mut Network) 
 impl Sessions {
     /// Routes, the uplink or the start phase have changed.
     pub(crate) fn on_network_changed(&mut self) {
-        (self.peers.is_stale, self.is_touched) = (true, true);
+        self.peers.is_stale = true;
+        self.is_touched = true;
     }
 
     /// A path across the core has changed, so packets on the old one may be lost.
@@ -284,7 +285,8 @@ impl Sessions {
         }
         for id in stale {
             let Some(Peer { kind, incarnations, channel, .. }) = self.peers.all.get(&id) else { continue };
-            let (kind, epoch) = (*kind, channel.as_ref().map(|channel| channel.epoch));
+            let kind = *kind;
+            let epoch = channel.as_ref().map(|channel| channel.epoch);
             let is_restricted = self.peers.is_restricted(id, kind);
             if !is_connected(id, kind, lower.net) {
                 self.drop_peer(id, lower);
@@ -297,7 +299,8 @@ impl Sessions {
                 self.reset_peer(id, kind, lower);
             }
         }
-        let (net, topology) = (&*lower.net, lower.net.router.topology());
+        let net = &*lower.net;
+        let topology = net.router.topology();
         let is_capable = |id: &BrokerId| net.supports(*id, Capability::StoredSessions);
         let cores = topology.reachable().filter(is_capable).map(|id| (id, PeerKind::Core));
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
@@ -376,12 +379,14 @@ impl Sessions {
             self.peers.add(from, kind, lower.net);
         }
         let Some(channel) = self.peers.channel(from) else { return };
-        let (mut was_up, mut agreement) = (channel.is_up, channel.agree(header.epoch));
+        let mut was_up = channel.is_up;
+        let mut agreement = channel.agree(header.epoch);
         if let Agreement::Restarted(epoch) = agreement {
             self.reset_peer(from, kind, lower);
             let Some(channel) = self.peers.channel(from) else { return };
             *channel = Channel::new(epoch);
-            (was_up, agreement) = (false, channel.agree(header.epoch));
+            was_up = false;
+            agreement = channel.agree(header.epoch);
         }
         if agreement != Agreement::Same {
             return;
@@ -420,7 +425,8 @@ impl Sessions {
     /// A peer has announced all its sessions.
     pub(super) fn on_synced(&mut self, from: BrokerId, capabilities: u64, lower: &mut Layers) {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
-        (peer.is_synced, peer.capabilities) = (true, capabilities);
+        peer.is_synced = true;
+        peer.capabilities = capabilities;
         let kind = peer.kind;
         if !peer.is_leaf() {
             self.absences.on_routes_changed();

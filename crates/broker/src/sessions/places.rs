@@ -71,7 +71,8 @@ impl Sessions {
 
     /// Announces the sessions of this broker and of the leaves below it to a new peer.
     pub(super) fn send_listings(&mut self, peer: BrokerId, lower: &Layers) {
-        let (journal, own) = (&lower.streams.journal, lower.net.cx.identity.id);
+        let journal = &lower.streams.journal;
+        let own = lower.net.cx.identity.id;
         self.peers.send(peer, &listing(own, journal.session_standings(), &lower.net.cx));
         for (&home, peers) in &self.routes {
             if peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
@@ -101,7 +102,8 @@ impl Sessions {
         peers.retain(|peer| *peer != from);
         peers.push(from);
         let may_be_outdated = home != from && peers.len() > 1;
-        let (journal, listed) = (&mut lower.streams.journal, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
+        let journal = &mut lower.streams.journal;
+        let listed = sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>();
         let mut unlisted: BTreeSet<_> =
             journal.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
         if !may_be_outdated {
@@ -217,7 +219,8 @@ impl Sessions {
 
     /// The sessions of a name that this broker knows, including its own.
     pub(super) fn known_places(name: &str, lower: &Layers) -> Vec<Place> {
-        let (journal, home) = (&lower.streams.journal, lower.net.cx.identity.id);
+        let journal = &lower.streams.journal;
+        let home = lower.net.cx.identity.id;
         let own = journal.session(name).map(|session| Place { home, standing: session.standing, floor: 0 });
         journal.directory().places(name).iter().copied().chain(own).collect()
     }

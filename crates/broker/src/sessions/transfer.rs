@@ -171,7 +171,8 @@ impl Sessions {
     /// Ends pauses, and notes the sources that have been read.
     pub(super) fn check_transfers(&mut self, lower: &mut Layers) {
         let Transfers { by_name, waiting, check_interval, .. } = &mut self.transfers;
-        let (unread, now) = (lower.streams.unread_sources(lower.net), lower.net.cx.now);
+        let unread = lower.streams.unread_sources(lower.net);
+        let now = lower.net.cx.now;
         let is_supplied = !lower.net.cx.delays.open.contains_key(&Waiter::Transfers);
         for (name, transfer) in by_name.iter_mut() {
             if let Some((unread, session)) = unread.as_ref().zip(lower.streams.journal.session(name)) {
@@ -258,7 +259,8 @@ impl Sessions {
 
     /// Fills the batch, and removes the events that the winner gets by itself. Returns whether the queue has no more.
     fn read_batch(&mut self, name: &Arc<str>, lower: &mut Layers) -> bool {
-        let (journal, mut covered) = (&mut lower.streams.journal, Vec::new());
+        let journal = &mut lower.streams.journal;
+        let mut covered = Vec::new();
         let Some(transfer) = self.transfers.by_name.get_mut(name) else { return false };
         if !std::mem::replace(&mut transfer.is_reading, true) {
             lower.streams.durables.sessions.start_delivering(name);
@@ -307,7 +309,8 @@ impl Sessions {
     }
 
     fn on_located(&mut self, name: &Arc<str>, lock: CircuitId, findings: Findings, lower: &mut Layers) {
-        let (own, journal) = (lower.net.cx.identity.id, &lower.streams.journal);
+        let own = lower.net.cx.identity.id;
+        let journal = &lower.streams.journal;
         let Some(session) = journal.session(name) else { return self.end_transfer(name, lower) };
         let stamp = session.standing.stamp;
         // Only a broker that has known the winner can tell that it has ended. Any other may have yet to hear of it.

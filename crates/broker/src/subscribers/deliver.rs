@@ -137,7 +137,8 @@ impl Clients {
         cx: &mut Context,
     ) -> usize {
         let slots = self.index.matches(event);
-        let (mut chosen, mut clients) = (self.subscriptions_at(&slots), 0);
+        let mut chosen = self.subscriptions_at(&slots);
+        let mut clients = 0;
         chosen.retain(|(client, subscription)| is_chosen(*client, subscription));
         for same in chosen.chunk_by(|a, b| a.0 == b.0) {
             let event = event.as_bytes().clone();

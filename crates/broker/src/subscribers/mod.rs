@@ -72,6 +72,13 @@ struct DepartedClient {
     weight: usize,
 }
 
+/// The numbers of filters of all clients.
+#[derive(Default)]
+pub(crate) struct FilterCounts {
+    pub(crate) subscriptions: usize,
+    pub(crate) advertisements: usize,
+}
+
 /// All clients, and the index of their subscriptions and of the leaves' filters.
 #[derive(Default)]
 pub(crate) struct Clients {
@@ -89,14 +96,13 @@ impl Clients {
         self.clients.len()
     }
 
-    /// The total numbers of subscriptions and of advertisements.
-    pub(crate) fn filters(&self) -> (usize, usize) {
-        let (mut subscriptions, mut advertisements) = (0, 0);
+    pub(crate) fn filter_counts(&self) -> FilterCounts {
+        let mut counts = FilterCounts::default();
         for client in self.clients.values() {
-            subscriptions += client.subscriptions.len();
-            advertisements += client.advertisements.len();
+            counts.subscriptions += client.subscriptions.len();
+            counts.advertisements += client.advertisements.len();
         }
-        (subscriptions, advertisements)
+        counts
     }
 
     /// The filters of the plain subscriptions that some clients had at `latest`, each after its creation time.
@@ -119,7 +125,9 @@ impl Clients {
     /// of those clients.
     fn deliver(&mut self, id: EventId, event: &Event, latest: Time, cx: &mut Context) -> usize {
         let Context { out, queues, .. } = cx;
-        let (mut recipients, before, mut internal) = (Vec::new(), out.len(), 0);
+        let mut recipients = Vec::new();
+        let before = out.len();
+        let mut internal = 0;
         let shares = |count| self.uses_fan_out && count > 1;
         let mut share = |recipient, count: usize| {
             recipients.reserve_exact(count - recipients.len());
@@ -227,7 +235,8 @@ impl Clients {
 
     /// Removes subscriptions and advertisements of disconnected clients until the budget is spent.
     pub(crate) fn collect_client_filters(&mut self, budget: &mut CleanupBudget, net: &mut Network) {
-        let (mut subscriptions, mut advertisements) = (Vec::new(), Vec::new());
+        let mut subscriptions = Vec::new();
+        let mut advertisements = Vec::new();
         while !budget.is_spent()
             && let Some(departed) = self.departed.front_mut()
         {
@@ -279,7 +288,8 @@ impl Clients {
             return Err(Refusal::Reserved);
         }
         let client = &self.clients[&id];
-        let (more, less) = (weight_of(filter), replaced.map_or(0, weight_of));
+        let more = weight_of(filter);
+        let less = replaced.map_or(0, weight_of);
         let names = client.names() + usize::from(replaced.is_none());
         let [weight, of_all] = [client.weight, self.weight].map(|weight| weight + more - less);
         for (what, found, limit) in [
@@ -345,7 +355,8 @@ impl Clients {
             return net.cx.refuse(id, request, refusal);
         }
         net.cx.ids.last_filter += 1;
-        let (number, filter) = (net.cx.ids.last_filter, Arc::new(filter));
+        let number = net.cx.ids.last_filter;
+        let filter = Arc::new(filter);
         let client = self.clients.entry(id).or_default();
         let replaced = client.advertisements.insert(name, (number, filter.clone()));
         let published_anything = std::mem::take(&mut client.publishes_anything);

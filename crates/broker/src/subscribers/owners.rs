@@ -134,8 +134,13 @@ impl Owners {
     pub(super) fn insert(&mut self, Holder { client, uses_handles }: Holder, new: Subscription) -> Slot {
         self.previous = Previous::default();
         let number = *self.subscriber_numbers.entry(client).or_insert_with(|| {
-            let (open_blocks, handle_ranges) = (BTreeSet::new(), Pages::default());
-            self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0, open_blocks, handle_ranges })
+            self.subscribers.insert(Subscriber {
+                client,
+                uses_handles,
+                subscriptions: 0,
+                open_blocks: BTreeSet::new(),
+                handle_ranges: Pages::default(),
+            })
         });
         let subscriber = &mut self.subscribers[number];
         subscriber.subscriptions += 1;
@@ -234,7 +239,8 @@ impl Owners {
     /// existed at `latest`. Handles must pass through [`Owners::define`] before they are delivered.
     pub(super) fn receivers(&self, matching: &[SubscriptionId], latest: Time, out: &mut Vec<Recipient>) {
         let keys = self.keys_of(matching, latest);
-        let (mut runs, mut start) = (SmallVec::<[Run; INLINE_MATCHES]>::new(), 0);
+        let mut runs = SmallVec::<[Run; INLINE_MATCHES]>::new();
+        let mut start = 0;
         for keys in keys.chunk_by(|one, other| one.subscriber == other.subscriber) {
             let ids = &matching[start..start + keys.len()];
             if keys[0].subscriber != NO_KEY.subscriber {

@@ -49,8 +49,10 @@ impl Numbers {
     }
 
     pub(super) fn response(mut self, status: u8) -> Option<FetchResponse> {
-        let (fetch_id, previous, mut at, age) =
-            (self.position()?, self.position()?, self.position()?, self.duration()?);
+        let fetch_id = self.position()?;
+        let previous = self.position()?;
+        let mut at = self.position()?;
+        let age = self.duration()?;
         if self.is_packed {
             at.incarnation = at.incarnation.wrapping_add(previous.incarnation);
             at.number = at.number.wrapping_add(previous.number);

@@ -111,7 +111,8 @@ impl Interests {
     /// Attaches a leaf. Returns the notice for its previous parent, if that was another broker.
     pub(crate) fn attach_leaf(&mut self, link: LinkId, attach: Attach, cx: &mut Context) -> Option<Detach> {
         let leaf = self.leaves.by_link.get_mut(&link)?;
-        (leaf.epoch, leaf.table) = (Some(attach.epoch), attach.table as usize);
+        leaf.epoch = Some(attach.epoch);
+        leaf.table = attach.table as usize;
         leaf.has_never_moved = attach.previous.is_empty();
         let detach =
             Detach { leaf: leaf.id, incarnation: leaf.incarnation, epoch: attach.epoch, path: attach.previous };

@@ -68,7 +68,9 @@ impl Budget {
         self.review_at = full_sync + ALLOWANCE;
         let is_cheaper = self.wasted > self.review_at;
         if is_cheaper {
-            (self.left, self.wasted, self.is_earned) = (2 * full_sync + ALLOWANCE, 0, true);
+            self.left = 2 * full_sync + ALLOWANCE;
+            self.wasted = 0;
+            self.is_earned = true;
         }
         is_cheaper
     }

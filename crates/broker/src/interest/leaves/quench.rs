@@ -216,7 +216,9 @@ impl Leaves {
     fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
         let Quench { wanted: Some(wanted), following, response_deadlines, .. } = &mut self.quench else { return };
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
-        let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
+        let scope = &leaf.scope;
+        let own = &leaf.filters;
+        let table = leaf.table;
         let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
         let budget = &mut leaf.budget;
         if let Some(budget) = budget {
@@ -388,7 +390,8 @@ impl Interests {
 
     /// Sends an acknowledgement as soon as all quenched leaves have the current version.
     pub(crate) fn ack_after_leaves(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
-        let (version, all) = (self.version(), &mut self.leaves.quench.deferred_acks);
+        let version = self.version();
+        let all = &mut self.leaves.quench.deferred_acks;
         let same = (0..all.len()).filter(|&place| all[place].ack.is_to_same(&ack));
         let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
         let waiting = WaitingAck { ack, version, since: cx.now };
@@ -434,7 +437,8 @@ impl Interests {
             let deadline = quenched.owes_since + ack_timeout(link, cx) + cx.config.lease_margin;
             let is_overdue = overdue_version.is_some_and(|version| !quenched.sender.has_acked(version));
             if (deadline <= cx.now || is_overdue) && cx.now < quenched.until {
-                (quenched.until, quenched.granted) = (cx.now, false);
+                quenched.until = cx.now;
+                quenched.granted = false;
                 // The leaf relies on its lease until the revocation arrives, so its streams may skip events.
                 self.changes.unconfirmed.push(leaf.id);
                 self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
@@ -445,13 +449,13 @@ impl Interests {
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
-        let (now, accepts_match_all) = (cx.now, LeaseRequest::of(number).accepts_match_all);
+        let accepts_match_all = LeaseRequest::of(number).accepts_match_all;
         self.leaves.set_budget(link, accepts_match_all, cx);
         if !accepts_match_all {
             self.require_real_filters(cx);
         }
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
-            quenched.lease_request = Some((number, now));
+            quenched.lease_request = Some((number, cx.now));
             quenched.requested = requested_lease(number, &cx.config);
             self.update_lease(link, false, router, cx);
         }
@@ -481,7 +485,8 @@ impl Interests {
             let Some((number, asked_at)) = quenched.lease_request.take_if(|_| !is_deferred) else { return };
             // The lease must not outlast this leaf's own, because the parent knows nothing of lower leaves.
             let lasts = own.map_or(quenched.requested, |until| until.since(asked_at).min(honoured));
-            (quenched.granted, quenched.usable_until) = (true, asked_at + lasts);
+            quenched.granted = true;
+            quenched.usable_until = asked_at + lasts;
             quenched.until = quenched.until.max(cx.now + honoured);
             cx.timers.set(Timer::LeafLeaseEnd(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);

@@ -36,7 +36,8 @@ impl MarkLimit {
 
     /// Returns the filters to send for a full sync, and forgets all earlier ones.
     pub(crate) fn replace(&mut self, all: Vec<AnnouncedFilter>) -> Vec<AnnouncedFilter> {
-        (self.marked, self.excess) = Default::default();
+        self.marked = [0; 2];
+        self.excess = None;
         all.into_iter().filter_map(|filter| self.add(filter)).collect()
     }
 
@@ -51,7 +52,8 @@ impl MarkLimit {
             *marked += 1;
             return Some(filter);
         }
-        let (excess, form) = (self.excess.get_or_insert_default(), widen(&filter));
+        let excess = self.excess.get_or_insert_default();
+        let form = widen(&filter);
         let uses = excess.forms.entry(form.clone()).or_default();
         *uses += usize::from(excess.filters.insert(filter));
         (*uses == 1).then_some(form)

@@ -103,13 +103,15 @@ impl InterestReceiver {
         self.update_digest(&changes);
         // Replacing all filters temporarily doubles their number.
         if len.max(named) > if last { limit } else { limit.saturating_mul(2) } {
-            (self.is_verified, self.full_sync) = (false, None);
+            self.is_verified = false;
+            self.full_sync = None;
             return (Progress::TooMany, changes);
         }
         if !last {
             return (Progress::Incomplete, changes);
         }
-        (self.scope_version, self.is_verified) = (scope_version, self.digest == digest);
+        self.scope_version = scope_version;
+        self.is_verified = self.digest == digest;
         (Progress::Complete, changes)
     }
 

@@ -48,14 +48,23 @@ struct Pending {
     removed: BTreeSet<AnnouncedFilter>,
     /// The version of the oldest queued change.
     oldest_queued_version: u64,
-    /// The mark of each unacknowledged step, and the version of its oldest change.
-    in_flight: VecDeque<(u64, u64)>,
+    /// The unacknowledged steps, oldest first.
+    in_flight: VecDeque<SentStep>,
     /// The scope version for which a full sync is due. The sync waits while the window is full.
     full_sync_due: Option<u64>,
     /// The scope version that the queued changes lead to, if it is a new one.
     next_scope: Option<u64>,
     /// The snapshot that is being sent, and the number of its next part. Later changes are queued as usual.
     snapshot: Option<(SnapshotKey, usize)>,
+}
+
+/// A step that awaits its acknowledgement.
+#[derive(Debug)]
+struct SentStep {
+    /// The mark that acknowledges it.
+    mark: u64,
+    /// The version of its oldest change.
+    since: u64,
 }
 
 impl Pending {
@@ -147,7 +156,7 @@ impl InterestSender {
     pub(crate) fn has_acked(&self, version: u64) -> bool {
         self.pending.as_ref().is_none_or(|pending| {
             !pending.is_syncing()
-                && pending.in_flight.front().is_none_or(|&(_, since)| since > version)
+                && pending.in_flight.front().is_none_or(|step| step.since > version)
                 && (pending.has_no_changes() || pending.oldest_queued_version > version)
         })
     }
@@ -175,7 +184,9 @@ impl InterestSender {
     pub(crate) fn request_full_sync(&mut self, scope_version: u64) {
         let pending = self.pending.get_or_insert_default();
         pending.full_sync_due = Some(scope_version);
-        (pending.added, pending.removed, pending.next_scope) = Default::default();
+        pending.added.clear();
+        pending.removed.clear();
+        pending.next_scope = None;
     }
 
     /// Lifts the limit on marks if the receiver's capabilities allow it. Returns whether that needs a full sync, which
@@ -210,7 +221,9 @@ impl InterestSender {
         let is_whole = pending.full_sync_due.is_some();
         let (since, added, removed) = match pending.full_sync_due.take() {
             Some(scope_version) => {
-                (self.scope_version, self.digest, self.filters) = (scope_version, Digest::default(), 0);
+                self.scope_version = scope_version;
+                self.digest = Digest::default();
+                self.filters = 0;
                 (0, self.marks.replace(whole()), Vec::new())
             }
             None => {
@@ -251,7 +264,9 @@ impl InterestSender {
         let Some(scope_version) = pending.full_sync_due.take() else { return };
         pending.snapshot = Some((of, 0));
         self.steps += 1;
-        (self.scope_version, self.digest, self.filters) = (scope_version, Digest::default(), 0);
+        self.scope_version = scope_version;
+        self.digest = Digest::default();
+        self.filters = 0;
     }
 
     /// The snapshot that is being sent, and the number of its next part.
@@ -279,13 +294,13 @@ impl InterestSender {
 
     /// Records a sent step. Acknowledging `mark` acknowledges the step.
     pub(crate) fn sent(&mut self, mark: u64, since: u64) {
-        self.pending.get_or_insert_default().in_flight.push_back((mark, since));
+        self.pending.get_or_insert_default().in_flight.push_back(SentStep { mark, since });
     }
 
     /// Acknowledges all steps up to a mark.
     pub(crate) fn acknowledge(&mut self, mark: u64) {
         let Some(pending) = &mut self.pending else { return };
-        while pending.in_flight.pop_front_if(|&mut (first, _)| first <= mark).is_some() {}
+        while pending.in_flight.pop_front_if(|step| step.mark <= mark).is_some() {}
         self.release_if_idle();
     }
 

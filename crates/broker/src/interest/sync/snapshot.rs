@@ -51,7 +51,8 @@ impl ChunkedSnapshots {
 
 impl Snapshot {
     fn next_part(&mut self, version: u64) -> InterestPart {
-        let (mut added, mut bytes) = (Vec::new(), 0);
+        let mut added = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(conjunction) = self.left.pop()
         {
@@ -60,7 +61,13 @@ impl Snapshot {
             added.push(filter);
         }
         self.digest = added.iter().fold(self.digest, Digest::with);
-        let (last, digest) = (self.left.is_empty(), self.digest);
-        InterestPart { version, whole: true, added, removed: Vec::new(), last, digest }
+        InterestPart {
+            version,
+            whole: true,
+            added,
+            removed: Vec::new(),
+            last: self.left.is_empty(),
+            digest: self.digest,
+        }
     }
 }

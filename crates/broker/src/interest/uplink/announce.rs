@@ -89,7 +89,8 @@ impl Interests {
         if uplink.attached().is_none() {
             return;
         }
-        let (version, scope) = (self.scope().version(), self.scope().announced().clone());
+        let version = self.scope().version();
+        let scope = self.scope().announced().clone();
         let publishes = scope != Scope::Nobody;
         self.end_lease(cx);
         if publishes {

@@ -37,10 +37,15 @@ impl Interests {
         let table = cx.config.leaf_table;
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
-        let (id, peer_id, capabilities) =
-            (neighbour.broker, neighbour.peer_id, Capabilities::of_start(neighbour.start_nonce));
-        let (path, counts) = (Vec::new(), LinkCounts::default());
-        uplink.parent = Some(Parent { link, id, peer_id, attached: false, capabilities, path, counts });
+        uplink.parent = Some(Parent {
+            link,
+            id: neighbour.broker,
+            peer_id: neighbour.peer_id,
+            attached: false,
+            capabilities: Capabilities::of_start(neighbour.start_nonce),
+            path: Vec::new(),
+            counts: LinkCounts::default(),
+        });
         self.send_up(LeafMessage::Attach(attach), cx);
     }
 

@@ -51,7 +51,8 @@ impl Lease {
 
     /// The interval between requests if the parent grants what is wanted, and the time that a lease must last beyond it.
     fn interval_and_reserve(&self, cx: &Context) -> (Duration, Duration) {
-        let (keep_alive, round_trip) = (cx.config_ext.keep_alive, self.delay.max(cx.round_trips.across_core()));
+        let keep_alive = cx.config_ext.keep_alive;
+        let round_trip = self.delay.max(cx.round_trips.across_core());
         // A request shortly before every fourth heartbeat replaces that heartbeat.
         let (interval, reserve) = match keep_alive > cx.config.lease / 2 {
             true => (keep_alive * 97 / 25, keep_alive * 28 / 25),
@@ -88,7 +89,8 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) -> Result<(), CloseReason> {
-        let (scope_version, step) = (interest.scope_version, interest.part.version);
+        let scope_version = interest.scope_version;
+        let step = interest.part.version;
         // Even an empty table needs room for the match-all filter.
         let limit = cx.config.leaf_table.max(1) as usize;
         match self.apply_interest(PARENT, interest, limit, router, cx) {
@@ -135,7 +137,8 @@ impl Interests {
 
     /// Requests a lease and schedules the next request.
     pub(crate) fn request_lease(&mut self, cx: &mut Context) {
-        let (publishes, accepts_match_all) = (!self.scope().is_nobody(), self.accepts_match_all(cx));
+        let publishes = !self.scope().is_nobody();
+        let accepts_match_all = self.accepts_match_all(cx);
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
         };

@@ -157,8 +157,12 @@ impl Interests {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
             let event = Event::from_bytes(frame.event, &cx.config.limits);
             if let (Some(uplink), Ok(event)) = (&mut self.uplink, event) {
-                let (id, hop_limit) = (frame.id, frame.hop_limit);
-                uplink.outgoing.push_front(QueuedEvent { id, hop_limit, event, queued_at: cx.now });
+                uplink.outgoing.push_front(QueuedEvent {
+                    id: frame.id,
+                    hop_limit: frame.hop_limit,
+                    event,
+                    queued_at: cx.now,
+                });
             }
         }
         self.trim_queue(cx);
@@ -166,9 +170,8 @@ impl Interests {
     }
 
     fn trim_queue(&mut self, cx: &mut Context) {
-        let (events, bytes) = (cx.config.kept_events, cx.config.kept_bytes);
         if let Some(uplink) = &mut self.uplink {
-            cx.counters.lost_kept += uplink.outgoing.trim(events, bytes);
+            cx.counters.lost_kept += uplink.outgoing.trim(cx.config.kept_events, cx.config.kept_bytes);
         }
     }
 

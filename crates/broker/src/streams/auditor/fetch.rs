@@ -193,7 +193,9 @@ impl Auditor {
         } else if let Some(at) = fetch.resumed_at.take_if(|at| *at < part.at)
             && (fetch.origin.1 == Stream::Durable || is_same_run(at, part.at))
         {
-            (fetch.after, fetch.scanned, fetch.lead) = (at, at, None);
+            fetch.after = at;
+            fetch.scanned = at;
+            fetch.lead = None;
             return self.repeat_audit_fetch(number, base, net);
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);

@@ -404,8 +404,13 @@ impl Auditor {
     /// Sends this broker's new gaps to its leaves.
     pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, journal: &Journal, net: &mut Network) {
         for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
-            let (source, after, until) = (gap.until.origin, gap.after.into(), gap.until.into());
-            let missed = Missed { source, after, until, first: None, age: net.cx.now.since(latest) };
+            let missed = Missed {
+                source: gap.until.origin,
+                after: gap.after.into(),
+                until: gap.until.into(),
+                first: None,
+                age: net.cx.now.since(latest),
+            };
             send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), journal, net);
         }
     }

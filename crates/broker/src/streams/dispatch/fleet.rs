@@ -152,7 +152,9 @@ impl Streams {
         }
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
-            let (state, is_leaf, incarnation) = (record.entry.state, record.entry.is_leaf(), record.entry.incarnation);
+            let state = record.entry.state;
+            let is_leaf = record.entry.is_leaf();
+            let incarnation = record.entry.incarnation;
             // Only while the leaf is stopped does the age of an entry show whether its run was before this broker's time.
             let has_new_goodbye = match &before {
                 Some(before) => before.reliable_end != record.entry.reliable_end,

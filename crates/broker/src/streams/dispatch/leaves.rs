@@ -218,7 +218,9 @@ impl Streams {
         else {
             return;
         };
-        let (cause, lost, cx) = (Cause::of(gap, stream), self.journal.gap_filter(gap), &mut net.cx);
+        let cause = Cause::of(gap, stream);
+        let lost = self.journal.gap_filter(gap);
+        let cx = &mut net.cx;
         match stream {
             Stream::Reliable => {
                 self.report_reliable_gap(gap, cause, latest, local, cx);
@@ -344,7 +346,10 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
+        let Some(hop_limit) = frame.hop_limit.checked_sub(1) else {
+            net.cx.counters.strays += 1;
+            return;
+        };
         if let StreamMessage::Feed(request) | StreamMessage::Relay(request) = message {
             self.sources.note_lower_reader(frame.id.origin, request, net);
         }

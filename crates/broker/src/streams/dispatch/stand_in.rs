@@ -31,7 +31,9 @@ impl Streams {
     /// Whether the archive has entries of an absent leaf after the cursor. A cursor advances even without
     /// subscriptions, because after a restart a later one would get all that it has left.
     fn needs_stand_in(&self, leaf: BrokerId, net: &Network) -> bool {
-        let (archive, journal, offset) = (&self.replays.archive, &self.journal, self.durable_offset(leaf));
+        let archive = &self.replays.archive;
+        let journal = &self.journal;
+        let offset = self.durable_offset(leaf);
         let head = archive.stored_head(leaf, journal);
         archive.covers(leaf)
             && offset < head

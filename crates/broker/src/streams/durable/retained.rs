@@ -208,7 +208,9 @@ impl RetainedStore {
         if journal.retained().get(topic).is_some_and(|current| is_known(&current.event)) {
             return;
         }
-        let (now, next, stated) = (cx.unix_micros(), next_version(topic, journal), plausible_time(event, cx));
+        let now = cx.unix_micros();
+        let next = next_version(topic, journal);
+        let stated = plausible_time(event, cx);
         let mut version = stated.unwrap_or_else(|| {
             if self.estimates.len() > cx.config.brokers {
                 self.estimates.clear();

@@ -81,7 +81,9 @@ impl Sweep {
             let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
             it.cursor() < upto && has_backlog || it.details.dead_letters > 0
         };
-        let (mut tallies, mut after, in_bundles) = (BTreeMap::new(), upto, journal.carried_backlogs());
+        let mut tallies = BTreeMap::new();
+        let mut after = upto;
+        let in_bundles = journal.carried_backlogs();
         for (name, subscription) in journal.ledger().subscriptions.iter().filter(|(_, it)| may_lose(it)) {
             let (mut tally, cursor) = (Tally::default(), subscription.cursor());
             if !sets.contains(name) {

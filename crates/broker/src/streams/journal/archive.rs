@@ -47,7 +47,9 @@ impl ArchiveIndex {
         match *record {
             LogRecord::Archived { ref entry, stored } => {
                 let head = self.heads.entry(entry.source).or_insert(Head { first: at, ..Head::default() });
-                (head.at, head.last, head.stored) = (entry.at, at, stored);
+                head.at = entry.at;
+                head.last = at;
+                head.stored = stored;
                 head.has_diverged |= entry.kind == EntryKind::Diverged;
                 head.is_given_up = entry.kind == EntryKind::Unreachable;
                 if let Some((hub, position)) = entry.via {

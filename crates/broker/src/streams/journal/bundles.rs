@@ -130,7 +130,9 @@ impl Journal {
 
     /// Appends bundles with some messages, which are in order. Returns `None` if the disk has no room for all.
     pub(crate) fn append_bundles(&mut self, messages: &[Entry], cx: &mut Context) -> Option<Vec<Bundle>> {
-        let (mut bundles, mut bundle, mut bytes) = (Vec::new(), Bundle::default(), Vec::new());
+        let mut bundles = Vec::new();
+        let mut bundle = Bundle::default();
+        let mut bytes = Vec::new();
         for (index, &Entry { at, stored, ref record, ref event }) in messages.iter().enumerate() {
             let copy = to_bytes(record, event.as_ref());
             encode(&(at, stored, &copy), &mut bytes);

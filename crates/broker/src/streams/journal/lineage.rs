@@ -242,7 +242,9 @@ impl Positions<'_> {
     /// Compares a reader's trail, and its position `at`, with this log.
     pub(crate) fn examine(self, trail: &Trail, at: Position) -> Findings {
         let start = self.unread_start(trail, at);
-        let (mut shared, mut latest, mut branches) = (start, start, Vec::<Branch>::new());
+        let mut shared = start;
+        let mut latest = start;
+        let mut branches = Vec::<Branch>::new();
         // The start of an incarnation belongs to the run in which the reader has continued, which may be another copy's.
         let is_foreign_start = |start: &Position| {
             let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();

@@ -266,8 +266,11 @@ impl Journal {
             bytes += session.bytes;
             let shown = |bytes: &Bytes| if bytes.len() > MAX_LISTED_VALUE_BYTES { Bytes::new() } else { bytes.clone() };
             let mut info = SessionInfo::default();
-            (info.name, info.is_persistent) = (name.clone(), session.standing.is_persistent);
-            (info.idle, info.backlog, info.lost) = (self.idle_time(session, cx), session.backlog(), session.lost);
+            info.name = name.clone();
+            info.is_persistent = session.standing.is_persistent;
+            info.idle = self.idle_time(session, cx);
+            info.backlog = session.backlog();
+            info.lost = session.lost;
             info.entries = session.visible_values().map(|it| (it.key.clone(), shown(&it.value.bytes))).collect();
             page.sessions.push(info);
         }

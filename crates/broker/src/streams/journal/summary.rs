@@ -147,7 +147,10 @@ impl SummaryBuilder {
                 self.set(BloomBits::of_set(&set));
                 event
             }
-            Content::Required => return self.flags |= IS_REQUIRED,
+            Content::Required => {
+                self.flags |= IS_REQUIRED;
+                return;
+            }
             Content::Other => return,
         };
         self.events += 1;

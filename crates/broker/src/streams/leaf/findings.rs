@@ -136,8 +136,9 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
-        let (audits, origin, plain) =
-            (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
+        let audits = &mut self.audits;
+        let origin = (after.origin, Stream::Durable);
+        let plain = plain_filters(clients, latest);
         let arrivals = audits.arrivals.get(&origin);
         let may_repeat = arrivals.is_some_and(|it| it.reported(after.into(), net.cx.now).is_some());
         // The audit of an interrupted source reaches back further than this leaf has asked.

@@ -31,7 +31,9 @@ impl Inquiries {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> Supply {
-        let (core, feed, received) = (core_of(net), flow.map(|it| it.feed), flow.map(|it| it.received));
+        let core = core_of(net);
+        let feed = flow.map(|it| it.feed);
+        let received = flow.map(|it| it.received);
         // Before the first message, the question could overtake the request.
         if received == Some(0) || !net.interest.has_path_to_core() || !net.supports(core, Capability::Inquiries) {
             return Supply::Delayed;

@@ -112,7 +112,9 @@ impl Outage {
             let from =
                 from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME).min(self.start_of_partition()));
             self.provisional = Some(Provisional { from, until });
-            (self.core, self.has_core_restarted, self.partition) = (Some(core_of(net)), false, None);
+            self.core = Some(core_of(net));
+            self.has_core_restarted = false;
+            self.partition = None;
         }
     }
 }

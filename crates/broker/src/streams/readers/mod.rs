@@ -185,7 +185,9 @@ impl Readers {
         }
         cursor.last_fetch += 1;
         cursor.phase = Phase::Fetching(Fetch::of_cursor(cursor.last_fetch));
-        let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
+        let prompt = cursor.prompt;
+        let fetch_id = net.cx.own_position(cursor.last_fetch);
+        let after = cursor.offset;
         if after.is_unset() {
             cursor.start.unread_past = unread_past;
         }

@@ -63,7 +63,9 @@ impl Readers {
         let Some(cursor) = self.cursors.get_mut(&origin).filter(is_asked).filter(|it| it.awaits_verdict()) else {
             return false;
         };
-        (cursor.verified_in, cursor.retry, cursor.last_gap) = (cursor.prompt.incarnation, Backoff::INITIAL, None);
+        cursor.verified_in = cursor.prompt.incarnation;
+        cursor.retry = Backoff::INITIAL;
+        cursor.last_gap = None;
         if verdict.at.is_unset() {
             // The first fetch begins at a time, so later positions do not continue this trail.
             cursor.trail = Trail::default();
@@ -122,7 +124,13 @@ impl Readers {
 
 /// Makes a source offer its durable stream, even if it was restored from before the first event. Any fetch does.
 pub(crate) fn request_prompt(source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-    let (none, since, stated) = (Position::default(), Duration::ZERO, net.cx.stated_capabilities());
-    let fetch = StreamMessage::Fetch { prompt: none, fetch_id: none, after: none, since, stated };
+    let none = Position::default();
+    let fetch = StreamMessage::Fetch {
+        prompt: none,
+        fetch_id: none,
+        after: none,
+        since: Duration::ZERO,
+        stated: net.cx.stated_capabilities(),
+    };
     pacer.send_message(source, (source, Stream::Durable), &fetch, net);
 }

@@ -277,8 +277,11 @@ impl Replays {
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
-        (relay.state, relay.requested_at, relay.active_at) = (RelayState::Requested, net.cx.now, net.cx.now);
-        (relay.answered, relay.reported) = Default::default();
+        relay.state = RelayState::Requested;
+        relay.requested_at = net.cx.now;
+        relay.active_at = net.cx.now;
+        relay.answered.clear();
+        relay.reported.clear();
         relay.messages = NumberedReceiver::default();
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
@@ -335,7 +338,9 @@ impl Replays {
             Relayed::Item(item) => self.on_relayed_item(&key, item, window, base.journal, net),
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
-                    (relay.state, relay.is_done, relay.margin) = (RelayState::CaughtUp, true, Duration::ZERO);
+                    relay.state = RelayState::CaughtUp;
+                    relay.is_done = true;
+                    relay.margin = Duration::ZERO;
                 }
                 self.check_caught_up(&key, base, net);
             }

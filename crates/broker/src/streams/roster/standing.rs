@@ -59,14 +59,19 @@ impl Listing<'_> {
         broker.peer_id = profile.credentials.as_ref().map(|it| it.value.peer_id.clone()).or(broker.peer_id.take());
         broker.invitation = self.terms(id).cloned().map(|terms| {
             let mut shown = FleetInvitation::default();
-            (shown.issued_at, shown.expires_at) = (terms.issued_at, terms.expires_at);
-            (shown.team, shown.publish, shown.subscribe) = (terms.team, terms.publish, terms.subscribe);
+            shown.issued_at = terms.issued_at;
+            shown.expires_at = terms.expires_at;
+            shown.team = terms.team;
+            shown.publish = terms.publish;
+            shown.subscribe = terms.subscribe;
             shown.renewed_until = self.renewal(id);
             shown
         });
         if let Some(Stamped { value: refusal, .. }) = &profile.refusal {
             let mut shown = FleetRefusal::default();
-            (shown.at, shown.hub, shown.reason) = (refusal.at, refusal.hub.to_string(), refusal.reason.clone());
+            shown.at = refusal.at;
+            shown.hub = refusal.hub.to_string();
+            shown.reason = refusal.reason.clone();
             broker.last_refusal = Some(shown);
         }
         (broker.backlog, broker.backlog_at) =

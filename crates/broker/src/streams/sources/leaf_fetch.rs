@@ -257,7 +257,8 @@ impl Sources {
     /// Sends the requests that need not wait any longer. A leaf with a partial stream must know all filters first, or
     /// it would skip events that the response should have, or that follow it.
     pub(super) fn send_leaf_fetches(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
-        let ((leaf, stream), mut requests) = (origin, Vec::new());
+        let (leaf, stream) = origin;
+        let mut requests = Vec::new();
         let leaves = &net.interest.leaves;
         let child = leaves.link_to_source(leaf).and_then(|link| leaves.control_capable_leaf(link));
         for (&Key { number, .. }, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
@@ -362,7 +363,9 @@ impl Sources {
         let item = Item { at: part.at, event, arrived_at: net.cx.now };
         if status == FetchStatus::Gap {
             // A response that joins later must not pass the gap without a report.
-            (fetch.after, fetch.items, fetch.bytes) = (item.at, VecDeque::new(), 0);
+            fetch.after = item.at;
+            fetch.items = VecDeque::new();
+            fetch.bytes = 0;
         }
         fetch.keep(item.clone());
         if matches!(status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
@@ -451,7 +454,9 @@ impl Sources {
 
     /// Queries the fetches from a stream that have been silent. It runs when a requester asks, so it needs no timer.
     pub(super) fn check_leaf_fetches(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
-        let (leaf, now, is_paced) = (origin.0, net.cx.now, pacer.is_paced(origin.0));
+        let leaf = origin.0;
+        let now = net.cx.now;
+        let is_paced = pacer.is_paced(leaf);
         let timeout = net.retry_delay(leaf, if is_paced { RESPONSE_SILENCE } else { LEGACY_TIMEOUT });
         let mut silent = Vec::new();
         for (key, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {

@@ -481,7 +481,8 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
-        let (to, origin, flow) = (response.to, response.origin, response.flow());
+        let Response { to, origin, .. } = response;
+        let flow = response.flow();
         let has_more = status == FetchStatus::HasMore && response.allowance.has_credit();
         let outbox = outlets.pacer.outbox((to, origin.1)).filter(|_| response.at.is_set());
         let Some(outbox) = outbox.filter(|outbox| has_more || outbox.has_queued(flow)) else {
@@ -532,7 +533,8 @@ impl Sources {
         if response.filter.is_some() {
             return;
         }
-        let (to, origin, is_live) = (response.to, response.origin, status == FetchStatus::CaughtUp);
+        let Response { to, origin, .. } = *response;
+        let is_live = status == FetchStatus::CaughtUp;
         outlets.pacer.leave_convoy((to, origin.1), response.flow());
         self.note_response(response, if is_live { ReaderState::Live } else { ReaderState::Behind }, net);
         let delay = if is_live { INITIAL_RETRY_DELAY } else { net.retry_delay(to, INITIAL_RETRY_DELAY) };

@@ -271,7 +271,9 @@ impl Sources {
             if stream == Stream::Durable {
                 self.upload.backlogs.note(source.sent_up, net.cx.now);
             }
-            (source.sent_up, upstream.pushed.at, source.evicted_unsent) = (evicted, evicted, 0);
+            source.sent_up = evicted;
+            upstream.pushed.at = evicted;
+            source.evicted_unsent = 0;
         }
         let index = source.first_unsent();
         let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {

@@ -106,7 +106,9 @@ impl Consumers {
             self.reread(name, at, journal, &mut net.cx);
             return false;
         };
-        let (id, tries, age) = (open.id, open.tries, open.age + journal.age_with_downtime(at, open.stored, &net.cx));
+        let id = open.id;
+        let tries = open.tries;
+        let age = open.age + journal.age_with_downtime(at, open.stored, &net.cx);
         let matched = journal.remaining_names(name, at, &open.matched);
         if matched.is_empty() && !open.matched.is_empty() {
             // Each name has succeeded in some attempt.
@@ -222,7 +224,9 @@ impl Consumers {
     /// everything is known exactly, and is corrected too.
     fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.by_name.get(name) else { return };
-        let (next, is_live, offset) = (consumer.oldest(), consumer.is_live, consumer.offset);
+        let next = consumer.oldest();
+        let is_live = consumer.is_live;
+        let offset = consumer.offset;
         cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
@@ -430,7 +434,9 @@ impl Consumers {
     ) -> LogRecord {
         let (now, stored) = (cx.now, journal.last_stored());
         let subscription = journal.ledger().subscriptions.get(name);
-        let (mut range, mut events, mut next) = ((at, at), 0, None);
+        let mut range = (at, at);
+        let mut events = 0;
+        let mut next = None;
         if let (Some(consumer), Some(subscription)) = (self.by_name.get_mut(name), subscription) {
             events = u64::from(consumer.finish(client, at, now));
             next = consumer.oldest();

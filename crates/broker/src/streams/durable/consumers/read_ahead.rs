@@ -219,7 +219,9 @@ impl ReadAhead {
     ) -> Vec<Arc<str>> {
         let portion = memory.portion();
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
-        let (mut end, mut additions, mut places) = (None, 0, Vec::new());
+        let mut end = None;
+        let mut additions = 0;
+        let mut places = Vec::new();
         let mut remaining = queues.len();
         while additions < MAX_ADDITIONS
             && let Some(entry) = entries.pop_front()

@@ -96,7 +96,9 @@ impl Durables {
     ) -> DurablePage {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut rest = journal.ledger().subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
-        let (mut page, mut bytes, mut visited) = (DurablePage::default(), 0, 0);
+        let mut page = DurablePage::default();
+        let mut bytes = 0;
+        let mut visited = 0;
         while let Some((name, subscription)) = rest.next() {
             if check_readable(name, &subscription.filter, readable).is_ok() {
                 let info = self.durable_info(name, subscription, cx);

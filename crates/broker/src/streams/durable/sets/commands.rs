@@ -97,7 +97,9 @@ impl FilterSets {
     ) -> Edited {
         let FilterBatch { filters, mut refused, max_filters, .. } = batch;
         let mut room = Room::new(session_bytes, max_filters, lower.journal, &net.cx);
-        let (mut edits, mut added, mut removed) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut edits = Vec::new();
+        let mut added = BTreeMap::new();
+        let mut removed = Vec::new();
         let clock = SetClock::read(&net.cx);
         for named in filters {
             let old = self.get(&set, &named.name);

@@ -214,7 +214,10 @@ impl FilterSets {
         self.free_slots.push(slot);
         self.clauses -= clauses_of(&member.filter);
         if self.clauses == 0 {
-            (self.matcher, self.matching, self.members, self.free_slots) = Default::default();
+            self.matcher = None;
+            self.matching = Vec::new();
+            self.members = Vec::new();
+            self.free_slots = Vec::new();
         }
         Some(member)
     }

@@ -51,8 +51,14 @@ impl LastEvent {
             LogRecord::Received { id, excluded, .. } => (*id, Duration::ZERO, excluded.clone()),
             LogRecord::ReceivedLate { id, excluded, age, .. } => (*id, *age, excluded.clone()),
             LogRecord::SetMessage(message) => return self.note_message(message),
-            LogRecord::SetEdited { .. } => return self.progress = None,
-            LogRecord::SetCutoff { clock, latest } => return self.cutoff = SetClock::read(cx).restore(*clock, *latest),
+            LogRecord::SetEdited { .. } => {
+                self.progress = None;
+                return;
+            }
+            LogRecord::SetCutoff { clock, latest } => {
+                self.cutoff = SetClock::read(cx).restore(*clock, *latest);
+                return;
+            }
             _ => return,
         };
         if let Some(event) = event.cloned() {
@@ -114,7 +120,8 @@ fn index_table(index: &mut FilterSets, set: &Arc<str>, table: &FilterTable, net:
     let ids: Vec<_> = (0..table.len()).map(|_| net.cx.new_subscription_id()).collect();
     let clock = SetClock::read(&net.cx);
     let decode = move |((name, filter), id)| {
-        let (name, (filter, since)) = (str::from_utf8(name).ok()?.into(), clock.decode(filter)?);
+        let name = str::from_utf8(name).ok()?.into();
+        let (filter, since) = clock.decode(filter)?;
         Some(Member { name, filter: filter.into(), id, since })
     };
     let (sender, batches) = mpsc::channel::<Vec<_>>();

@@ -473,7 +473,9 @@ impl RetainedMap {
 
     /// Returns the unexpired messages that `is_wanted` accepts, from a slot on.
     pub(crate) fn find(&self, pattern: &str, from: u64, now: u64, is_wanted: impl Fn(&Event) -> bool) -> RetainedPage {
-        let (terms, mut page, mut bytes) = (terms(pattern), RetainedPage::default(), 0);
+        let terms = terms(pattern);
+        let mut page = RetainedPage::default();
+        let mut bytes = 0;
         page.next = Some(from);
         for _ in 0..PAGE_STEPS {
             let Some(from) = page.next.filter(|_| bytes < PAGE_BYTES) else { break };

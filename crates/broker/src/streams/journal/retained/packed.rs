@@ -56,7 +56,8 @@ impl<'a> Packed<'a> {
     /// Splits a result of [`pack`].
     pub(super) fn new(bytes: &'a [u8]) -> Packed<'a> {
         let split = || {
-            let ((&flags, mut rest), mut numbers) = (bytes.split_first()?, [None; NUMBERS.len()]);
+            let (&flags, mut rest) = bytes.split_first()?;
+            let mut numbers = [None; NUMBERS.len()];
             for (_, number) in numbers.iter_mut().enumerate().filter(|(index, _)| flags & 1 << index != 0) {
                 (*number, rest) = decode(rest).map(|(number, rest)| (Some(number), rest))?;
             }
