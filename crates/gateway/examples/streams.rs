@@ -74,7 +74,8 @@ async fn open(gateway: &str, number: u64, count: usize) -> io::Result<BufReader<
 
 /// Reads a stream to its end and returns each event's latency in microseconds.
 async fn read(mut stream: BufReader<TcpStream>) -> io::Result<Vec<u64>> {
-    let (mut delays, mut line) = (Vec::new(), String::new());
+    let mut delays = Vec::new();
+    let mut line = String::new();
     // The last chunk is empty.
     while line != "0\r\n" {
         line.clear();
@@ -95,8 +96,10 @@ async fn publish(gateway: &str, events: u64, rate: u64) -> io::Result<()> {
     stream.get_ref().set_nodelay(true)?;
     let head = format!("POST /v1/events HTTP/1.1\r\nhost: {gateway}\r\ntransfer-encoding: chunked\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
-    let (start, mut ticks, mut sent) = (now(), interval(TICK), 0);
+    let start = now();
+    let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut sent = 0;
     while sent < events {
         ticks.tick().await;
         let due = ((now() - start) * rate / 1_000_000).min(events);
