@@ -2,12 +2,12 @@
 
 use super::Oracle;
 
-use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_parcel};
+use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_control};
 
 impl Oracle {
     /// Records that an event is sent from a leaf to its parent, or the other way.
     pub(crate) fn leaf_link_sent(&mut self, hop: [usize; 2], up: bool, frame: &EventFrame, now: Time) {
-        if is_parcel(&frame.event) || is_about_request(frame.id) {
+        if is_control(&frame.event) || is_about_request(frame.id) {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {

@@ -60,7 +60,7 @@ use crate::oracle::replays::Replays;
 use crate::oracle::requests::Requests;
 use crate::world::restrictions::is_permitted;
 use enroute_broker::{
-    BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time, invites_to, is_about_request, is_parcel,
+    BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time, invites_to, is_about_request, is_control,
 };
 use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, BTreeSet};
@@ -339,7 +339,7 @@ impl Oracle {
         if let Err(complaint) = self.copies.forwarded(broker, frame) {
             self.history.complain(complaint);
         }
-        if is_parcel(&frame.event) {
+        if is_control(&frame.event) {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {

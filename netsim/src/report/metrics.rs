@@ -9,7 +9,7 @@ use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
 use enroute_broker::{
-    Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, TrafficKind, event_of, is_parcel,
+    Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, TrafficKind, event_of, is_control,
 };
 use enroute_filter::{Event, Limits};
 use serde::Serialize;
@@ -216,7 +216,7 @@ impl Metrics {
 
 /// Whether an event can wait for a link outside the link's queue: in a stream, in a log or in a leaf's offline buffer.
 fn can_wait_in_broker(edge: &Edge, side: usize, frame: &EventFrame) -> bool {
-    is_parcel(&frame.event) || edge.uplink && side == 0
+    is_control(&frame.event) || edge.uplink && side == 0
 }
 
 /// The name of a control message's kind. A batch of different kinds is called "letters".

@@ -10,7 +10,7 @@ use crate::envelope::{
 use crate::interest::{MemberFilter, Network, Requester};
 use crate::output::Output;
 use crate::requests::Requests;
-use crate::{AnnouncedFilter, BrokerId, ClientId, Delivery, LinkId, Position, Refusal, RequestId, Sharing};
+use crate::{AnnouncedFilter, BrokerId, ClientId, Delivery, LinkId, MemberOptions, Position, Refusal, RequestId};
 use enroute_filter::Filter;
 use enroute_matcher::SubscriptionId;
 use enroute_tables::Order;
@@ -57,7 +57,7 @@ impl Groups {
         (client, request): (ClientId, RequestId),
         name: &Arc<str>,
         filter: Filter,
-        sharing: Sharing,
+        sharing: MemberOptions,
         requests: &mut Requests,
         net: &mut Network,
     ) {

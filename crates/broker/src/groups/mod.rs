@@ -125,14 +125,14 @@ impl Groups {
 mod tests {
     use super::*;
     use crate::output::Output;
-    use crate::{Config, RequestId, Sharing};
+    use crate::{Config, MemberOptions, RequestId};
 
     /// A group of two members with room for one event each, after three events.
     fn busy_group() -> (Groups, Requests, Network) {
         let (mut groups, mut requests) = (Groups::default(), Requests::default());
         let mut net = Network::for_test("here", Config::default());
         for client in [ClientId(1), ClientId(2)] {
-            let sharing = Sharing { at_once: 1, by: None };
+            let sharing = MemberOptions { at_once: 1, by: None };
             groups.on_join((client, RequestId(1)), &"jobs".into(), Filter::always(), sharing, &mut requests, &mut net);
         }
         for _ in 0..3 {
@@ -175,7 +175,7 @@ mod tests {
                 1..3 => {
                     let room = 1 + random.below(3) as usize;
                     let filter = Filter::parse(&format!("n >= {n}")).expect("a filter");
-                    let sharing = Sharing { at_once: room as _, by: None };
+                    let sharing = MemberOptions { at_once: room as _, by: None };
                     groups.on_join((client, RequestId(1)), &name, filter, sharing, &mut requests, &mut net);
                     let lowest = models.values().map(|it| it.served).min().unwrap_or(0);
                     let (served, held) =
@@ -210,7 +210,7 @@ mod tests {
         let mut net = Network::for_test("here", Config::default());
         for client in 0..30 {
             let filter = Filter::parse(&format!("n >= -{}", client % 3)).expect("a filter");
-            let sharing = Sharing { at_once: 100, by: Some("n".into()) };
+            let sharing = MemberOptions { at_once: 100, by: Some("n".into()) };
             groups.on_join((ClientId(client), RequestId(1)), &"jobs".into(), filter, sharing, &mut requests, &mut net);
         }
         for n in 0..100 {

@@ -115,7 +115,7 @@ fn a_group_is_explained_once_at_its_broker_and_also_at_others() {
     let line = world.line(2);
     world.publish(line[0], 1, event("z", 0));
     for client in [2, 3] {
-        let join = Command::Join { name: "resize".into(), filter: parse("x > 9"), sharing: Sharing::default() };
+        let join = Command::Join { name: "resize".into(), filter: parse("x > 9"), sharing: MemberOptions::default() };
         world.await_command(line[1], client, join);
     }
     world.advance(SECOND);

@@ -9,7 +9,7 @@ use crate::world::network::impairments::Silence;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
 use crate::world::storage::is_clock_set;
-use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_parcel};
+use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_control};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -546,7 +546,7 @@ impl World {
         }
         match state {
             EndState::Up => {
-                let waits = |frame: &&EventFrame| !is_parcel(&frame.event) && !belongs_to_request(frame.id);
+                let waits = |frame: &&EventFrame| !is_control(&frame.event) && !belongs_to_request(frame.id);
                 let unsent = kept.iter().filter(waits).map(|frame| frame.id).collect();
                 self.feed(host, Input::LinkDown { link: Connection::link(number, side), unsent: kept });
                 if self.net.edges[edge].uplink && side == 0 {

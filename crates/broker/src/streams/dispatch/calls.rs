@@ -11,8 +11,8 @@ use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Namespace, ReplayRequest};
 use crate::streams::statements::state_if_needed;
 use crate::{
-    BrokerId, ClientId, CommandExt, Portion, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt, RequestId,
-    Time,
+    BrokerId, ClientId, CommandExt, ConsumerLimits, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
+    RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -257,7 +257,7 @@ impl Streams {
         caller: (ClientId, RequestId),
         name: &Arc<str>,
         filter: Filter,
-        shared: Option<Portion>,
+        shared: Option<ConsumerLimits>,
         net: &mut Network,
     ) {
         self.durables.on_subscribe_durably(caller, name, filter, shared, lower!(self), net);

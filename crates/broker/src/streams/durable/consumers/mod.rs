@@ -21,7 +21,7 @@ use crate::output::Output;
 use crate::streams::gaps::{Audience, Cause, Subscriptions, report};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, OnCommit};
-use crate::{ClientId, Gap, Portion, Position, Time};
+use crate::{ClientId, ConsumerLimits, Gap, Position, Time};
 use catch_up::CatchUp;
 use set::{ConsumerSet, Counts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ struct Reread {
 
 /// The terms on which a client consumes.
 pub(super) struct Terms {
-    pub(super) limits: Portion,
+    pub(super) limits: ConsumerLimits,
     pub(super) is_shared: bool,
 }
 

@@ -7,7 +7,7 @@
 use crate::common::{Charge, Room, Window};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
-use crate::{ClientId, EventId, Gap, Portion, Position, Retry, Time};
+use crate::{ClientId, ConsumerLimits, EventId, Gap, Position, Retry, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(super) struct StoredGap {
 #[derive(Debug)]
 struct Member {
     client: ClientId,
-    portion: Portion,
+    limits: ConsumerLimits,
     window: Window,
     /// Its room in the memory of all readers.
     room: Room,
@@ -171,7 +171,7 @@ impl Member {
         self.fence.is_none()
             && self.room <= if is_live { Room::ArrivalsOnly } else { Room::Open }
             && self.window.has_room()
-            && self.window.len() + self.overdue.len() < usize::from(self.portion.at_once.max(1))
+            && self.window.len() + self.overdue.len() < usize::from(self.limits.at_once.max(1))
     }
 }
 
@@ -232,10 +232,10 @@ impl ConsumerSet {
         self.members.iter_mut().find(|member| member.client == client)
     }
 
-    pub(super) fn add(&mut self, client: ClientId, portion: Portion, now: Time) {
+    pub(super) fn add(&mut self, client: ClientId, limits: ConsumerLimits, now: Time) {
         self.members.push(Member {
             client,
-            portion,
+            limits,
             window: Window::default(),
             room: Room::Open,
             ready: BTreeSet::new(),
@@ -542,7 +542,7 @@ impl ConsumerSet {
     pub(super) fn check_ack_timeout(&mut self, client: ClientId, now: Time) -> Option<Time> {
         let place = self.members.iter().position(|member| member.client == client && member.next_check <= now)?;
         let member = &mut self.members[place];
-        let within = member.portion.within?.max(MIN_ACK_WAIT);
+        let within = member.limits.within?.max(MIN_ACK_WAIT);
         let begun = if member.window.is_empty() { now } else { member.since };
         let is_late = begun + within <= now;
         member.next_check = if is_late { now } else { begun } + within;
@@ -574,7 +574,7 @@ impl ConsumerSet {
         ack_rate.count(0, now);
         let stalled = |member: &Member| {
             let silence = now.since(member.since);
-            let is_silent = member.portion.within.is_none() && !member.window.is_empty() && silence >= STALL_THRESHOLD;
+            let is_silent = member.limits.within.is_none() && !member.window.is_empty() && silence >= STALL_THRESHOLD;
             (member.is_stalled || is_silent).then_some(silence)
         };
         let queued: usize = self.keys.values().map(|queue| queue.len() - 1).sum();
@@ -613,7 +613,7 @@ mod tests {
     fn the_number_of_open_events_is_limited() {
         let mut consumer = ConsumerSet::new(true, at(0), Charge::default());
         for client in 0..20 {
-            consumer.add(ClientId(client), Portion { at_once: u16::MAX, within: None }, NOW);
+            consumer.add(ClientId(client), ConsumerLimits { at_once: u16::MAX, within: None }, NOW);
         }
         let mut next = 1;
         while consumer.wants_more() {
@@ -633,7 +633,7 @@ mod tests {
     fn a_member_has_one_timeout_check_however_often_it_attaches() {
         let (mut consumer, client, second) =
             (ConsumerSet::new(true, at(0), Charge::default()), ClientId(1), Duration::from_secs(1));
-        consumer.add(client, Portion { at_once: 1, within: Some(second) }, NOW);
+        consumer.add(client, ConsumerLimits { at_once: 1, within: Some(second) }, NOW);
         let next = consumer.check_ack_timeout(client, NOW);
         assert_eq!((next, consumer.check_ack_timeout(client, NOW)), (Some(NOW + second), None));
     }

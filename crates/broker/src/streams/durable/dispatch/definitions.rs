@@ -10,7 +10,7 @@ use crate::streams::durable::lower::Lower;
 use crate::streams::durable::requests::{Caller, check_room_for};
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Seek, Settings, Subscription};
-use crate::{Attachment, ClientId, FilterChange, Portion, Refusal, RejectionKind, Reply, RequestId};
+use crate::{Attachment, ClientId, ConsumerLimits, FilterChange, Refusal, RejectionKind, Reply, RequestId};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Durables {
         (client, request): (ClientId, RequestId),
         name: &Arc<str>,
         filter: Filter,
-        shared: Option<Portion>,
+        shared: Option<ConsumerLimits>,
         lower: &mut Lower,
         net: &mut Network,
     ) {
@@ -90,7 +90,7 @@ impl Durables {
     ) -> Result<(), Refusal> {
         let Attachment { filter, shared, max_in_flight, key, change, must_exist, .. } = attachment;
         let is_shared = shared.is_some();
-        let limits = shared.unwrap_or(Portion { at_once: max_in_flight.unwrap_or(u16::MAX), within: None });
+        let limits = shared.unwrap_or(ConsumerLimits { at_once: max_in_flight.unwrap_or(u16::MAX), within: None });
         let terms = Terms { limits, is_shared };
         lower.journal.check_log()?;
         self.tables.check_state_owner(client, name, lower.journal)?;
