@@ -18,8 +18,9 @@ pub(super) struct Outcome {
 pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failure> {
     let mut output = Output::new();
     let seconds = outcome.replayed.elapsed.as_secs_f64();
+    let advice = if cfg!(debug_assertions) { " in an unoptimised build; measure with --release" } else { "" };
     output.line(format_args!(
-        "{} events published at {} airports in {seconds:.2} s ({} events/s)\n",
+        "{} events published at {} airports in {seconds:.2} s ({} events/s{advice})\n",
         count(outcome.replayed.published),
         AIRPORTS.len(),
         count((outcome.replayed.published as f64 / seconds) as u64)
