@@ -23,3 +23,16 @@ jobs:
         with: {persist-credentials: false}
       - run: .github/prepare
       - run: .ci/run long
+
+  # New advisories appear without a change of the code, so no check of a commit reads them.
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:1.95-bookworm
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: .ci/licences/check --advisories
