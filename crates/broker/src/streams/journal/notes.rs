@@ -47,7 +47,8 @@ pub(crate) struct PartialOutage {
     pub(crate) is_lost: bool,
 }
 
-/// Released variants never change.
+/// These variants never change, and the list is closed. An earlier release would skip a further variant, and so open the
+/// log without that state. New state gets a [`LogRecord`] of its own, which such a release refuses.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Note {
     Profile(BrokerId, Box<Profile>),
@@ -192,5 +193,17 @@ impl Journal {
     /// Applies a note, and stores it if the log can.
     pub(super) fn apply_note(&mut self, note: Note, cx: &mut Context) {
         if self.records_lineage(cx) { self.append_note(&note, cx) } else { self.ledger.apply_note(note) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde::de::value::{Error, U32Deserializer};
+
+    #[test]
+    fn no_note_follows_the_nine_released_ones() {
+        let refusal = Note::deserialize(U32Deserializer::<Error>::new(9)).unwrap_err();
+        assert!(refusal.to_string().ends_with("variant index 0 <= i < 9"), "{refusal}");
     }
 }
