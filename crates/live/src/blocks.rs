@@ -138,7 +138,9 @@ impl Blocks {
     /// Accepts the loaded losses unless the last was noticed after a time. Returns whether the table is still partial.
     pub(crate) fn accept_losses(&mut self, until: Option<u64>) -> bool {
         if until.is_some_and(|until| self.losses.noticed_at <= until) {
-            (self.losses.accepted, self.losses.is_partial, self.has_header) = (self.losses.total, false, false);
+            self.losses.accepted = self.losses.total;
+            self.losses.is_partial = false;
+            self.has_header = false;
             // The first report shows how many delays the last run has left.
             self.accepted_delays = if self.stored.is_empty() { 0 } else { u64::MAX };
         }

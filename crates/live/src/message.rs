@@ -339,13 +339,15 @@ fn put_page(out: &mut Vec<u8>, page: &Page) {
 }
 
 fn read_page(mut bytes: &[u8]) -> Option<Page> {
-    let (after, id, flags) = (read_page_id(&mut bytes)?, read_page_id(&mut bytes)??, bytes.try_get_u8().ok()?);
+    let after = read_page_id(&mut bytes)?;
+    let id = read_page_id(&mut bytes)??;
+    let flags = bytes.try_get_u8().ok()?;
     let mut count = || bytes.try_get_u64().ok();
-    let (lost, evicted, ignored) = (count()?, count()?, count()?);
-    let [is_first, is_last, is_extended, is_unordered, is_partial, was_interrupted, has_forgotten] =
-        [IS_FIRST, IS_LAST, IS_EXTENDED, IS_UNORDERED, IS_PARTIAL, WAS_INTERRUPTED, HAS_FORGOTTEN]
-            .map(|bit| flags & bit != 0);
-    let outranked = if is_extended { count()? } else { 0 };
+    let lost = count()?;
+    let evicted = count()?;
+    let ignored = count()?;
+    let is_set = |bit: u8| flags & bit != 0;
+    let outranked = if is_set(IS_EXTENDED) { count()? } else { 0 };
     let key_attribute = read_name(&mut bytes)?;
     let mut entries = Vec::new();
     while let Ok(kind) = bytes.try_get_u8() {
@@ -367,9 +369,26 @@ fn read_page(mut bytes: &[u8]) -> Option<Page> {
             _ => return None,
         });
     }
-    let counters =
-        Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted, has_forgotten };
-    Some(Page { after, id, is_first, is_last, counters, key_attribute: key_attribute.into(), is_extended, entries })
+    let counters = Counters {
+        lost,
+        evicted,
+        ignored,
+        outranked,
+        is_unordered: is_set(IS_UNORDERED),
+        is_partial: is_set(IS_PARTIAL),
+        was_interrupted: is_set(WAS_INTERRUPTED),
+        has_forgotten: is_set(HAS_FORGOTTEN),
+    };
+    Some(Page {
+        after,
+        id,
+        is_first: is_set(IS_FIRST),
+        is_last: is_set(IS_LAST),
+        counters,
+        key_attribute: key_attribute.into(),
+        is_extended: is_set(IS_EXTENDED),
+        entries,
+    })
 }
 
 pub(crate) fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -45,15 +45,14 @@ impl TableOptions {
     /// Defines a table. The scope must match every event about its keys, whatever their state: a row keeps its last
     /// value when later events for its key fall outside the scope.
     pub fn new(scope: Filter, key: impl Into<String>) -> TableOptions {
-        let (max_rows, max_bytes, max_readers) = (1_000_000, DEFAULT_MAX_BYTES, 256);
         TableOptions {
             scope,
             key: key.into(),
             order: None,
             since: None,
-            max_rows,
-            max_bytes,
-            max_readers,
+            max_rows: 1_000_000,
+            max_bytes: DEFAULT_MAX_BYTES,
+            max_readers: 256,
             admit: None,
             key_expressions: Vec::new(),
             delete_when: None,

@@ -10,7 +10,8 @@ const MAX_TIME_BYTES: usize = "2026-03-01T10:00:00.123456789 +01:00".len();
 /// by its remainder. Among other strings, a time has the place of its text in UTC. Booleans come before numbers, and
 /// numbers before the rest.
 pub(crate) fn compare(left: ValueRef<'_>, right: ValueRef<'_>) -> Ordering {
-    let ((left, left_rest), (right, right_rest)) = (split(left), split(right));
+    let (left, left_rest) = split(left);
+    let (right, right_rest) = split(right);
     let number = |value| match value {
         ValueRef::Int(int) => Some(Number::from(int)),
         ValueRef::Float(float) => Number::from_f64(float),

@@ -78,7 +78,9 @@ impl Reader {
     /// Returns the ask to send, if one is due, and reports a table that does not answer.
     pub fn poll(&mut self, now: Duration, changes: &mut Vec<Change>) -> Option<Ask> {
         if self.stale_at().is_some_and(|stale_at| stale_at <= now) {
-            (self.is_stale, self.is_ready, self.page_bytes) = (true, false, MIN_PAGE_BYTES);
+            self.is_stale = true;
+            self.is_ready = false;
+            self.page_bytes = MIN_PAGE_BYTES;
             changes.push(Change::Stale);
         }
         if now < self.due {

@@ -252,13 +252,12 @@ impl Table {
 
     /// The table's size and totals.
     pub fn stats(&self) -> TableStats {
-        let (rows, Counters { lost, evicted, ignored, outranked, .. }) = (&self.contents.latest.rows, self.counters());
-        let (readers, events) = (self.views.len(), self.events);
+        let Counters { lost, evicted, ignored, outranked, .. } = self.counters();
         TableStats {
-            rows: rows.len(),
+            rows: self.contents.latest.rows.len(),
             bytes: self.contents.latest.bytes(),
-            readers,
-            events,
+            readers: self.views.len(),
+            events: self.events,
             ignored,
             evicted,
             lost,
@@ -287,8 +286,10 @@ impl Table {
 
     /// Resets the counts of events, because the same events are about to be replayed again.
     pub fn reset_counts(&mut self) {
+        self.events = 0;
         let counters = &mut self.contents.latest.counters;
-        (self.events, counters.ignored, counters.outranked) = (0, 0, 0);
+        counters.ignored = 0;
+        counters.outranked = 0;
     }
 
     /// Creates a stored table at a broker of this age. Load its blocks, and then call [`Table::finish_loading`].

@@ -200,7 +200,9 @@ impl View {
             key_attribute: table.key_attribute.clone(),
             entries: std::mem::take(&mut self.entries),
         });
-        (self.pending, self.entry_bytes, self.last_page) = (None, 0, Some(page.clone()));
+        self.pending = None;
+        self.entry_bytes = 0;
+        self.last_page = Some(page.clone());
         self.repeat_delay = self.query.retry_delay();
         self.repeat_at = table.now + self.repeat_delay / 2;
         Some(page)

@@ -187,7 +187,9 @@ impl Views {
     /// Changes a view and files it again. A view that gets another query also returns to [`Tracking::Log`].
     fn update<T>(&mut self, reader: ReaderId, change: impl FnOnce(&mut View) -> T) -> Option<T> {
         let view = self.by_reader.get_mut(&reader)?;
-        let (old, result, new) = (Filing::of(view), change(view), Filing::of(view));
+        let old = Filing::of(view);
+        let result = change(view);
+        let new = Filing::of(view);
         self.refile(reader, old, new);
         Some(result)
     }

@@ -138,7 +138,10 @@ impl Survey<'_> {
             return;
         }
         let index = self.base();
-        let Some(base) = self.segments.get(index) else { return self.report.is_recovery_incomplete = true };
+        let Some(base) = self.segments.get(index) else {
+            self.report.is_recovery_incomplete = true;
+            return;
+        };
         let lacks_checkpoint = base.checkpoint.is_none() && base.number > 1;
         let is_after_base = |loss: &Loss| loss.until.is_none_or(|until| until > base.beginning.stored);
         self.report.uses_earlier_checkpoint = is_end_missing || index + 1 < self.segments.len();
@@ -226,7 +229,9 @@ impl Survey<'_> {
             let run = window.read_run(seed, offset, self.reached)?;
             if run.end > offset {
                 self.current().runs.push(offset..run.end);
-                (self.current().end, self.reached, offset) = (run.stamp, run.stamp, run.end);
+                self.current().end = run.stamp;
+                self.reached = run.stamp;
+                offset = run.end;
                 self.report.entries += run.entries;
                 self.report.newest = run.stamp.stored;
             }

@@ -120,7 +120,9 @@ impl Reader {
 
     fn read_segment(&self, plan: &ReadPlan, after: &After, max_bytes: usize) -> Result<ReadResult, Error> {
         let mut scanner = WriteScanner::new(path(&self.dir, plan.number), plan.seed, &plan.index_entry, plan.upto)?;
-        let (mut found, mut index, mut bytes) = (ReadResult::default(), vec![plan.index_entry], 0);
+        let mut found = ReadResult::default();
+        let mut index = vec![plan.index_entry];
+        let mut bytes = 0;
         while scanner.reached < plan.upto && (bytes < max_bytes || found.entries.is_empty()) {
             match scanner.next(|head| !found.entries.is_empty() || after.overlaps(head)) {
                 Ok(write) => {

@@ -170,7 +170,8 @@ impl Event {
 
     /// Iterates over the attributes whose names start with a prefix.
     pub(crate) fn attributes_from(&self, prefix: &str) -> impl Iterator<Item = (RawText<'_>, RawValue<'_>)> {
-        let ((table, text), prefix) = (self.parts(), prefix.as_bytes());
+        let (table, text) = self.parts();
+        let prefix = prefix.as_bytes();
         // The first byte usually decides, which saves a call of `memcmp`.
         let is_before = |name: &[u8]| name.first().cmp(&prefix.first()).then_with(|| name.cmp(prefix)).is_lt();
         let first = table.partition_point(|entry| is_before(text.get(Entry(entry).name()).unwrap_or_default()));

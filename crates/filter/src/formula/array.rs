@@ -63,7 +63,9 @@ impl Index {
                 return value;
             }
             let (element, inner) = elements.get_mut(at)?.open(text)?;
-            (event, cache, name) = (element, inner, next);
+            event = element;
+            cache = inner;
+            name = next;
         }
         event.get(name).map(ValueRef::to_value)
     }

@@ -156,7 +156,9 @@ impl Outline {
     /// are sorted by it, the passing tests are contiguous. The mask is empty for 64 or more constants.
     pub fn ordering(&self) -> u64 {
         // For each intermediate result, a bit mask of the constants it depends on.
-        let (mut results, mut next, mut unordered) = (Vec::new(), 0, 0);
+        let mut results = Vec::new();
+        let mut next = 0;
+        let mut unordered = 0;
         for part in &self.parts {
             let arity = match part {
                 Part::Attribute(_) | Part::Constant => 0,
@@ -263,7 +265,9 @@ impl Outline {
         constants: Constants<'a>,
     ) -> Option<u64> {
         let mut columns = constants.columns.chunks(constants.room).enumerate();
-        let (mut passing, mut height, mut attributes) = (u64::MAX, 0, 0);
+        let mut passing = u64::MAX;
+        let mut height = 0;
+        let mut attributes = 0;
         for part in &self.parts {
             match part {
                 Part::Attribute(_) => {
@@ -321,7 +325,9 @@ impl Outline {
         number_of: impl Fn(usize) -> Option<Number> + Copy,
         mut constants: impl Iterator<Item = f64>,
     ) -> Option<bool> {
-        let (mut results, mut height, mut attributes) = ([0.0; MAX_STACK_DEPTH], 0, 0);
+        let mut results = [0.0; MAX_STACK_DEPTH];
+        let mut height = 0;
+        let mut attributes = 0;
         for part in &self.parts {
             results[height] = match part {
                 Part::Attribute(_) => {
@@ -449,7 +455,10 @@ impl<'a, const LANES: usize> LaneValues<'a, '_, LANES> {
     #[inline(always)]
     fn map_lanes(&mut self, operation: impl Fn(f64) -> f64) {
         match &mut self.lanes {
-            Lanes::One(one) => return *one = operation(*one),
+            Lanes::One(one) => {
+                *one = operation(*one);
+                return;
+            }
             Lanes::Column(column) => {
                 self.own.iter_mut().zip(*column).for_each(|(own, lane)| *own = operation(*lane));
             }

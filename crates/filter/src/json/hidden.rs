@@ -183,7 +183,8 @@ impl<'a> Candidates<'a> {
         }
         let mut markers = Vec::new();
         for _ in 0..MAX_ROUNDS {
-            let (count, (_, left_out)) = (markers.len(), self.select(&markers, limits));
+            let count = markers.len();
+            let (_, left_out) = self.select(&markers, limits);
             for name in self.hidden.iter().chain(left_out.iter().map(|(name, _)| name)).filter(|name| !name.is_empty())
             {
                 let marker = Event::hidden_marker(name);

@@ -52,7 +52,9 @@ fn append(form: Form, key: &str, value: ValueRef<'_>, out: &mut Vec<u8>) {
 
 /// Calls `found` with each scalar of a JSON text and its key, which is empty in an array. The text is not validated.
 fn for_each_leaf(json: &str, mut found: impl FnMut(&str, ValueRef<'_>)) {
-    let (bytes, mut at, mut key) = (json.as_bytes(), 0, None::<&str>);
+    let bytes = json.as_bytes();
+    let mut at = 0;
+    let mut key: Option<&str> = None;
     while let Some(&first) = bytes.get(at) {
         let start = at;
         at += 1;

@@ -42,7 +42,9 @@ fn multiply(conjunction: &Conjunction, copies: usize, room: usize) -> Option<Vec
     if rest.max_encoded_len() > room {
         return None;
     }
-    let (rest, copies, mut all) = (Filter::from(rest), copies * body.alternative_count(), Vec::new());
+    let rest = Filter::from(rest);
+    let copies = copies * body.alternative_count();
+    let mut all = Vec::new();
     for alternative in body.conjunctions() {
         let fits = |it: &Conjunction| it.max_encoded_len() <= room + alternative.max_encoded_len();
         match rest.and(&alternative.clone().into(), &Limits::default()) {

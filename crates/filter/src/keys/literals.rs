@@ -36,7 +36,8 @@ fn term_literals(term: &StringTerm) -> Option<Vec<String>> {
     if literals.is_empty() {
         return None;
     }
-    let ((first, _), (_, end)) = (term.within().next()?, term.within().next_back()?);
+    let (first, _) = term.within().next()?;
+    let (_, end) = term.within().next_back()?;
     if let Some(prefix) = prefix(first, end).filter(|prefix| literals.iter().all(|literal| literal != prefix)) {
         literals.push(prefix.to_owned());
     }

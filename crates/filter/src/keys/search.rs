@@ -87,7 +87,8 @@ pub enum Searched {
 pub fn searches<'a>(tests: impl IntoIterator<Item = &'a FormulaTest>) -> (Vec<Search>, Vec<Searched>) {
     let (mut all, mut places) = (Vec::<Search>::new(), Vec::new());
     for test in tests {
-        let ((own, searched), mut last) = (Search::of_test(test), None);
+        let (own, searched) = Search::of_test(test);
+        let mut last = None;
         for new in own {
             let is_alike = |it: &Search| (it.scope, it.form, &it.attribute) == (new.scope, new.form, &new.attribute);
             let place = all.iter().position(is_alike).unwrap_or(all.len());

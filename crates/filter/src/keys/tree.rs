@@ -39,7 +39,8 @@ impl Literal {
     pub fn is_at(&self, text: &[u8], start: usize) -> bool {
         let is_word = |at: usize| text.get(at).is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
         let is_boundary = |at: usize| is_word(at.wrapping_sub(1)) != is_word(at);
-        let (end, [before, after]) = (start + self.bytes.len(), self.boundaries);
+        let end = start + self.bytes.len();
+        let [before, after] = self.boundaries;
         text.get(start..end) == Some(&self.bytes) && (!before || is_boundary(start)) && (!after || is_boundary(end))
     }
 

@@ -257,7 +257,9 @@ impl ValueSet {
     /// Returns the set of these values, which may be of different types. NaN is ignored.
     pub fn one_of<'a>(values: impl IntoIterator<Item = ValueRef<'a>>) -> ValueSet {
         let mut bools = BoolSet::default();
-        let (mut numbers, mut times, mut strings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut times = Vec::new();
+        let mut strings = Vec::new();
         for value in values {
             match value {
                 ValueRef::Bool(true) => bools.has_true = true,

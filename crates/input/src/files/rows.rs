@@ -43,7 +43,9 @@ impl Rows {
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<bool> {
         let Rows { text, parser, row, is_last, .. } = self;
         row.original.clear();
-        let (mut length, mut count, line) = (0, 0, text.line);
+        let mut length = 0;
+        let mut count = 0;
+        let line = text.line;
         loop {
             let available = text.fill_buf(before_wait)?;
             *is_last = available.is_empty();
@@ -88,7 +90,9 @@ impl Rows {
 
 /// Returns the offset of an unclosed quote. A quote inside an unquoted cell is literal, as in 5" pipe.
 fn open_quote(row: &[u8], delimiter: u8) -> Option<usize> {
-    let (mut open, mut closed, mut before) = (None, None, delimiter);
+    let mut open = None;
+    let mut closed = None;
+    let mut before = delimiter;
     for (at, &byte) in row.iter().enumerate() {
         let begins = before == delimiter || before == b'\n' || before == b'\r';
         (open, closed) = match (byte, open, closed) {

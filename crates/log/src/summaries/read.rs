@@ -46,8 +46,12 @@ fn read_segment(
     selector: &dyn Selector,
 ) -> Result<ReadResult, Error> {
     let mut scanner = WriteScanner::new(path(&reader.dir, plan.number), plan.seed, &plan.index_entry, plan.upto)?;
-    let (mut entries, mut last_omitted, mut index) = (Vec::new(), None, vec![plan.index_entry]);
-    let (mut selected_bytes, mut scanned_bytes, mut has_skipped) = (0, 0, false);
+    let mut entries = Vec::new();
+    let mut last_omitted = None;
+    let mut index = vec![plan.index_entry];
+    let mut selected_bytes = 0;
+    let mut scanned_bytes = 0;
+    let mut has_skipped = false;
     // The offset of the last write that is known to be needed.
     let mut needed_upto = 0;
     while scanner.reached < plan.upto

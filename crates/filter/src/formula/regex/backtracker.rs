@@ -139,7 +139,8 @@ impl Backtracker {
     }
 
     fn compile_alternatives(&mut self, branches: &[Hir]) -> Option<()> {
-        let ((last, others), mut exits) = (branches.split_last()?, Vec::new());
+        let (last, others) = branches.split_last()?;
+        let mut exits = Vec::new();
         for branch in others {
             let split = self.push(Instruction::Split(0))?;
             self.compile(branch)?;

@@ -218,7 +218,10 @@ impl Layout {
 
     /// Encodes the members, unless two have the same name or the event exceeds a limit.
     fn encode(&mut self, reader: &JsonReader, text: &str, target: Target) -> Option<Event> {
-        let (mut used, mut attributes, mut count, mut text_bytes) = (Ranks::default(), Ranks::default(), 0, 0);
+        let mut used = Ranks::default();
+        let mut attributes = Ranks::default();
+        let mut count = 0;
+        let mut text_bytes = 0;
         for (index, &(id, value)) in self.members.iter().enumerate() {
             let key = self.keys.get(id);
             let string_bytes = match value {

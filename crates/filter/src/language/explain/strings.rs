@@ -61,7 +61,9 @@ fn other_type(attribute: &str, operand: &Value, is_ordered: bool) -> Option<Warn
 
 /// Checks `=`, `<>` and `IN`. The suggestion replaces the whole comparison, so it keeps the other values of a list.
 fn equality_with_wildcards(attribute: &str, operands: &[&Value], is_negated: bool) -> Option<Warning> {
-    let (mut first, mut meant, mut plain) = (None, Vec::new(), Vec::new());
+    let mut first = None;
+    let mut meant = Vec::new();
+    let mut plain = Vec::new();
     let mut is_expressible = true;
     for &operand in operands {
         if let Value::String(string) = operand
