@@ -120,8 +120,13 @@ impl Context {
 pub struct Compressor {
     context: Context,
     headers: HeaderDelta,
-    /// The sizes of the last write before and after compression.
-    last_sizes: (usize, usize),
+    last_write: WriteSizes,
+}
+
+/// The bytes of a write before and after compression.
+struct WriteSizes {
+    plain: usize,
+    compressed: usize,
 }
 
 impl Compressor {
@@ -136,12 +141,12 @@ impl Compressor {
     }
 
     fn with(context: Context) -> Compressor {
-        Compressor { context, headers: HeaderDelta::new(), last_sizes: (1, 1) }
+        Compressor { context, headers: HeaderDelta::new(), last_write: WriteSizes { plain: 1, compressed: 1 } }
     }
 
     /// The number of bytes that will probably compress to `compressed` bytes.
     pub fn input_for(&self, compressed: usize) -> usize {
-        let expected = compressed as u64 * self.last_sizes.0 as u64 / self.last_sizes.1 as u64;
+        let expected = compressed as u64 * self.last_write.plain as u64 / self.last_write.compressed as u64;
         expected.min(compressed.saturating_mul(MAX_EXPECTED_RATIO) as u64).min(MAX_BLOCK_BYTES as u64) as usize
     }
 
@@ -157,7 +162,7 @@ impl Compressor {
             let block = self.context.compress(&part)?;
             LinkFrame::Compressed(block.into()).encode(out);
         }
-        self.last_sizes = (frames.len(), (out.len() - start).max(1));
+        self.last_write = WriteSizes { plain: frames.len(), compressed: (out.len() - start).max(1) };
         Ok(())
     }
 }

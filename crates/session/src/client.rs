@@ -203,21 +203,18 @@ impl Client {
             offline: OfflineBuffer::new(settings.waiting_publications),
             reason: session_ended(),
         };
-        let (consumers, traces, memory) = (ConsumerSessions::default(), AtomicU64::new(0), OnceLock::new());
-        let confinement = OnceLock::new();
-        let rate = OnceLock::new();
         let shared = Arc::new(Shared {
             requests,
             inbox,
             notices,
             gaps,
-            consumers,
+            consumers: ConsumerSessions::default(),
             status,
             losses,
-            traces,
-            memory,
-            confinement,
-            rate,
+            traces: AtomicU64::new(0),
+            memory: OnceLock::new(),
+            confinement: OnceLock::new(),
+            rate: OnceLock::new(),
         });
         (Client::from_shared(shared), SessionTask::new(brokers, options, session))
     }

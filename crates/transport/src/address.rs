@@ -85,8 +85,7 @@ fn from_cid(text: &str) -> Option<PeerId> {
 /// If the address is not supported. The message suggests one that is.
 pub fn check_address(address: &Multiaddr) -> Result<(), AddressError> {
     let mut parts = address.iter();
-    let (first, second, third) = (parts.next(), parts.next(), parts.next());
-    match (first, second, third) {
+    match (parts.next(), parts.next(), parts.next()) {
         (Some(Protocol::Memory(_)), None | Some(Protocol::P2p(_)), None) => Ok(()),
         _ => check_network_address(address),
     }

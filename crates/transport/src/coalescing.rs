@@ -145,7 +145,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
         bytes[..count].copy_from_slice(&this.incoming[this.taken..this.taken + count]);
         this.taken += count;
         if this.taken == this.arrived && !this.is_read_heavy {
-            (this.incoming, this.taken, this.arrived) = (Box::default(), 0, 0);
+            this.incoming = Box::default();
+            this.taken = 0;
+            this.arrived = 0;
         }
         Poll::Ready(Ok(count))
     }

@@ -49,9 +49,12 @@ impl Handover {
     fn pass(&self, listener: SocketAddr, socket: Socket, client: SocketAddr) {
         let local_addr = multiaddr(listener);
         if let Some(listener) = self.0.lock().iter().rfind(|listener| listener.address == local_addr) {
-            let (listener_id, upgrade, send_back_addr) = (listener.id, ready(Ok(socket)), multiaddr(client));
-            let _ =
-                listener.events.unbounded_send(Event::Incoming { listener_id, upgrade, local_addr, send_back_addr });
+            let _ = listener.events.unbounded_send(Event::Incoming {
+                listener_id: listener.id,
+                upgrade: ready(Ok(socket)),
+                local_addr,
+                send_back_addr: multiaddr(client),
+            });
         }
     }
 }

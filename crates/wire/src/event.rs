@@ -97,7 +97,8 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     let kind = Kind::Event;
     check_destinations(&frame.destinations)?;
     check_event(kind, &frame.event)?;
-    let (start, [version, mode, flags]) = (out.len(), HEADER_START);
+    let start = out.len();
+    let [version, mode, flags] = HEADER_START;
     out.put_slice(&[0, 0, 0, 0, kind as u8, version, mode, flags]);
     out.put_u16_le(frame.hop_limit);
     put_varint(out, frame.destinations.len() as u64);

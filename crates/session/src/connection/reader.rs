@@ -96,7 +96,9 @@ impl Reader<'_> {
 
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> ClientError {
-        let (mut batch, reads, mut chunk) = (ReadBatch::default(), AtomicU64::new(0), MIN_READ_BYTES);
+        let mut batch = ReadBatch::default();
+        let reads = AtomicU64::new(0);
+        let mut chunk = MIN_READ_BYTES;
         let mut last_read = Ok(0);
         loop {
             let taken = last_read.and_then(|count| self.dispatch_frames(&mut batch, on_reply).map(|()| count));

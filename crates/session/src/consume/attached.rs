@@ -171,7 +171,9 @@ impl ConsumerQueues {
     /// Passes an event to its consumer, unless it is a duplicate.
     pub(crate) fn push(&self, mut received: Received) {
         let Some(queue) = received.delivery.subscriptions.first().and_then(|name| self.get(name)) else { return };
-        let (broker, at, id) = (received.broker, received.at, received.delivery.id);
+        let broker = received.broker;
+        let at = received.at;
+        let id = received.delivery.id;
         let mut contents = queue.lock();
         if contents.state.kind == Kind::Shared {
             if contents.state.held.contains(&(broker, at)) {

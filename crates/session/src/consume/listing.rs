@@ -149,7 +149,9 @@ fn convert(broker: &str, listed: DurableSubscriptionStatus) -> DurableInfo {
     info.broker = broker.to_owned();
     info.filter = listed.filter;
     // Older brokers have these values built in.
-    (info.max_attempts, info.backoff_ms, info.max_backoff_ms) = (16, 100, 60_000);
+    info.max_attempts = 16;
+    info.backoff_ms = 100;
+    info.max_backoff_ms = 60_000;
     info.waiting = listed.waiting;
     info.oldest_seconds = listed.oldest_seconds;
     info.consumers = listed.takers;

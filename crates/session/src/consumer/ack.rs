@@ -147,7 +147,9 @@ impl AckHandle {
             return std::future::ready(Ok(())).boxed();
         }
         self.is_settled = true;
-        let (attached, broker, at) = (self.attached.clone(), self.broker, self.at);
+        let attached = self.attached.clone();
+        let broker = self.broker;
+        let at = self.at;
         // A redelivery of a message that is still held would count as a duplicate.
         drop(self);
         attached.fail_names(broker, Nack::new(at, reason, retry), names.into_iter().collect()).boxed()

@@ -227,7 +227,9 @@ impl IntoFuture for ConsumerBuilder {
 impl Options {
     /// Checks that every option has an effect.
     fn check(&self) -> Result<(), ClientError> {
-        let (durable, group, shared) = (self.durable.is_some(), self.group.is_some(), self.is_shared);
+        let durable = self.durable.is_some();
+        let group = self.group.is_some();
+        let shared = self.is_shared;
         let replay = self.since.is_some() || self.resume.is_some();
         let has_buffer = self.capacity.is_some() || self.when_full.is_some();
         let conflicts = [

@@ -86,7 +86,8 @@ impl Intake {
         options: TableOptions,
         storage: Storage,
     ) -> Result<Intake, ClientError> {
-        let ((age, has_earlier_runs), started) = (broker_age(client).await?, Instant::now());
+        let (age, has_earlier_runs) = broker_age(client).await?;
+        let started = Instant::now();
         let mut table = Table::stored(options.clone(), rand::random(), age);
         let (mut feed, is_new) = StoredFeed::open(client, name, &options, storage, &mut table, started).await?;
         let since = options.since.unwrap_or_default();

@@ -217,7 +217,8 @@ impl StoredFeed {
     }
 
     fn accept(&mut self, message: Message) {
-        let (age, (delivery, handle)) = (message.least_age(), message.split());
+        let age = message.least_age();
+        let (delivery, handle) = message.split();
         (self.unacked, self.backlog) = (handle, self.backlog.saturating_sub(1));
         self.unacked_events += 1;
         if let Some(recovery) = &mut self.recovery {
@@ -273,7 +274,9 @@ impl StoredFeed {
         if let Some(scope) = &scope {
             self.scope = scope.clone();
             // The next consumer gets the same events again, together with those that only its filter matches.
-            (self.consumer, self.unacked, self.backlog) = (None, None, u64::MAX);
+            self.consumer = None;
+            self.unacked = None;
+            self.backlog = u64::MAX;
             self.lag = None;
         }
         // The table is ready only after a save that covers its backlog, because that save may widen the scope.

@@ -35,7 +35,7 @@ pub(super) struct SubscriptionFeed {
     /// Whether the table depends on events that a reconnect does not bring back.
     has_volatile_events: bool,
     /// The session's losses and lost connections before the table started. Brokers report losses per session.
-    earlier: (u64, u64),
+    earlier: SessionLosses,
     /// The session's gaps at that time, including those of delays.
     earlier_gaps: u64,
     /// The number of sources whose events the table waits for.
@@ -44,9 +44,15 @@ pub(super) struct SubscriptionFeed {
     narrowed: Option<Filter>,
 }
 
-fn losses(connection: &watch::Receiver<ConnectionStatus>) -> (u64, u64) {
+/// The totals of a session since it began.
+struct SessionLosses {
+    lost: u64,
+    interruptions: u64,
+}
+
+fn losses(connection: &watch::Receiver<ConnectionStatus>) -> SessionLosses {
     let status = connection.borrow();
-    (status.lost() + status.bounded_gaps, status.interruptions())
+    SessionLosses { lost: status.lost() + status.bounded_gaps, interruptions: status.interruptions() }
 }
 
 fn builder(client: &Client, filter: Filter) -> ConsumerBuilder {
@@ -81,14 +87,15 @@ async fn subscribe(client: &Client, options: &TableOptions) -> Result<Consumer, 
 
 impl SubscriptionFeed {
     pub(super) async fn start(client: &Client, options: &TableOptions) -> Result<SubscriptionFeed, ClientError> {
-        let (scope, since, earlier) = (options.scope.clone(), options.since, losses(&client.connection()));
+        let since = options.since;
+        let earlier = losses(&client.connection());
         let earlier_gaps = client.connection().borrow().gaps();
         Ok(SubscriptionFeed {
             consumer: subscribe(client, options).await?,
             clearings: options.clearings(),
             successor: None,
             token: None,
-            scope,
+            scope: options.scope.clone(),
             since,
             events: Vec::new(),
             is_caught_up: since.is_none(),
@@ -157,8 +164,9 @@ impl SubscriptionFeed {
         table: &mut Table,
         connection: &watch::Receiver<ConnectionStatus>,
     ) -> Option<Filter> {
-        let (lost, interruptions) = losses(connection);
-        let (lost, interruptions) = (lost.saturating_sub(self.earlier.0), interruptions.saturating_sub(self.earlier.1));
+        let total = losses(connection);
+        let lost = total.lost.saturating_sub(self.earlier.lost);
+        let interruptions = total.interruptions.saturating_sub(self.earlier.interruptions);
         let is_open = |delay: &&SourceDelay| !delay.is_lost && delay.earlier_gaps >= self.earlier_gaps;
         let delays = connection.borrow().delays.values().filter(is_open).count() as u64;
         // The end of a delay can overtake its events.

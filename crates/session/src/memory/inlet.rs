@@ -54,7 +54,9 @@ impl Inlet {
         if steps > 0 && !self.is_waiting() {
             self.checked = self.unleased + received;
             if !matches!(&self.turn, Turn::Held(lease) if lease.extend(steps)) {
-                let (account, own, bytes) = (&self.account, &self.unanswered, self.unleased + length);
+                let account = &self.account;
+                let own = &self.unanswered;
+                let bytes = self.unleased + length;
                 self.turn = match Lease::try_take(account, own, bytes) {
                     Some(lease) => Turn::Held(lease),
                     None => Turn::Awaited(tokio::spawn(Lease::take(Arc::clone(account), Arc::clone(own), bytes))),

@@ -67,8 +67,13 @@ pub struct Lease {
 
 impl Leases {
     pub(super) fn new(share: usize) -> Leases {
-        let (state, turn, released, unanswered_bytes) = Default::default();
-        Leases { share, state, turn, released, unanswered_bytes }
+        Leases {
+            share,
+            state: Default::default(),
+            turn: Default::default(),
+            released: Default::default(),
+            unanswered_bytes: Default::default(),
+        }
     }
 
     /// Whether a connection has to wait for an answer before it asks for a lease.

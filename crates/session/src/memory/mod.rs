@@ -71,10 +71,18 @@ impl Account {
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
-        let (resident, has_grown, buffered, live, input) = Default::default();
-        let in_flight = AtomicUsize::new(0);
-        let least_resident = AtomicU64::new(u64::MAX);
-        Account { limit, resident, least_resident, has_grown, buffered, live, in_flight, leases, parent: None, input }
+        Account {
+            limit,
+            resident: Default::default(),
+            least_resident: AtomicU64::new(u64::MAX),
+            has_grown: Default::default(),
+            buffered: Default::default(),
+            live: Default::default(),
+            in_flight: AtomicUsize::new(0),
+            leases,
+            parent: None,
+            input: Default::default(),
+        }
     }
 
     /// The account from which a new connection leases room for its input.
