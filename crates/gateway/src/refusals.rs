@@ -95,7 +95,9 @@ impl HttpRefusals {
             return self.add_deferred_request(caller, problem);
         }
         if problem.is_permanent() && self.requests.add(1, caller) {
-            let (user, line, reason) = (caller.name(), problem.line(), shortened(problem.detail()));
+            let user = caller.name();
+            let line = problem.line();
+            let reason = shortened(problem.detail());
             tracing::warn!(user, line, reason, total = self.requests.count(), "refused an HTTP request to publish");
         }
     }
@@ -121,7 +123,9 @@ impl HttpRefusals {
 
     pub(crate) fn add_skipped_record(&self, caller: &Caller, line: u64, problem: &Problem) {
         if self.records.add(1, caller) {
-            let (user, reason, total) = (caller.name(), shortened(problem.detail()), self.records.count());
+            let user = caller.name();
+            let reason = shortened(problem.detail());
+            let total = self.records.count();
             tracing::warn!(user, line, reason, total, "skipped an invalid record of an HTTP request");
         }
     }
@@ -129,7 +133,9 @@ impl HttpRefusals {
     /// Adds the dropped values of a record. Only the first such record of a request has warnings.
     pub(crate) fn add_values(&self, caller: &Caller, count: usize, warnings: &[String]) {
         if count > 0 && self.values.add(count as u64, caller) {
-            let (user, reasons, total) = (caller.name(), warnings.join("; "), self.values.count());
+            let user = caller.name();
+            let reasons = warnings.join("; ");
+            let total = self.values.count();
             tracing::warn!(user, reason = shortened(&reasons), total, "dropped values of an HTTP request");
         }
     }

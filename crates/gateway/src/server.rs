@@ -166,7 +166,9 @@ impl Gateway {
         admit: impl Fn(&Quota) -> Option<P> + Send + Sync + 'static,
         serve: impl Fn(Box<dyn Bytestream>, Peer, P) -> F + Send + Sync + 'static,
     ) {
-        let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
+        let connections = self.connections.clone();
+        let policy = self.policy.clone();
+        let serve = Arc::new(serve);
         let Socket { incoming, index, scheme, .. } = socket;
         let accept = accept(incoming, quota, admit, move |stream, address, permit| {
             let (tls, serve) = (policy.get().listeners[index].tls.clone(), Arc::clone(&serve));
@@ -347,8 +349,8 @@ pub(crate) struct Socket {
 
 impl Socket {
     pub(crate) fn new(endpoint: Endpoint, incoming: Incoming) -> Socket {
-        let (Endpoint { address, index, scheme }, is_http) = (endpoint, endpoint.is_http());
-        Socket { incoming, address, index, scheme, is_http }
+        let Endpoint { address, index, scheme } = endpoint;
+        Socket { incoming, address, index, scheme, is_http: endpoint.is_http() }
     }
 
     fn bind_all(config: &GatewayConfig) -> Result<Vec<Socket>, GatewayError> {

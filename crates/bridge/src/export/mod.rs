@@ -151,7 +151,9 @@ impl<D: Destination> Forwarder<'_, D> {
     }
 
     async fn subscribe(&mut self) -> Result<Consumer, Failure> {
-        let (client, name, options) = (self.route.client, self.route.subscription(), self.options);
+        let client = self.route.client;
+        let name = self.route.subscription();
+        let options = self.options;
         let attach = async || {
             client.connected().await?;
             let consumer = match &options.selection {

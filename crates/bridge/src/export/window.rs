@@ -256,7 +256,9 @@ impl<T> Window<T> {
         self.working_at = self.working_at.max(Some(sent));
         let earlier = self.failed.entries.extract_if(.., |entry| entry.failing_since <= self.working_at);
         self.ready.extend(earlier.map(|entry| (entry.sequence, entry)));
-        (self.failed.retry_at, self.failed.delay, self.failed.slots) = (None, INITIAL_RETRY_DELAY, 0);
+        self.failed.retry_at = None;
+        self.failed.delay = INITIAL_RETRY_DELAY;
+        self.failed.slots = 0;
     }
 
     fn throttled(&mut self, attempt: Attempt<T>, retry_after: Duration, now: Instant) {

@@ -88,8 +88,8 @@ fn idempotency_key(record: &BorrowedMessage<'_>, bridge: &str) -> String {
         topic if topic.len() <= MAX_KEYED_TOPIC_BYTES => topic,
         topic => &BASE64.encode(digest(&SHA256, topic.as_bytes()).as_ref()),
     };
-    let (partition, offset, millis) = (record.partition(), record.offset(), record.timestamp().to_millis());
-    format!("bridge-{bridge}/{topic}/{partition}/{offset}/{}", millis.unwrap_or(-1))
+    let millis = record.timestamp().to_millis().unwrap_or(-1);
+    format!("bridge-{bridge}/{topic}/{}/{}/{millis}", record.partition(), record.offset())
 }
 
 /// Returns `None` if a name is not UTF-8. rdkafka panics at such a name, and has no other way to read headers.

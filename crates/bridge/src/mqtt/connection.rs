@@ -106,7 +106,8 @@ impl Connection {
         }
         let seconds = connack.server_keepalive_sec.filter(|seconds| (1..KEEP_ALIVE_SECONDS).contains(seconds));
         let ping_interval = Duration::from_secs(seconds.unwrap_or(KEEP_ALIVE_SECONDS).into()) / 2;
-        let ((writes, queue), (sender, packets)) = (mpsc::unbounded_channel(), mpsc::channel(MAX_UNREAD_PACKETS));
+        let (writes, queue) = mpsc::unbounded_channel();
+        let (sender, packets) = mpsc::channel(MAX_UNREAD_PACKETS);
         let reading = tokio::spawn(read_all(reader, activity.clone(), sender));
         let tasks = [reading, tokio::spawn(write_all(writer, queue, ping_interval))];
         Ok(Connection { connack, activity, ping_interval, writes, packets, _tasks: tasks.map(AbortOnDropHandle::new) })

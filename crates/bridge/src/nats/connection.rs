@@ -40,7 +40,8 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn open(bridge: &Nats, direction: &str) -> Result<Connection, Failure> {
         let (lost, label) = (CancellationToken::new(), format!("{} {direction}", bridge.name));
-        let (on_lost, (on_forbidden, forbidden)) = (lost.clone(), mpsc::channel(MAX_IN_FLIGHT.into()));
+        let on_lost = lost.clone();
+        let (on_forbidden, forbidden) = mpsc::channel(MAX_IN_FLIGHT.into());
         let options = bridge.login.options()?.name(format!("enroute-{}-{direction}", bridge.name));
         let options = options.max_reconnects(1).ping_interval(LIBRARY_PING_INTERVAL).event_callback(move |event| {
             match event {

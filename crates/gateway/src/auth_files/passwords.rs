@@ -146,7 +146,9 @@ fn argon2id(version: &str, costs: &str) -> Option<Method> {
     let version = Version::try_from(version.strip_prefix("v=")?.parse::<u32>().ok()?).ok()?;
     let mut costs = costs.split(',');
     let mut next = |name: &str| costs.next()?.strip_prefix(name)?.parse::<u32>().ok();
-    let (memory, passes, lanes) = (next("m=")?, next("t=")?, next("p=")?);
+    let memory = next("m=")?;
+    let passes = next("t=")?;
+    let lanes = next("p=")?;
     if memory > MAX_ARGON2_KIB || lanes > Params::MAX_P_COST {
         return None;
     }

@@ -77,7 +77,13 @@ pub(crate) struct Device {
     registry: Arc<Mutex<Registry>>,
     counters: Arc<Counters>,
     /// The sent messages and their payload bytes that the counters, which all threads share, do not include yet.
-    uncounted: (usize, usize),
+    uncounted: Uncounted,
+}
+
+#[derive(Default)]
+struct Uncounted {
+    messages: usize,
+    payload_bytes: usize,
 }
 
 impl Devices {
@@ -225,7 +231,7 @@ impl Devices {
         registry.entries.insert(number, Arc::clone(&entry));
         registry.peak = registry.peak.max(registry.entries.len());
         let (registry, counters) = (Arc::clone(&self.registry), Arc::clone(&self.counters));
-        Ok(Device { number, entry, registry, counters, uncounted: (0, 0) })
+        Ok(Device { number, entry, registry, counters, uncounted: Uncounted::default() })
     }
 }
 
@@ -268,7 +274,8 @@ impl Device {
 
     /// Counts a PUBLISH to the client. The operator sees it after [`Device::update_counts`].
     pub(crate) fn count_sent(&mut self, payload_bytes: usize) {
-        self.uncounted = (self.uncounted.0 + 1, self.uncounted.1 + payload_bytes);
+        self.uncounted.messages += 1;
+        self.uncounted.payload_bytes += payload_bytes;
     }
 
     pub(crate) fn subscribed(&self, pattern: &str, qos: u8) {
@@ -282,7 +289,8 @@ impl Device {
     /// Records the sent messages, and the number that the client has not acknowledged.
     pub(crate) fn update_counts(&mut self, in_flight: usize) {
         self.entry.in_flight.store(in_flight, Ordering::Relaxed);
-        if let (messages @ 1.., payload_bytes) = std::mem::take(&mut self.uncounted) {
+        let Uncounted { messages, payload_bytes } = std::mem::take(&mut self.uncounted);
+        if messages > 0 {
             self.entry.sent.add(messages);
             self.counters.sent.count_messages(messages, payload_bytes);
         }

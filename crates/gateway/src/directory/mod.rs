@@ -161,7 +161,8 @@ fn page(devices: &[DeviceInfo], search: &str, after: Option<(&str, Option<&str>)
         let address = device.connection.as_ref().map(|connection| &connection.address);
         [Some(&device.client_id), device.user.as_ref(), address].into_iter().flatten().any(|it| it.contains(search))
     });
-    let (mut page, (devices, last)) = (DevicePage::default(), fill_page(&mut matching));
+    let (devices, last) = fill_page(&mut matching);
+    let mut page = DevicePage::default();
     page.devices = devices;
     page.next = matching.next().and(last).and_then(|last| serde_json::to_string(&key(last)).ok());
     page
@@ -169,7 +170,9 @@ fn page(devices: &[DeviceInfo], search: &str, after: Option<(&str, Option<&str>)
 
 /// Takes as many devices as a page holds. Also returns the last one, with its names untruncated.
 fn fill_page<'a>(devices: &mut impl Iterator<Item = &'a DeviceInfo>) -> (Vec<DeviceInfo>, Option<&'a DeviceInfo>) {
-    let (mut page, mut last, mut bytes) = (Vec::new(), None, 0);
+    let mut page = Vec::new();
+    let mut last = None;
+    let mut bytes = 0;
     while page.len() < MAX_PAGE_DEVICES
         && bytes < MAX_PAGE_TEXT_BYTES
         && let Some(device) = devices.next()

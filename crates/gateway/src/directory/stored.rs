@@ -33,7 +33,9 @@ fn device(session: &SessionInfo, client: &Client) -> Option<DeviceInfo> {
     let summary = describe_session(session).filter(|_| session.is_persistent)?;
     let subscriptions = summary.subscriptions.iter().map(|(topic, qos)| (topic.as_str(), *qos));
     let mut device = describe(&summary.client_id, summary.user.as_deref(), subscriptions);
-    (device.persistent, device.backlog, device.dropped) = (true, session.backlog, session.lost);
+    device.persistent = true;
+    device.backlog = session.backlog;
+    device.dropped = session.lost;
     device.connected_at = session.holder.filter(|holder| *holder != client.broker()).map(|holder| holder.to_string());
     device.disconnected_seconds = session.holder.is_none().then_some(session.idle.as_secs());
     Some(device)

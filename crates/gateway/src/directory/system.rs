@@ -31,7 +31,9 @@ impl Load {
 
 /// Updates the values at each interval, and when a client subscribes.
 pub(crate) async fn update(app: App, directory: Directory, policy: SharedPolicy) {
-    let (devices, mut policy, started) = (app.devices(), policy.subscribe(), Instant::now());
+    let devices = app.devices();
+    let mut policy = policy.subscribe();
+    let started = Instant::now();
     let (mut loads, mut updated) = ([Load::default(); 7], started);
     loop {
         let interval = policy.borrow_and_update().limits.sys_interval;

@@ -41,8 +41,7 @@ impl Place {
 
 impl Connections {
     pub(crate) fn new(app: App) -> Connections {
-        let (regular, extra, turn) = Default::default();
-        Connections { app, regular, extra, turn }
+        Connections { app, regular: Quota::default(), extra: Quota::default(), turn: tokio::sync::Mutex::default() }
     }
 
     pub(crate) fn admit(&self) -> Option<Place> {

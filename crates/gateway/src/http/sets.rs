@@ -166,7 +166,9 @@ pub(super) async fn put_many(target: Target, headers: HeaderMap, body: Body) -> 
     let batch: Batch = read_options(&headers, body).await?;
     check_range("the number of filters", batch.filters.len() as u64, 0..=MAX_FILTERS)?;
     let set = open_to_put(&target).await?;
-    let (mut filters, mut refused, mut warnings) = (Vec::new(), Vec::<Value>::new(), Vec::new());
+    let mut filters = Vec::new();
+    let mut refused = Vec::<Value>::new();
+    let mut warnings = Vec::new();
     for Object(entry) in batch.filters {
         match entry.prepare(&target.caller) {
             Ok((filter, messages)) => {

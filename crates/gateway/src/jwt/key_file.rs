@@ -64,8 +64,16 @@ impl KeyFile {
         let mut validation = Validation::new(algorithm);
         validation.required_spec_claims.clear();
         (validation.validate_exp, validation.validate_aud) = (false, false);
-        let (contents, (error, keys, revoked)) = (Mutex::new(read(&issuer.key_file)), Default::default());
-        let file = KeyFile { issuer, algorithm, validation, contents, error, keys, revoked };
+        let contents = Mutex::new(read(&issuer.key_file));
+        let file = KeyFile {
+            issuer,
+            algorithm,
+            validation,
+            contents,
+            error: Mutex::default(),
+            keys: RwLock::default(),
+            revoked: CancellationToken::new(),
+        };
         let installed = file.install(&file.contents.lock());
         installed.map_err(|reason| GatewayError::File { file: file.issuer.key_file.clone(), reason })?;
         Ok(file)
@@ -80,7 +88,8 @@ impl KeyFile {
         if *last == contents {
             return;
         }
-        let (Issuer { issuer, key_file: file, .. }, error) = (&*self.issuer, self.install(&contents).err());
+        let Issuer { issuer, key_file: file, .. } = &*self.issuer;
+        let error = self.install(&contents).err();
         match &error {
             Some(error) => {
                 tracing::warn!(issuer, ?file, error, "a key file is invalid, so its previous keys still apply")

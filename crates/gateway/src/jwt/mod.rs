@@ -241,8 +241,13 @@ impl Grant {
 
     /// Returns a copy that neither the expiry nor a reload revokes. Its owner must do that.
     pub(crate) fn detached(&self) -> Grant {
-        let (issuer, subject, claims) = (Arc::clone(&self.issuer), self.subject.clone(), self.claims.clone());
-        Grant { issuer, revoked: CancellationToken::new(), subject, expires: self.expires, claims }
+        Grant {
+            issuer: Arc::clone(&self.issuer),
+            revoked: CancellationToken::new(),
+            subject: self.subject.clone(),
+            expires: self.expires,
+            claims: self.claims.clone(),
+        }
     }
 
     pub(crate) fn stored_claims(&self) -> StoredClaims {

@@ -141,7 +141,9 @@ impl Connection {
                 return Err(interruption.into());
             }
             self.process_ready().await?;
-            let (reads, sends, client) = (self.can_read(), self.has_room(), self.feed.client.clone());
+            let reads = self.can_read();
+            let sends = self.has_room();
+            let client = self.feed.client.clone();
             let is_wire_full = self.wire.is_full();
             let may_wait_for_memory = !sends && !is_wire_full && self.outgoing.has_room();
             let is_held_up = (!reads || self.wire.awaits_turn()) && !self.wire.is_backlogged();

@@ -93,9 +93,18 @@ impl Incoming {
     pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
         let MqttLimits { max_payload_size, receive_maximum, max_topic_aliases, .. } = limits;
         let limits = InputLimits { max_payload_size, receive_maximum, max_topic_aliases };
-        let (converter, aliases, open, unconfirmed) = Default::default();
         let in_flight = InFlight::new(sender.service.app.memory());
-        Incoming { converter, sender, limits, received, aliases, open, unconfirmed, in_flight, was_retained: false }
+        Incoming {
+            converter: Default::default(),
+            sender,
+            limits,
+            received,
+            aliases: Default::default(),
+            open: Default::default(),
+            unconfirmed: Default::default(),
+            in_flight,
+            was_retained: false,
+        }
     }
 
     /// Returns whether the receive maximum is reached, or further messages have no room in the memory.

@@ -85,7 +85,9 @@ fn expiry_offset(packet: &[u8]) -> Option<usize> {
         }
         CONNECT => {
             cursor.skip_string()?;
-            let [_level, flags, _keep_alive @ ..] = [cursor.byte()?, cursor.byte()?, cursor.byte()?, cursor.byte()?];
+            let _level = cursor.byte()?;
+            let flags = cursor.byte()?;
+            let _keep_alive = [cursor.byte()?, cursor.byte()?];
             if flags & WILL_FLAG == 0 {
                 return None;
             }

@@ -111,7 +111,9 @@ impl Outgoing {
             } else {
                 self.unsent.push_back(Unsent::Message(id));
             }
-            (self.bytes, self.pinned_bytes, self.last_order) = (self.bytes + bytes, self.pinned_bytes + bytes, order);
+            self.bytes += bytes;
+            self.pinned_bytes += bytes;
+            self.last_order = order;
             let publish = publish.map(|publish| Publish { dup: true, ..publish });
             self.messages
                 .insert(id, Message { publish, source: Source::Pinned, order, bytes, is_sent, is_waiting: false });

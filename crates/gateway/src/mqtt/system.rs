@@ -54,8 +54,12 @@ impl SystemFeed {
         }
         let state = self.state.get_or_insert_with(|| {
             let updates = app.devices().system.subscribe();
-            let (previous, subscriptions, queue) = Default::default();
-            Box::new(State { updates, previous, subscriptions, queue })
+            Box::new(State {
+                updates,
+                previous: Default::default(),
+                subscriptions: Default::default(),
+                queue: Default::default(),
+            })
         });
         let approval = Some(Box::pin(approve(app.clone(), caller.behalf(), filter)) as _);
         let subscription = Subscription { filter: Filter::never(), approval, id, is_new: true };

@@ -198,7 +198,9 @@ impl Wire {
                     return Poll::Ready(Err(error));
                 }
                 Poll::Ready(Err(_)) => {
-                    (self.output, self.response_bytes, self.is_unflushed) = (BytesMut::new(), 0, false);
+                    self.output = BytesMut::new();
+                    self.response_bytes = 0;
+                    self.is_unflushed = false;
                     self.pieces.clear();
                     return Poll::Ready(Ok(true));
                 }

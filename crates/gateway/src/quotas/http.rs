@@ -82,8 +82,15 @@ pub(crate) struct HttpQuotas {
 
 impl HttpQuotas {
     pub(crate) fn new(policy: SharedPolicy, reached: ReachedLimits, issued: UserQuotas) -> HttpQuotas {
-        let (streams, streams_by_user, live_queries, consumers) = Default::default();
-        HttpQuotas { policy, reached, streams, streams_by_user, issued, live_queries, consumers }
+        HttpQuotas {
+            policy,
+            reached,
+            streams: Default::default(),
+            streams_by_user: Default::default(),
+            issued,
+            live_queries: Default::default(),
+            consumers: Default::default(),
+        }
     }
 
     pub(crate) fn max_unpacked_bytes(&self) -> usize {

@@ -85,7 +85,9 @@ impl ClientVerifier {
         listener: &Listener,
         provider: &Arc<CryptoProvider>,
     ) -> Result<ClientVerifier, GatewayError> {
-        let (mut roots, mut issuers, mut digest) = (RootCertStore::empty(), Vec::new(), Sha256::new());
+        let mut roots = RootCertStore::empty();
+        let mut issuers = Vec::new();
+        let mut digest = Sha256::new();
         let authorities = read_authorities(path)?;
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| certificate_error(path, error))?;

@@ -183,7 +183,8 @@ pub(crate) async fn create(
 ) -> Result<Response, Problem> {
     parameters.only(&[])?;
     let definition: Definition = read_options(&headers, body).await?;
-    let (settings, (filter, warnings)) = (definition.settings()?, definition.filter()?);
+    let settings = definition.settings()?;
+    let (filter, warnings) = definition.filter()?;
     let (client, permit) = app.consumer(&caller, header_text(&headers, USER_AGENT)).await?;
     let (source, subscribed) = definition.subscribe(&client, &caller, filter, &settings).await?;
 
@@ -220,7 +221,9 @@ pub(crate) async fn call(
     let wait = duration("wait", body.wait.as_deref(), Duration::ZERO..=MAX_WAIT)?.unwrap_or_default();
     let handle = Handle::of(&consumers, &caller, id)?;
 
-    let (trace, mut replies, mut warnings) = (TraceHeaders::of(&headers), Vec::new(), Vec::new());
+    let trace = TraceHeaders::of(&headers);
+    let mut replies = Vec::new();
+    let mut warnings = Vec::new();
     for Object(Reply { number: Count(number), event }) in body.replies.into_iter().flatten() {
         let in_reply = |problem: Problem| problem.with("number", number);
         let mut event = read_reply(event.get(), handle.as_documents, &mut warnings).map_err(in_reply)?;

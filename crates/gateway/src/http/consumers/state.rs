@@ -41,7 +41,8 @@ struct Received {
 
 impl From<Message> for Received {
     fn from(message: Message) -> Received {
-        let (published, (delivery, handle)) = (message.publish_time(), message.split());
+        let published = message.publish_time();
+        let (delivery, handle) = message.split();
         Received { delivery, handle, published }
     }
 }
@@ -160,7 +161,9 @@ impl Consumer {
 
     /// Returns the unsettled events after a number, and then new ones that have arrived.
     pub(super) fn fetch(&mut self, Fetch { after, max, .. }: Fetch) -> Result<Fetched, Problem> {
-        let (mut events, mut bytes, mut last) = (Vec::new(), 0, after);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut last = after;
         while events.len() < max && bytes < MAX_FETCH_BYTES {
             if let Some((&number, received)) = self.unsettled.range((Excluded(last), Unbounded)).next() {
                 let event = self.encode(number, received);

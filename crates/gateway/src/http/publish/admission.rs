@@ -28,8 +28,10 @@ pub(super) fn admit(body: Body, app: &App) -> (Body, Option<Room>) {
     if body.size_hint().upper().is_some_and(|length| length <= STEP_BYTES as u64) {
         return (body, None);
     }
-    let (length, inlet, room) = (part_length(&body), Inlet::new(app.memory()), Room::default());
-    (Body::new(AdmittedBody { body, inlet, room: Arc::clone(&room), length, received: 0 }), Some(room))
+    let length = part_length(&body);
+    let room = Room::default();
+    let body = AdmittedBody { body, inlet: Inlet::new(app.memory()), room: Arc::clone(&room), length, received: 0 };
+    (Body::new(body), Some(room))
 }
 
 /// A body of unknown length may be an endless trickle, so it reserves little ahead.

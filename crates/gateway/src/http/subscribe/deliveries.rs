@@ -50,7 +50,9 @@ fn interruption(
     delayed: Vec<BrokerId>,
     last_sent: Instant,
 ) -> Dormant<Interruption> {
-    let (client, caller, stopping) = (client.clone(), caller.clone(), stopping.clone());
+    let client = client.clone();
+    let caller = caller.clone();
+    let stopping = stopping.clone();
     Dormant::new(async move {
         let mut losses = client.lost();
         tokio::select! {

@@ -204,7 +204,8 @@ impl Source {
     }
 
     fn labelled(&self, message: Message) -> Received {
-        let (published, (delivery, _)) = (message.publish_time(), message.split());
+        let published = message.publish_time();
+        let (delivery, _) = message.split();
         match &self.filters {
             Some(filters) => (named(delivery, filters), published),
             None => (delivery, published),

@@ -99,7 +99,8 @@ impl LocalSessions {
         // A leaf of release 0.1.1 accepts no durable events.
         let is_leaf = app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
         let mode = if has_log && !is_leaf { Mode::Durable } else { Mode::BestEffort };
-        let (retained, (alarms, due)) = (RetainedCopy::start(app).await?, mpsc::unbounded_channel());
+        let retained = RetainedCopy::start(app).await?;
+        let (alarms, due) = mpsc::unbounded_channel();
         Ok(LocalSessions { records: Mutex::default(), has_log, mode, retained, alarms, due: due.into() })
     }
 
@@ -183,9 +184,17 @@ impl LocalSessions {
         if records.len() >= MAX_SESSIONS && !records.contains_key(name) {
             return Err(Refusal::Limit { what: "sessions of this gateway".into(), limit: MAX_SESSIONS as u64 }.into());
         }
-        let (sessions, name, client) = (Arc::clone(self), Arc::<str>::from(name), client.clone());
+        let name = Arc::<str>::from(name);
         let record = Arc::clone(records.entry(Arc::clone(&name)).or_default());
-        Ok(Arc::new(Holder { sessions, name, record, client, owner, is_clean, turn: Mutex::default() }))
+        Ok(Arc::new(Holder {
+            sessions: Arc::clone(self),
+            name,
+            record,
+            client: client.clone(),
+            owner,
+            is_clean,
+            turn: Mutex::default(),
+        }))
     }
 }
 

@@ -49,7 +49,8 @@ impl RetainedCopy {
             Err(ClientError::Refused(_)) => client.subscribe(NAME, filter).await.map(|_| None)?,
             replay => Some(replay?),
         };
-        let (copy, (caught_up, is_caught_up)) = (Arc::<RetainedCopy>::default(), oneshot::channel::<()>());
+        let copy = Arc::<RetainedCopy>::default();
+        let (caught_up, is_caught_up) = oneshot::channel::<()>();
         let collector = Arc::clone(&copy);
         spawn_until(app.stopping(), async move {
             while let Some(past) = &mut replay
