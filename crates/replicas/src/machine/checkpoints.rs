@@ -97,7 +97,9 @@ impl Checkpoints {
             };
         if !room.fits_checkpoint(event_log_bytes + raft_log_bytes) {
             // The last segment grows meanwhile.
-            (self.prefix, self.rest, self.is_discard_due) = (None, Pieces::default(), earlier.is_some());
+            self.prefix = None;
+            self.rest = Pieces::default();
+            self.is_discard_due = earlier.is_some();
             self.due_at = Some(Instant::now() + RETRY_DELAY);
         }
     }

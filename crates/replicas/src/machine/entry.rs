@@ -270,8 +270,12 @@ fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 fn take_header(rest: &mut &[u8]) -> Option<Header> {
-    let (tenure, number, clock) = (take_number(rest)?, take_number(rest)?, take_number(rest)?);
-    Some(Header { tenure, number, clock, running: Duration::from_millis(take_number(rest)?) })
+    Some(Header {
+        tenure: take_number(rest)?,
+        number: take_number(rest)?,
+        clock: take_number(rest)?,
+        running: Duration::from_millis(take_number(rest)?),
+    })
 }
 
 fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
@@ -284,10 +288,12 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
         RELEASE => Record::Release { upto: take_position(rest)? },
         INCARNATION => Record::Incarnation(take_number(rest)?),
         FILE => Record::File { name: str::from_utf8(take_bytes(rest)?).ok()?, content: take_bytes(rest)? },
-        CHECKPOINT_PART => {
-            let (after, segment_bytes, remaining) = (take_position(rest)?, take_number(rest)?, take_number(rest)?);
-            Record::CheckpointPart { after, segment_bytes, remaining, content: take_bytes(rest)? }
-        }
+        CHECKPOINT_PART => Record::CheckpointPart {
+            after: take_position(rest)?,
+            segment_bytes: take_number(rest)?,
+            remaining: take_number(rest)?,
+            content: take_bytes(rest)?,
+        },
         DISCARD_PARTS => Record::DiscardParts,
         _ => return None,
     })

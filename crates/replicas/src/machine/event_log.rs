@@ -85,7 +85,7 @@ impl EventLog {
             Some(first) => Position { number: first.position.number.saturating_sub(1), ..first.position },
             None => log.newest(),
         };
-        let (appended, parts, segment_bytes) = (log.newest(), Parts::default(), INITIAL_SEGMENT_BYTES);
+        let appended = log.newest();
         let event_log = EventLog {
             store,
             log,
@@ -96,8 +96,8 @@ impl EventLog {
             appended,
             applied,
             segment_start,
-            parts,
-            segment_bytes,
+            parts: Parts::default(),
+            segment_bytes: INITIAL_SEGMENT_BYTES,
             lineage,
             note,
         };

@@ -163,7 +163,8 @@ impl Machine {
         halt: CancellationToken,
     ) -> Option<ReplicatedStorage> {
         let Outcome::Begun { tenure } = propose(Command::Begin { clock }).await? else { return None };
-        let ((reporter, reports), (started, start)) = (unbounded_channel(), oneshot::channel());
+        let (reporter, reports) = unbounded_channel();
+        let (started, start) = oneshot::channel();
         {
             let sequencer = self.0.sequencer.lock();
             if sequencer.progress.tenure != Some(tenure) {

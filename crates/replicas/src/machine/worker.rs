@@ -95,13 +95,19 @@ struct Leading {
     due: Option<Due>,
 }
 
+/// The number and the size of applied commands.
+#[derive(Default)]
+struct Applied {
+    commands: u64,
+    bytes: u64,
+}
+
 pub(super) struct Worker {
     store: StateFiles,
     events: EventLog,
     reads: Reads,
     leading: Option<Leading>,
-    /// The number and the size of the commands since the last snapshot.
-    since_snapshot: (u64, u64),
+    since_snapshot: Applied,
     is_snapshot_due: bool,
     snapshot_due: Arc<Notify>,
     closing: CancellationToken,
@@ -117,7 +123,7 @@ impl Worker {
             events,
             reads: Reads::default(),
             leading: None,
-            since_snapshot: (0, 0),
+            since_snapshot: Applied::default(),
             is_snapshot_due: false,
             snapshot_due: due,
             closing,
@@ -140,7 +146,9 @@ impl Worker {
     }
 
     async fn serve(mut self, jobs: &mut UnboundedReceiver<Job>) -> Result<(), Error> {
-        let (closing, mut next_tick, mut next_commit) = (self.closing.clone(), Instant::now() + TICK_INTERVAL, None);
+        let closing = self.closing.clone();
+        let mut next_tick = Instant::now() + TICK_INTERVAL;
+        let mut next_commit = None;
         self.events.measure_space();
         loop {
             let wake_at = next_commit.unwrap_or(next_tick).min(next_tick);
@@ -206,9 +214,14 @@ impl Worker {
                 self.commit().await?;
                 let (recovered, later) = self.with_room(|events| Ok(events.recover()?)).await?;
                 let EventLog { incarnation, times, files, log, .. } = &self.events;
-                let (incarnation, files, log_format) = (*incarnation, files.clone(), log.format());
-                let _ =
-                    started.send(TenureStart { incarnation, clock: times.clock, recovered, later, log_format, files });
+                let _ = started.send(TenureStart {
+                    incarnation: *incarnation,
+                    clock: times.clock,
+                    recovered,
+                    later,
+                    log_format: log.format(),
+                    files: files.clone(),
+                });
                 self.leading =
                     Some(Leading { tenure, reports, limits: None, has_asked_for_checkpoint: false, due: None });
             }
@@ -224,7 +237,8 @@ impl Worker {
             }
             Job::Snapshot(sequencer, saved) => {
                 let _ = saved.send(self.save_snapshot(&sequencer).await?);
-                (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
+                self.since_snapshot = Applied::default();
+                self.is_snapshot_due = false;
             }
             Job::SnapshotIfDue(sequencer) => {
                 // The snapshot stays due, because Raft learns of it only by asking for one.
@@ -276,12 +290,13 @@ impl Worker {
         if is_checkpoint && let Some(leading) = &mut self.leading {
             leading.has_asked_for_checkpoint = false;
         }
-        let (commands, bytes) = &mut self.since_snapshot;
-        (*commands, *bytes) = (*commands + 1, *bytes + command.size() as u64 + COMMAND_OVERHEAD_BYTES);
+        let applied = &mut self.since_snapshot;
+        applied.commands += 1;
+        applied.bytes += command.size() as u64 + COMMAND_OVERHEAD_BYTES;
         let monitor = &self.store.disk().monitor;
         let scarce = monitor.space().filter(|_| monitor.is_space_scarce());
         let max_bytes = scarce.map_or(BYTES_PER_SNAPSHOT, |space| space.reserve / SNAPSHOTS_PER_RESERVE);
-        if is_checkpoint || *commands >= COMMANDS_PER_SNAPSHOT || *bytes >= max_bytes {
+        if is_checkpoint || applied.commands >= COMMANDS_PER_SNAPSHOT || applied.bytes >= max_bytes {
             if is_checkpoint || !self.is_snapshot_due {
                 self.snapshot_due.notify_one();
             }

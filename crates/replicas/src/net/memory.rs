@@ -86,10 +86,12 @@ impl MemoryNetwork {
     async fn connect(self, from: String, to: String) -> io::Result<Stream> {
         self.wait_for_link(&from, &to).await;
         self.wait_for_link(&to, &from).await;
-        let ((dialled, near), (far, accepted)) = (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
+        let (dialled, near) = tokio::io::duplex(BUFFER_BYTES);
+        let (far, accepted) = tokio::io::duplex(BUFFER_BYTES);
         let listener = self.state.lock().listeners.get(&to).cloned();
         listener.and_then(|it| it.unbounded_send(Box::new(accepted)).ok()).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let ((near_reader, near_writer), (far_reader, far_writer)) = (tokio::io::split(near), tokio::io::split(far));
+        let (near_reader, near_writer) = tokio::io::split(near);
+        let (far_reader, far_writer) = tokio::io::split(far);
         tokio::spawn(async move {
             tokio::try_join!(
                 self.carry(near_reader, far_writer, &from, &to),

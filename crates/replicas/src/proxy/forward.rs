@@ -77,7 +77,8 @@ enum Route {
 /// Accepts the clients of one port. Those beyond the budget of file descriptors wait in the listen backlog.
 pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: TcpListener) {
     loop {
-        let ((socket, client), proxy) = (accept(&listener).await, Arc::clone(&shared));
+        let (socket, client) = accept(&listener).await;
+        let proxy = Arc::clone(&shared);
         // A proxied client needs a second connection, to the leader.
         let permit = BUDGET.take(shared.ports[port].kind, 2).await;
         shared.spawn(async move { proxy.serve_client(port, socket, client, permit).await });
@@ -221,7 +222,8 @@ pub(super) fn large_buffers(total_bytes: u64) -> Semaphore {
 
 /// Copies until the leader has closed its side. A client that closes first still gets its answers.
 async fn copy_both_ways(client: &mut TcpStream, leader: Stream, large_buffers: &Semaphore) {
-    let ((from_client, to_client), (from_leader, to_leader)) = (client.split(), tokio::io::split(leader));
+    let (from_client, to_client) = client.split();
+    let (from_leader, to_leader) = tokio::io::split(leader);
     let upstream = async {
         // The leader may apply backpressure for any time.
         copy(from_client, to_leader, Duration::MAX, large_buffers).await;

@@ -154,7 +154,9 @@ impl<'a> Observer<'a> {
     /// Updates this replica's report, and returns the leader.
     fn publish(&self, metrics: &RaftMetrics<Types>, hears_leader: bool) -> Leader {
         let Participant { supervisor, store, machine, .. } = self.replica;
-        let (view, id, membership) = (&supervisor.view, store.id, &metrics.membership_config);
+        let view = &supervisor.view;
+        let id = store.id;
+        let membership = &metrics.membership_config;
         let stage = plan::stage_of(metrics, store.holds_converted_log);
         let address_of = |id: &ReplicaId| membership.get_node(id).map(|member| member.address.clone());
         let voters = membership.get_joint_config().last().into_iter().flatten();

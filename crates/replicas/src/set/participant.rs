@@ -156,7 +156,9 @@ impl Participant<'_> {
         let view = &self.supervisor.view;
         loop {
             tokio::time::sleep(TICK).await; // sleep: polls the answers to the probes
-            let (own, reports, addresses) = (view.own(), view.reports(), &view.set.addresses);
+            let own = view.own();
+            let reports = view.reports();
+            let addresses = &view.set.addresses;
             match own.stage {
                 Stage::Empty | Stage::Converted => {
                     let address =

@@ -95,7 +95,8 @@ impl Replica {
         let view = Arc::new(View::new(config.set.clone(), Box::new(unix_milliseconds), timers, disk.monitor.clone()));
         view.set_settings(&config.settings);
         let (stop, finished) = (CancellationToken::new(), CancellationToken::new());
-        let ((tenures, received), (report_start, started)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (tenures, received) = mpsc::unbounded_channel();
+        let (report_start, started) = oneshot::channel();
         let run = run(config, disk, view.clone(), tenures.clone(), stop.clone(), report_start);
         let finish_on_drop = finished.clone().drop_guard();
         let span = tracing::Span::current();

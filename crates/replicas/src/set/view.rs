@@ -68,7 +68,8 @@ impl View {
     }
 
     pub(super) fn own(&self) -> Report {
-        let (State { own, timers, .. }, disk_wait) = (&*self.state.lock(), self.disk.wait());
+        let State { own, timers, .. } = &*self.state.lock();
+        let disk_wait = self.disk.wait();
         let disk_stalled = disk_wait > self.disk.stall_limit();
         Report {
             clock: (self.clock)(),

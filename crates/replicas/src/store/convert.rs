@@ -128,7 +128,9 @@ impl Directory {
 
     pub(super) fn detach(&self) -> Result<Detached, Error> {
         let Directory { disk, path, root, .. } = self;
-        let (key, was_replica, old) = (self.key()?, is_replica(path), root.with_extension("old"));
+        let key = self.key()?;
+        let was_replica = is_replica(path);
+        let old = root.with_extension("old");
         let mut applied_index = None;
         disk.remove(&old)?;
         if was_replica {

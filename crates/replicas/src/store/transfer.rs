@@ -174,7 +174,9 @@ impl StateFiles {
         // The last segment still grows.
         own.pop();
         let (own_log, staged_log) = (log_files(&self.dir()), log_files(&dir));
-        let (mut reused, mut missing, mut kept) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut reused = Vec::new();
+        let mut missing = BTreeMap::new();
+        let mut kept = Vec::new();
         for segment in offer.segments() {
             let (number, extent) = (segment.number, segment.extent());
             let is_own = own.iter().any(|it| (it.number, it.after, it.last) == (number, extent.after, extent.last));
