@@ -130,8 +130,13 @@ pub unsafe extern "C" fn enroute_durable_shared(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, name, filter, key) =
-            unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?, optional_text(key)?) };
+        let client = &unsafe { handle(client) }?.client;
+        // SAFETY: as the caller promises.
+        let name = unsafe { text(name) }?;
+        // SAFETY: as the caller promises.
+        let filter = unsafe { optional_filter(filter) }?;
+        // SAFETY: as the caller promises.
+        let key = unsafe { optional_text(key) }?;
         required(consumer)?;
         let mut builder = runtime.block_on_connect(client.durable_handle(name))?.consumer(filter).shared();
         if ack_wait_ms > 0 {

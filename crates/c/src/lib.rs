@@ -138,8 +138,11 @@ pub unsafe extern "C" fn enroute_connect_as(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (addresses, identity, invitation) =
-            unsafe { (text(addresses)?, optional_text(identity)?, optional_text(invitation)?) };
+        let addresses = unsafe { text(addresses) }?;
+        // SAFETY: as the caller promises.
+        let identity = unsafe { optional_text(identity) }?;
+        // SAFETY: as the caller promises.
+        let invitation = unsafe { optional_text(invitation) }?;
         let (first, others) = addresses.split_once(',').unwrap_or((addresses, ""));
         let mut builder = Builder::new(parse_address(first).map_err(Failure::invalid)?);
         for address in others.split(',').filter(|address| !address.is_empty()) {

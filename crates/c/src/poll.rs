@@ -40,7 +40,8 @@ impl Prefetcher {
         if let Some((slot, _)) = &*state {
             return number_of(&slot.pipe);
         }
-        let ((pipe, mut signal), (sender, events)) = (std::io::pipe().map_err(Failure::failed)?, mpsc::channel(1));
+        let (pipe, mut signal) = std::io::pipe().map_err(Failure::failed)?;
+        let (sender, events) = mpsc::channel(1);
         let number = number_of(&pipe)?;
         let task = runtime.spawn(async move {
             while let Ok(room) = sender.reserve().await {

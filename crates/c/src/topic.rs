@@ -24,8 +24,11 @@ pub unsafe extern "C" fn enroute_publish_topic(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, topic, payload) =
-            unsafe { (&handle(client)?.client, text(topic)?, bytes(payload, payload_length)?) };
+        let client = &unsafe { handle(client) }?.client;
+        // SAFETY: as the caller promises.
+        let topic = unsafe { text(topic) }?;
+        // SAFETY: as the caller promises.
+        let payload = unsafe { bytes(payload, payload_length) }?;
         let mode = if durable { Mode::Durable } else { Mode::BestEffort };
         let message = topics::message(topic, payload.to_vec().into(), mode).map_err(Failure::invalid)?;
         warn(message.warning, client, &message.event);

@@ -285,7 +285,9 @@ impl Client {
     }
 
     fn live(&self, table: TableFields<'_>, query: QueryFields<'_>) -> Result<Operation, Failure> {
-        let (session, source, query) = (self.session()?, table.into_source()?, query.into_query()?);
+        let session = self.session()?;
+        let source = table.into_source()?;
+        let query = query.into_query()?;
         Ok(Operation::new(async move {
             let state = QueryState::new(session.client.live(source, query).await?);
             track(&mut session.queries.lock(), &state);

@@ -229,7 +229,9 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
         [&options.publish, &options.subscribe].map(|text| text.as_deref().map(filter_text::parse).transpose());
     let (publish, subscribe) = (publish?, subscribe?);
     let mut invitation = Invitation::new(&key, peer, role, unix_seconds(), options.days);
-    (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
+    invitation.team = options.team.clone();
+    invitation.publish = publish;
+    invitation.subscribe = subscribe;
     let line = invitation.sign(&key).map_err(Failure::new)?;
     warn_if_unrecorded(records::add_invitation(&options.key.dir, &line, None), "will not know this invitation");
     match &options.output {

@@ -299,7 +299,8 @@ impl Config {
 
     /// Starts the tables, which no access rule restricts. Each task returns only if its table fails.
     pub(crate) async fn start(&self, node: &Arc<Node>) -> Result<JoinSet<Failure>, Failure> {
-        let (mut tasks, (starting, mut all_started)) = (JoinSet::new(), mpsc::channel::<()>(1));
+        let mut tasks = JoinSet::new();
+        let (starting, mut all_started) = mpsc::channel::<()>(1);
         let subscriptions = node.status_ext().await.map(|status| status.durable).unwrap_or_default();
         let stored: Vec<&str> = subscriptions.iter().filter_map(|it| it.name.strip_prefix(Storage::PREFIX)).collect();
         // Stored rows are never deleted automatically, because the broker may have been started with the wrong file.
@@ -308,8 +309,9 @@ impl Config {
             tracing::warn!("the stored table '{name}' is no longer configured, and its backlog grows: {remedy}");
         }
         for table in &self.table {
-            let (name, options, starting) =
-                (table.name.clone(), table.options().map_err(Failure::new)?, starting.clone());
+            let name = table.name.clone();
+            let options = table.options().map_err(Failure::new)?;
+            let starting = starting.clone();
             let software =
                 Software::client(concat!("enroute ", env!("CARGO_PKG_VERSION")), &format!("table {name}")).to_string();
             // The broker's policy for slow subscribers may disconnect a table during a burst.

@@ -96,9 +96,9 @@ impl Rates<'_> {
         let status = &report.status;
         let names = Names::of(report);
         let (now, before) = (&status.broker.counters, &self.before.broker.counters);
-        let [published, delivered, forwarded] =
-            [(now.published, before.published), (now.delivered, before.delivered), (now.forwarded, before.forwarded)]
-                .map(|(now, before)| format_rate(self.of(now, before)));
+        let published = format_rate(self.of(now.published, before.published));
+        let delivered = format_rate(self.of(now.delivered, before.delivered));
+        let forwarded = format_rate(self.of(now.forwarded, before.forwarded));
         let heading = ["client", "delivered/s", "dropped/s", "queued", "name", "address"];
         let clients = ranked_section("clients", &heading, self.clients(report), rows);
         let heading = ["neighbour", "out/s", "in/s", "dropped/s", "queued"];
@@ -160,11 +160,9 @@ impl Rates<'_> {
         let before: BTreeMap<u64, &LinkQueueStatus> = self.before.link_queues.iter().map(|it| (it.link, it)).collect();
         let row = |link: &LinkQueueStatus| {
             let then = before.get(&link.link).copied().unwrap_or(link);
-            let [out, back, slow] = [
-                self.of(link.events_sent, then.events_sent),
-                self.of(link.events_received, then.events_received),
-                self.of(link.events_dropped, then.events_dropped),
-            ];
+            let out = self.of(link.events_sent, then.events_sent);
+            let back = self.of(link.events_received, then.events_received);
+            let slow = self.of(link.events_dropped, then.events_dropped);
             let name = names.label(&link.neighbour);
             let rank = [slow, link.events_waiting as f64, out + back];
             (rank, vec![name, format_rate(out), format_rate(back), format_rate(slow), count(link.events_waiting)])

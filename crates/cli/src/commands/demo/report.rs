@@ -77,7 +77,9 @@ fn links(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<
     let flooded = outcome.replayed.published + AIRPORTS.len() as u64;
     let mut table = Table::new(&["link", "events", "unneeded", "with flooding", ""]);
     for (a, b) in LINKS {
-        let (mut events, mut unneeded, mut fine) = (0, 0, true);
+        let mut events = 0;
+        let mut unneeded = 0;
+        let mut fine = true;
         for direction in [(a, b), (b, a)] {
             let sent = outcome.traffic.get(&direction).copied().unwrap_or(0);
             let needed = expected.traffic.get(&direction).copied().unwrap_or(0);

@@ -36,7 +36,9 @@ pub(crate) struct Options {
 }
 
 pub(super) fn replace(options: &Options) -> Result<(), Failure> {
-    let (name, key_dir, output) = (&options.name, options.key.dir(), options.output.as_deref());
+    let name = &options.name;
+    let key_dir = options.key.dir();
+    let output = options.output.as_deref();
     Fleet::read(key_dir)?;
     if records::invitations(key_dir)?.iter().any(|it| it.name.as_ref() == Some(name) && !it.is_revoked) {
         return Err(Failure::new(format!("'{name}' is not revoked, so nothing was written")).hint(format!(

@@ -113,7 +113,9 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
     }
     let mut records = Records::begin(&mut source, &read_options.records)?;
     let mut events = JsonEvents::new(read_options.reader.clone());
-    let (mut is_empty, mut has_topic_warning, is_file) = (true, false, source.is_file());
+    let mut is_empty = true;
+    let mut has_topic_warning = false;
+    let is_file = source.is_file();
     while !batch.sender.is_closed() {
         let mut before_wait = || {
             if !is_file {
@@ -145,7 +147,9 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
 
 /// As [`read`], for an input whose lines are the payloads of a topic.
 fn read_messages(mut source: Source, topic: &Topic, strict: bool, batch: &mut Batch) -> Result<(), Failure> {
-    let (mut lines, mut messages, mut is_empty) = (Lines::of(source.text()?), Messages::default(), true);
+    let mut lines = Lines::of(source.text()?);
+    let mut messages = Messages::default();
+    let mut is_empty = true;
     while !batch.sender.is_closed() {
         if !lines.is_ready() {
             batch.flush();

@@ -93,7 +93,9 @@ impl Messages {
 
 /// The brackets that a line of JSON opens, less those that it closes.
 fn opened_brackets(line: &str) -> i64 {
-    let (mut bytes, mut in_string, mut opened) = (line.bytes(), false, 0);
+    let mut bytes = line.bytes();
+    let mut in_string = false;
+    let mut opened = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

@@ -160,7 +160,8 @@ impl Skipped {
         if !self.has_more() || self.is_forced {
             return Ok(());
         }
-        let (id, events, seen) = (&self.id, counted(self.stored, "event", "events"), self.seen);
+        let Self { id, seen, .. } = self;
+        let events = counted(self.stored, "event", "events");
         Err(Failure::new(format!(
             "nothing was published: the broker has {events} of '{id}', and the input only {seen}"
         ))

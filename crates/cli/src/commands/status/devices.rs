@@ -12,7 +12,9 @@ const SHOWN_SUBSCRIPTIONS: usize = 3;
 
 /// Prints every device whose id, user or address contains `search`.
 pub(super) async fn list(client: &Client, search: &str, is_json: bool) -> Result<(), Failure> {
-    let (mut output, mut table, mut after) = (Output::new(), new_table(), None::<String>);
+    let mut output = Output::new();
+    let mut table = new_table();
+    let mut after: Option<String> = None;
     loop {
         let page = client.devices(search, after.as_deref()).await;
         let page = page.map_err(|error| Failure::new("cannot list the MQTT clients").because(&error))?;
@@ -43,8 +45,10 @@ pub(super) fn devices_table(mqtt: Option<&MqttStatus>, names: &Names<'_>) -> Tab
 
 /// Describes the totals in one line.
 pub(crate) fn devices_summary(mqtt: &MqttStatus) -> String {
-    let [connected, disconnected, backlog, retained] =
-        [mqtt.connected, mqtt.disconnected, mqtt.backlog, mqtt.retained].map(count);
+    let connected = count(mqtt.connected);
+    let disconnected = count(mqtt.disconnected);
+    let backlog = count(mqtt.backlog);
+    let retained = count(mqtt.retained);
     format!("{connected} connected, {disconnected} disconnected, backlog {backlog}, {retained} retained")
 }
 

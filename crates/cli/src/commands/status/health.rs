@@ -14,7 +14,9 @@ pub(crate) fn health(health: &Health, names: &Names<'_>) -> String {
 pub(crate) fn problems(problems: &[Problem]) -> String {
     let mut text = String::new();
     for problem in problems {
-        let [kind, cause, remedy] = [&problem.kind, &problem.cause, &problem.remedy].map(|text| printable(text));
+        let kind = printable(&problem.kind);
+        let cause = printable(&problem.cause);
+        let remedy = printable(&problem.remedy);
         text += &format!("\n  {kind}: {cause}\n    remedy: {remedy}");
     }
     text

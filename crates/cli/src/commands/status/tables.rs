@@ -76,8 +76,14 @@ fn regions(report: &StatusReport, names: &Names<'_>) -> Table {
             Some([inside, outside]) => format!("{} to {}", names.label(inside), names.label(outside)),
             None => if region.is_own { "(own region)" } else { "none" }.to_owned(),
         };
-        let [standbys, sent, received] = [region.standby_links, region.sent_bytes, region.received_bytes].map(count);
-        table.row([region.name.clone(), count(region.brokers.len() as u64), link, standbys, sent, received]);
+        table.row([
+            region.name.clone(),
+            count(region.brokers.len() as u64),
+            link,
+            count(region.standby_links),
+            count(region.sent_bytes),
+            count(region.received_bytes),
+        ]);
     }
     table
 }

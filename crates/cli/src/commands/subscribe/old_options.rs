@@ -25,7 +25,9 @@ impl Options {
     /// Removes the options that release 0.1.1 accepted and ignored, and returns a warning for each. The other old names
     /// then set today's options.
     pub(super) fn adopt_old_names(&mut self) -> Vec<String> {
-        let (durable, group, since) = (self.durable.is_some(), self.group.is_some(), self.since.is_some());
+        let durable = self.durable.is_some();
+        let group = self.group.is_some();
+        let since = self.since.is_some();
         let shared_replay = self.shared && since && !durable;
         let has_one_consumer = !group && (since || durable && !self.shared);
         let handles = self.old.handle.is_some() || self.exec.is_some();

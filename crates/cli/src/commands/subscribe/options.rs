@@ -138,7 +138,9 @@ impl Options {
     /// Refuses every option that would have no effect. clap's `requires` cannot do this, because it does not fire when
     /// its target conflicts with another given option.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let (durable, group, replay) = (self.durable.is_some(), self.group.is_some(), self.is_replay());
+        let durable = self.durable.is_some();
+        let group = self.group.is_some();
+        let replay = self.is_replay();
         let (has_filter, has_key) = (!self.filters.is_empty(), self.key.is_some());
         let conflicts = [
             (durable && group, "--durable cannot be combined with --group", "use --durable NAME --shared"),

@@ -29,7 +29,9 @@ impl Replies {
     /// Starts the program for a request, as soon as there is room. A failure is reported and does not stop the others.
     pub(super) async fn begin(&mut self, client: &Client, request: Delivery) {
         self.wait_until_fewer_than(MAX_RUNNING).await;
-        let (client, program, document) = (client.clone(), self.program.clone(), self.document);
+        let client = client.clone();
+        let program = self.program.clone();
+        let document = self.document;
         self.running.spawn(async move {
             try_answer(&client, &program, &request, document).await.inspect_err(|failure| tell(failure.text())).is_ok()
         });
