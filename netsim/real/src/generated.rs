@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 /// Writes a file, and warns if that replaces the user's.
 pub(crate) fn write(file: &Path, text: &str) -> io::Result<()> {
     if let Some(saved) = save_if_edited(file)? {
-        let (file, saved) = (file.display(), saved.display());
+        let file = file.display();
+        let saved = saved.display();
         let _ = writeln!(
             io::stderr(),
             "netsim: warning: {file} is generated at each start, so its present contents have no effect, and were \

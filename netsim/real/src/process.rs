@@ -325,7 +325,9 @@ async fn connect_monitor(address: SocketAddr, config: &OwnConfig) -> Result<Clie
 /// Reads the broker's id, its address and that of its gateway from the first lines of its output.
 async fn greeting(stdout: &mut BufReader<ChildStdout>, has_gateway: bool) -> Option<(String, SocketAddr, Gateway)> {
     let mut lines = stdout.lines();
-    let (mut id, mut address, mut gateway) = (None, None, Gateway::default());
+    let mut id = None;
+    let mut address = None;
+    let mut gateway = Gateway::default();
     while let Ok(Some(line)) = lines.next_line().await {
         match line.split_once(' ') {
             Some(("id", word)) => id = Some(word.to_owned()),

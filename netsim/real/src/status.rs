@@ -297,9 +297,15 @@ mod tests {
 
     fn unsettled(statuses: &BTreeMap<usize, NodeStatus>, links: &[[usize; 2]]) -> Option<String> {
         let names = [(0, ("first", "a")), (1, ("second", "b"))].into();
-        let (optional, uplinks, silent) = Default::default();
-        StatusView { names, links: links.iter().copied().collect(), optional, uplinks, silent, statuses }
-            .unmet(Goal::Idle)
+        StatusView {
+            names,
+            links: links.iter().copied().collect(),
+            optional: Default::default(),
+            uplinks: Default::default(),
+            silent: Default::default(),
+            statuses,
+        }
+        .unmet(Goal::Idle)
     }
 
     #[test]

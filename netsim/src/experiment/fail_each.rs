@@ -75,7 +75,9 @@ type Deliveries = BTreeMap<Subscriber, Histogram>;
 
 impl Impact {
     fn of(intact: &Deliveries, failed: &Deliveries) -> Impact {
-        let (mut missing, mut late, none) = (0, 0, Histogram::default());
+        let mut missing = 0;
+        let mut late = 0;
+        let none = Histogram::default();
         for (subscriber, usual) in intact {
             let (usual, now) = (usual.delays(), failed.get(subscriber).unwrap_or(&none));
             missing += usual.deliveries.saturating_sub(now.delays().deliveries);

@@ -148,7 +148,9 @@ fn field(text: &str) -> Result<Field, ScenarioError> {
 
 /// Splits at the commas outside brackets and quotes.
 fn split(text: &str) -> Vec<&str> {
-    let (mut depth, mut quoted, mut start) = (0, false, 0);
+    let mut depth = 0;
+    let mut quoted = false;
+    let mut start = 0;
     let mut parts = Vec::new();
     for (place, letter) in text.char_indices() {
         match letter {

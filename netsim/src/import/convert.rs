@@ -47,7 +47,10 @@ fn joined(parsed: &mut Parsed, places: &BTreeMap<String, Place>, import: &Import
     let stated = properties(parsed, import);
     // The links in each direction. Some files list each link from both ends.
     let mut listed: BTreeMap<[String; 2], [Vec<Properties>; 2]> = BTreeMap::new();
-    let (mut loops, mut unequal, mut doubled, mut estimated) = (Vec::new(), Vec::new(), 0, 0);
+    let mut loops = Vec::new();
+    let mut unequal = Vec::new();
+    let mut doubled = 0;
+    let mut estimated = 0;
     let label = |id: &String| parsed.nodes[id].label.clone().unwrap_or_else(|| id.clone());
     for (link, stated) in parsed.links.iter().zip(stated) {
         let [from, to] = link.ends.clone();

@@ -41,7 +41,9 @@ pub(super) fn readable(name: &str) -> String {
 /// Parses a line of an intra-domain map, which has exactly two locations and a number.
 pub(super) fn link(line: &str) -> Option<([String; 2], String)> {
     let mut words = line.split_whitespace();
-    let (from, to, number) = (words.next()?, words.next()?, words.next()?);
+    let from = words.next()?;
+    let to = words.next()?;
+    let number = words.next()?;
     let is_place = from.contains(",+") && to.contains(",+") && words.next().is_none();
     (is_place && number.parse::<f64>().is_ok()).then(|| ([from, to].map(readable), number.to_owned()))
 }

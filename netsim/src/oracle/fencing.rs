@@ -77,7 +77,9 @@ impl World {
         let (request, event) = (RequestId(1), Event::builder().build().expect("an event may be empty"));
         let ask = |command| Input::Command { client, request, command };
         let publish = |purpose| Input::PublishAs { client, request, purpose, event: event.clone() };
-        let (filter, since, after) = (Filter::always(), Duration::ZERO, vec![resumes_after]);
+        let filter = Filter::always();
+        let since = Duration::ZERO;
+        let after = vec![resumes_after];
         let replay = Command::Replay { name: REPLAY.into(), filter, since, after };
         // The claims come first, because a reply that forgets its fence still waits behind any earlier one.
         let mut inputs = vec![Input::ClientConnected { client }];

@@ -169,19 +169,32 @@ fn plain(mut status: Status) -> Status {
     // Events that wait for a returning member are not part of the tables.
     status.groups.retain(|group| group.members > 0);
     for group in &mut status.groups {
-        (group.in_hand, group.waiting, group.done) = (0, 0, 0);
+        group.in_hand = 0;
+        group.waiting = 0;
+        group.done = 0;
     }
     for link in &mut status.links {
-        (link.link, link.control_sent, link.control_received, link.events_sent, link.events_received) = (0, 0, 0, 0, 0);
+        link.link = 0;
+        link.control_sent = 0;
+        link.control_received = 0;
+        link.events_sent = 0;
+        link.events_received = 0;
         link.round_trip_us = None;
     }
     for leaf in &mut status.leaves {
         leaf.scope = canonical_scope(&leaf.scope);
-        (leaf.link, leaf.control_sent, leaf.control_received, leaf.events_sent, leaf.events_received) = (0, 0, 0, 0, 0);
+        leaf.link = 0;
+        leaf.control_sent = 0;
+        leaf.control_received = 0;
+        leaf.events_sent = 0;
+        leaf.events_received = 0;
     }
     status.leaves.sort_by(|a, b| a.id.cmp(&b.id));
     if let Some(uplink) = &mut status.uplink {
-        (uplink.control_sent, uplink.control_received, uplink.events_sent, uplink.events_received) = (0, 0, 0, 0);
+        uplink.control_sent = 0;
+        uplink.control_received = 0;
+        uplink.events_sent = 0;
+        uplink.events_received = 0;
         // A fresh build has no events that an offline leaf has buffered.
         (uplink.link, uplink.kept_events) = (None, 0);
     }

@@ -592,7 +592,9 @@ impl Oracle {
         } else {
             verdict.missed += 1;
             let (number, from) = (publication.number, publication.client);
-            let (asked, last, id) = (publication.asked_at.0, publication.last_at.0, receipt.id);
+            let asked = publication.asked_at.0;
+            let last = publication.last_at.0;
+            let id = receipt.id;
             self.history.complain(format!(
                 "client {client} missed publication {number} of client {from}, event {id}: sent at {asked} us, last seen \
                  at {last} us, {} destinations; the copy for broker {broker} is {place:?}",

@@ -146,7 +146,9 @@ impl World {
             if !once.is_superset(&expected) || is_exact && once != expected || once.len() != event.crossings.len() {
                 let missing: Vec<_> = expected.difference(&once).collect();
                 let useless: Vec<_> = once.difference(&expected).collect();
-                let (number, from, count) = (event.number, event.host, event.crossings.len());
+                let number = event.number;
+                let from = event.host;
+                let count = event.crossings.len();
                 self.complain(format!(
                     "publication {number} of broker {from} crossed {count} links ({} distinct); \
                      missing {missing:?}, unnecessary {useless:?}",
@@ -192,7 +194,9 @@ impl World {
                 self.complain(format!("no subscriptions remain, but the filter index of {name} is not empty"));
             }
             for broker in status.brokers.iter().filter(|broker| broker.interest + broker.announced > 0) {
-                let (other, interest, announced) = (&broker.peer_id, broker.interest, broker.announced);
+                let other = &broker.peer_id;
+                let interest = broker.interest;
+                let announced = broker.announced;
                 self.complain(format!(
                     "no subscriptions remain, but {name} holds {interest} filters of {other} and announces {announced}"
                 ));

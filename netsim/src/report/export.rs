@@ -125,7 +125,9 @@ pub(super) fn usage(findings: &Findings, folder: &Path) -> io::Result<()> {
     fn cell(value: Option<impl ToString>) -> String {
         value.map(|value| value.to_string()).unwrap_or_default()
     }
-    let (span, mut links, mut backlogs) = (findings.report().load_span_us, Vec::new(), Vec::new());
+    let span = findings.report().load_span_us;
+    let mut links = Vec::new();
+    let mut backlogs = Vec::new();
     for (LinkLine { ends: [from, to], .. }, it) in findings.links() {
         let bytes = [0, 1].map(|side| cell(it.wire_bytes.map(|pair| pair[side])));
         let shares = [0, 1].map(|side| cell(it.utilisation.map(|pair| pair[side])));

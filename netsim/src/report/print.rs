@@ -58,7 +58,9 @@ impl Report {
     }
 
     fn write_clients(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (asked, refused, unanswered) = (self.publications, self.refused, self.unanswered);
+        let asked = self.publications;
+        let refused = self.refused;
+        let unanswered = self.unanswered;
         writeln!(f, "\n{asked} publications ({refused} refused, {unanswered} unacknowledged)")?;
         if self.unjudged > 0 {
             writeln!(f, "  {} are still in flight and are not counted in the table", self.unjudged)?;
@@ -93,7 +95,9 @@ impl Report {
     /// Writes the faults that lost events.
     fn write_incidents(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cells = |it: &Incident| {
-            let [at, outage, slowest] = [it.at_us, it.outage_us, it.slowest_us].map(milliseconds);
+            let at = milliseconds(it.at_us);
+            let outage = milliseconds(it.outage_us);
+            let slowest = milliseconds(it.slowest_us);
             vec![it.what.clone(), at, it.lost.to_string(), outage, slowest]
         };
         let mut lines: Vec<Vec<String>> = self.incidents.iter().filter(|it| it.lost > 0).map(cells).collect();

@@ -63,7 +63,9 @@ impl Script {
         let chance = (!stream.even).then(|| random("moments"));
         let moments = stream.rate.moments(stream.seconds, chance).map(Duration::from_micros).map(Some).chain([None]);
         let mut random = random("publishers");
-        let (traffic, end, mut now) = (&mut self.traffic, Duration::from_secs_f64(stream.seconds), Duration::ZERO);
+        let traffic = &mut self.traffic;
+        let end = Duration::from_secs_f64(stream.seconds);
+        let mut now = Duration::ZERO;
         Ok(Box::new(moments.flat_map(move |moment| {
             let before = std::mem::replace(&mut now, moment.unwrap_or(end));
             let publish = moment.map(|_| {

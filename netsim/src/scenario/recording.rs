@@ -31,7 +31,9 @@ impl Recording {
         let mut source = Source::new(File::open(path).map_err(|error| failed(0, error.to_string()))?);
         let records = Records::begin(&mut source, &RecordOptions::default());
         let mut records = records.map_err(|error| failed(1, describe(error)))?;
-        let (mut reader, mut recording, mut line) = (JsonEvents::new(JsonReader::default()), Recording::default(), 0);
+        let mut reader = JsonEvents::new(JsonReader::default());
+        let mut recording = Recording::default();
+        let mut line = 0;
         while let Some(record) = records.next(&mut || ()).map_err(|error| failed(line + 1, error.to_string()))? {
             line = record.line as usize;
             let json = record.json.map_err(|reason| failed(line, without_options(&reason).to_owned()))?;

@@ -130,7 +130,10 @@ impl World {
 
     fn send_next_edit(&mut self, host: usize, editor: ClientId) {
         let set = self.filter_sets.at(host);
-        let Some((name, filter)) = set.edits.front().cloned() else { return set.idle_editor = Some(editor) };
+        let Some((name, filter)) = set.edits.front().cloned() else {
+            set.idle_editor = Some(editor);
+            return;
+        };
         self.oracle.history.tick();
         set.oracle.edit(&name, filter.clone(), self.oracle.history.moment());
         let command = match filter {

@@ -52,8 +52,16 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(is_nested: bool) -> Ledger {
-        let (publications, broker_ids, readers, deliveries, violations, timeline) = Default::default();
-        Ledger { publications, broker_ids, readers, deliveries, violations, timeline, began: Instant::now(), is_nested }
+        Ledger {
+            publications: Default::default(),
+            broker_ids: Default::default(),
+            readers: Default::default(),
+            deliveries: Default::default(),
+            violations: Default::default(),
+            timeline: Default::default(),
+            began: Instant::now(),
+            is_nested,
+        }
     }
 
     pub(super) fn note(&mut self, text: impl Display) {

@@ -140,7 +140,9 @@ impl Plan {
 
     /// Faults overlap, but not on one broker or link. Every kind is drawn once before any is repeated.
     fn draw_faults(&mut self, random: &mut Random) {
-        let (mut deck, mut repaired_at, mut at) = (Vec::new(), BTreeMap::new(), Duration::from_secs(1));
+        let mut deck = Vec::new();
+        let mut repaired_at = BTreeMap::new();
+        let mut at = Duration::from_secs(1);
         let longest_pause = (self.duration / 5).min(Duration::from_secs(8));
         while at < self.duration {
             if deck.is_empty() {

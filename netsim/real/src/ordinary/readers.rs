@@ -137,7 +137,9 @@ impl Reader {
         let settings = json!({"durable": self.plan.name(), "shared": self.clients() > 1});
         let consumer = self.cx.call(self.plan.broker, "POST /v1/consumers", "", &settings).await?;
         let request = format!("POST /v1/consumers/{}", consumer["id"].as_str()?);
-        let (mut after, mut held, mut seen) = (0, BTreeMap::<u64, Option<Serial>>::new(), BTreeSet::new());
+        let mut after = 0;
+        let mut held = BTreeMap::<u64, Option<Serial>>::new();
+        let mut seen = BTreeSet::new();
         loop {
             let body = json!({"after": after, "ack": held.keys().collect::<Vec<_>>(), "wait": "2s"});
             let page = self.cx.call(self.plan.broker, &request, "", &body).await?;

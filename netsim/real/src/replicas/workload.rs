@@ -148,7 +148,9 @@ impl Workload {
                 biased;
                 Some(result) = unacknowledged.next() => {
                     let result: Result<Numbered, ClientError> = result;
-                    let (event, mut observations, now) = (result?, self.observations.lock(), Instant::now());
+                    let event = result?;
+                    let mut observations = self.observations.lock();
+                    let now = Instant::now();
                     observations.history.acknowledged(event, session);
                     let stall = now - std::mem::replace(&mut observations.last_acknowledged[index], now);
                     observations.longest_stall = observations.longest_stall.max(stall);

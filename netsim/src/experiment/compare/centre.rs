@@ -16,7 +16,9 @@ pub(super) fn ranks(graph: &Graph, names: &[String]) -> Vec<usize> {
     for &landmark in brokers.iter().step_by(names.len().div_ceil(MAX_LANDMARKS)) {
         for ((Reverse(reached), farthest, sum), distance) in remoteness.iter_mut().zip(graph.distances(landmark)) {
             if let Some(distance) = distance {
-                (*reached, *farthest, *sum) = (*reached + 1, distance.max(*farthest), *sum + distance);
+                *reached += 1;
+                *farthest = distance.max(*farthest);
+                *sum += distance;
             }
         }
     }

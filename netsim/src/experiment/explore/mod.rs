@@ -287,7 +287,9 @@ fn subscription(complaint: &str) -> Option<&str> {
 
 impl fmt::Display for Explored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (brokers, first, seeds) = (self.brokers, self.first_seed, self.seeds);
+        let brokers = self.brokers;
+        let first = self.first_seed;
+        let seeds = self.seeds;
         let last = first.wrapping_add(seeds.saturating_sub(1));
         writeln!(f, "{seeds} schedules on {brokers} brokers, seeds {first} to {last}")?;
         let Verdict { expected, received, optional, .. } = self.total;

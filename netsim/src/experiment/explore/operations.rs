@@ -108,8 +108,12 @@ impl ScheduleBuilder {
                 self.steps.push(Step::CreateFromStart { client, name: BACKFILLED.into(), filter });
             }
             Kind::OrderingKey => {
-                let (name, filter, key) = (KEYED.into(), Some("a IS NOT NULL".into()), "a".into());
-                self.steps.push(Step::ConsumeByKey { client, name, filter, key });
+                self.steps.push(Step::ConsumeByKey {
+                    client,
+                    name: KEYED.into(),
+                    filter: Some("a IS NOT NULL".into()),
+                    key: "a".into(),
+                });
             }
             Kind::Retention => {
                 let segments = NonZeroUsize::new(operations.one_of([0, 2, 2, 4]));

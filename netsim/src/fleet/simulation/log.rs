@@ -64,7 +64,9 @@ impl Log {
             After::Position(position) => entry.at <= position,
             After::Ran(ran) => entry.ran < ran.since(Time(0)),
         });
-        let (blocks, mut entries, mut bytes) = (filter.map(ReadFilter::for_blocks), Vec::new(), 0);
+        let blocks = filter.map(ReadFilter::for_blocks);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let (mut index, last) = (start, self.entries.len().saturating_sub(1));
         while let Some(entry) = self.entries.get(index).filter(|_| bytes < max_bytes.max(1)) {
             if index == start || index == last || filter.is_none_or(|filter| filter.needs(&entry.bytes)) {

@@ -89,8 +89,16 @@ impl<'a> Network<'a> {
         for leaf in plan.leaves().filter(|_| plan.is_closed()) {
             hosts[leaf].invitation = Some(Invitation::of(leaf));
         }
-        let (random, ledger, (links, queue)) = (seeded(plan.seed, "fleet"), Ledger::new(plan), Default::default());
-        Network { plan, random, now: Time(0), ledger, hosts, links, queue, last_number: 0 }
+        Network {
+            plan,
+            random: seeded(plan.seed, "fleet"),
+            now: Time(0),
+            ledger: Ledger::new(plan),
+            hosts,
+            links: Default::default(),
+            queue: Default::default(),
+            last_number: 0,
+        }
     }
 
     pub(super) fn start(&mut self, broker: usize) {
@@ -115,8 +123,12 @@ impl<'a> Network<'a> {
         core.configure(config);
         show_clock(&mut core, clock, self.now);
         let host = &mut self.hosts[broker];
-        (host.core, host.incarnation, host.start_nonce) = (Some(Box::new(core)), incarnation, start_nonce);
-        (host.is_reachable, host.wake_at, host.gateway) = (true, None, Gateway::start(broker, clock));
+        host.core = Some(Box::new(core));
+        host.incarnation = incarnation;
+        host.start_nonce = start_nonce;
+        host.is_reachable = true;
+        host.wake_at = None;
+        host.gateway = Gateway::start(broker, clock);
         host.stored_incarnation = incarnation;
         let recovered = host.log.recover(clock, self.now);
         self.ledger.set_running(broker, true);

@@ -60,7 +60,10 @@ fn draw_links(page: &mut String, report: &Report, links: &[[usize; 2]], points: 
     for link in order {
         let ([a, b], (weight, told)) = (links[link], &weights[link]);
         let share = (weight / most).clamp(0.0, 1.0).sqrt();
-        let ([x1, y1], [x2, y2], colour, width) = (points[a], points[b], colour(share), thin * (1.0 + 3.5 * share));
+        let [x1, y1] = points[a];
+        let [x2, y2] = points[b];
+        let colour = colour(share);
+        let width = thin * (1.0 + 3.5 * share);
         let title = escape(&format!("{}: {told}", report.links[link].ends.join(" - ")));
         let _ = write!(
             page,
@@ -95,7 +98,9 @@ fn draw_names(page: &mut String, names: &[(&str, usize)], points: &[Point], radi
     let most = if names.len() > 2 * MAX_LABELS { MAX_LABELS_IF_CROWDED } else { MAX_LABELS };
     for &(name, place) in names.iter().take(most) {
         let short: String = name.chars().take(24).collect();
-        let ([x, y], width, gap) = (points[place], 7.0 * short.chars().count() as f64, radius + 3.0);
+        let [x, y] = points[place];
+        let width = 7.0 * short.chars().count() as f64;
+        let gap = radius + 3.0;
         // Put the name on the first side that has room.
         let corners = [
             (x + gap, y + 4.0),

@@ -64,7 +64,9 @@ pub(super) fn render(report: &Report, findings: Option<&Findings>) -> String {
 
 /// The headline figures. A figure that the run did not measure is omitted rather than shown as 0.
 fn summary(report: &Report) -> Vec<(&'static str, String, String)> {
-    let (total, delays, mut tiles) = (&report.total, &report.delays, Vec::new());
+    let total = &report.total;
+    let delays = &report.delays;
+    let mut tiles = Vec::new();
     if total.expected > 0 {
         let share = 100.0 * total.received as f64 / total.expected as f64;
         tiles.push(("delivered", format!("{share:.2} %"), format!("{} of {}", total.received, total.expected)));

@@ -130,7 +130,9 @@ impl World {
         }
         let mut attachment = Attachment::default();
         attachment.key = key;
-        (attachment.filter, attachment.shared, attachment.change) = (Some(filter), shared, FilterChange::Force);
+        attachment.filter = Some(filter);
+        attachment.shared = shared;
+        attachment.change = FilterChange::Force;
         self.ask_ext(client, answer, CommandExt::Durable { name, command: DurableCommand::Attach(attachment) })
     }
 

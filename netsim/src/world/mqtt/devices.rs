@@ -113,7 +113,9 @@ impl World {
 
     pub(super) fn on_device_opened(&mut self, client: ClientId, state: &SessionState) {
         let Some(connection) = self.mqtt.connections.get_mut(&client) else { return };
-        let (host, name, began) = (connection.host, connection.device.clone(), connection.began.0);
+        let host = connection.host;
+        let name = connection.device.clone();
+        let began = connection.began.0;
         let home = self.hosts.iter().position(|it| it.id == state.home).unwrap_or(host);
         connection.opened = Some((home, self.now));
         let device = self.mqtt.device(&name);

@@ -176,8 +176,14 @@ impl World {
     fn open_connection(&mut self, host: usize, device: &str) -> Option<ClientId> {
         self.hosts[host].is_serving().then_some(())?;
         let (client, began) = (self.clients.new_connection(), (self.now, self.oracle.history.moment()));
-        let (opened, requests, unacknowledged) = Default::default();
-        let connection = Connection { host, device: device.into(), began, opened, requests, unacknowledged };
+        let connection = Connection {
+            host,
+            device: device.into(),
+            began,
+            opened: Default::default(),
+            requests: Default::default(),
+            unacknowledged: Default::default(),
+        };
         self.mqtt.connections.insert(client, connection);
         self.feed(host, Input::ClientConnected { client });
         Some(client)
@@ -221,7 +227,9 @@ impl World {
 
     fn on_gateway_reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let Some(connection) = self.mqtt.connections.get_mut(&client) else { return };
-        let (host, name, began) = (connection.host, connection.device.clone(), connection.began.1);
+        let host = connection.host;
+        let name = connection.device.clone();
+        let began = connection.began.1;
         match (connection.requests.remove(&request), reply) {
             (Some(Request::Unchecked), Reply::Stored) => {}
             (Some(Request::Subscribe(topic)), Reply::Stored) => {

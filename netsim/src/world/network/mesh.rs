@@ -99,8 +99,15 @@ impl World {
             edges.extend([([a, b], number), ([b, a], number)]);
         }
         let hosts = plan.placements.keys().map(|&host| (self.hosts[host].id, host)).collect();
-        let (selectors, partitions, changes, address_books) = Default::default();
-        self.net.mesh = Some(Mesh { plan, hosts, edges, selectors, partitions, changes, address_books });
+        self.net.mesh = Some(Mesh {
+            plan,
+            hosts,
+            edges,
+            selectors: Default::default(),
+            partitions: Default::default(),
+            changes: Default::default(),
+            address_books: Default::default(),
+        });
     }
 
     /// The placement that a broker adds to its link state.
@@ -131,7 +138,9 @@ impl World {
 
     /// Forgets the links and dials that have ended, and returns the input of a decision.
     fn view(&mut self, host: usize) -> Option<View> {
-        let (mesh, connections, now) = (self.net.mesh.as_mut()?, &self.net.connections, self.now);
+        let mesh = self.net.mesh.as_mut()?;
+        let connections = &self.net.connections;
+        let now = self.now;
         let (selector, id) = (mesh.selectors.get_mut(&host)?, |host: &usize| self.hosts[*host].id);
         let is_up = |(number, side): &(u64, usize)| {
             connections.get(number).is_some_and(|it| it.ends[*side].state == EndState::Up)

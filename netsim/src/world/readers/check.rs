@@ -180,8 +180,10 @@ impl World {
         let checked = match missing.first().and_then(|&(number, first)| Some((number, first.id?, first))) {
             None => Ok(()),
             Some((number, id, first)) => {
-                let (count, kind, source, time) =
-                    (missing.len(), first.kind(), &self.hosts[first.host].name, first.time.0);
+                let count = missing.len();
+                let kind = first.kind();
+                let source = &self.hosts[first.host].name;
+                let time = first.time.0;
                 Err(format!(
                     "missed {kind} publication {number} of {source} at {time} us, event {id}, and {count} in all"
                 ))

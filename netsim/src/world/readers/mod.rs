@@ -191,7 +191,10 @@ impl World {
                 reader.on_delivery(at, &delivery, durable, is_early, &mut self.oracle).map(|()| None)
             }
             Output::Gap { gap, .. } => return reader.on_gap(gap, self.now, self.oracle.history.moment()),
-            Output::CaughtUp { .. } => return reader.connection.is_caught_up = true,
+            Output::CaughtUp { .. } => {
+                reader.connection.is_caught_up = true;
+                return;
+            }
             output => Err(format!("got an unexpected output: {output:?}")),
         };
         let is_window_full = reader.is_window_full();

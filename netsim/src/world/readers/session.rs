@@ -94,21 +94,20 @@ type Next = Result<Option<Request>, String>;
 /// Connections and requests.
 impl Reader {
     pub(super) fn new(plan: ReaderPlan, host: usize, model: ReaderModel, started: Time) -> Reader {
-        let (connection, delays, has_unsettled_loss, token, last_block, stored_block) = Default::default();
         let opening = Request::Create;
         Reader {
             plan,
             host,
             model,
             tally: Tally::default(),
-            connection,
-            delays,
-            has_unsettled_loss,
+            connection: Default::default(),
+            delays: Default::default(),
+            has_unsettled_loss: Default::default(),
             started,
             opening,
-            token,
-            last_block,
-            stored_block,
+            token: Default::default(),
+            last_block: Default::default(),
+            stored_block: Default::default(),
         }
     }
 

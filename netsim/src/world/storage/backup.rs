@@ -28,8 +28,9 @@ impl World {
     pub(crate) fn backup(&mut self, host: usize, name: String, is_plain: bool) {
         self.oracle.history.tick();
         let machine = &mut self.hosts[host];
-        let (mut log, incarnation, moment) =
-            (machine.disk.log.clone(), machine.incarnation, self.oracle.history.moment());
+        let mut log = machine.disk.log.clone();
+        let incarnation = machine.incarnation;
+        let moment = self.oracle.history.moment();
         if !is_plain {
             log.mark_lost_tail();
         }

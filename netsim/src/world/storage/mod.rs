@@ -176,7 +176,9 @@ impl Disk {
         let reads =
             begun.chain(&self.waiting).filter(|work| matches!(work, DiskRequest::Fetch { .. })).cloned().collect();
         self.crash();
-        (self.waiting, self.has_failed, self.has_had_fault) = (reads, true, true);
+        self.waiting = reads;
+        self.has_failed = true;
+        self.has_had_fault = true;
     }
 
     /// Starts the next batch, if there is one, and returns its duration.
@@ -227,7 +229,9 @@ impl Disk {
 /// Omits all entries that a filtered read may omit, by the summaries of blocks and then one by one.
 fn omit_unneeded(entries: &mut Vec<LogEntry>, filter: &ReadFilter) {
     let [first, between @ .., last] = &entries[..] else { return };
-    let (blocks, mut builder, mut needed) = (filter.for_blocks(), SummaryBuilder::default(), vec![first.clone()]);
+    let blocks = filter.for_blocks();
+    let mut builder = SummaryBuilder::default();
+    let mut needed = vec![first.clone()];
     for block in between.chunks(BLOCK_ENTRIES) {
         for entry in block {
             builder.add(&entry.bytes);

@@ -179,7 +179,9 @@ impl Segments {
             After::Position(position) => entry.at > position,
             After::Ran(ran) => entry.ran.as_millis() >= ran.since(Time(0)).as_millis(),
         };
-        let (mut entries, mut lost, mut bytes) = (Vec::new(), None, 0);
+        let mut entries = Vec::new();
+        let mut lost = None;
+        let mut bytes = 0;
         for segment in &self.segments {
             let Some(last) = segment.entries.last().filter(is_requested) else { continue };
             if segment.state != State::Intact {

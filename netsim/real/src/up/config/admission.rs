@@ -59,7 +59,8 @@ fn uninvited(configs: &[OwnConfig], network: &Network, program: &Program) -> Res
         if !config.settings.contains_key("invitation") {
             uninvited.push((broker, program.key(&plan.data_dir())?));
         } else if !plan.data_dir().join("identity.key").exists() {
-            let (name, folder) = (&plan.name, plan.folder.file_name().unwrap_or_default().display());
+            let name = &plan.name;
+            let folder = plan.folder.file_name().unwrap_or_default().display();
             return Err(format!(
                 "`invitation` belongs to one key, and '{name}' would get a new one. Set `network` instead, and netsim \
                  admits the brokers. Or invite this one with `enroute invite --data-dir FOLDER/{folder}/data`, and \

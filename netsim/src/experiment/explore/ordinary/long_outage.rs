@@ -99,7 +99,8 @@ impl Draft {
                 self.push(wait.clone());
                 if is_core {
                     // Only a listed broker can be retired, and one without a name is listed from its first stop.
-                    let (stop, pause) = (Step::Stop { broker: broker.clone() }, Step::Wait { ms: 1_000, us: 0 });
+                    let stop = Step::Stop { broker: broker.clone() };
+                    let pause = Step::Wait { ms: 1_000, us: 0 };
                     self.steps.extend([stop, pause, Step::Restart { broker: broker.clone() }, wait]);
                 }
                 self.steps.extend(links.into_iter().map(|link| Step::Cut { link }));

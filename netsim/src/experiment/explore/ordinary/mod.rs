@@ -258,8 +258,12 @@ impl Draft {
     /// Draws the settings of a broker, and whether a leaf starts offline.
     fn configure(&mut self, index: usize) {
         let (broker, is_leaf) = (self.brokers[index].clone(), index >= self.core_brokers);
-        let [keep_unwanted_local, metered, wanted_retained, site_client_ids, is_offline] =
-            [0.3, 0.4, 0.5, 0.5, 0.2].map(|share| is_leaf && self.random.random_bool(share));
+        let mut on_leaf = |share: f64| is_leaf && self.random.random_bool(share);
+        let keep_unwanted_local = on_leaf(0.3);
+        let metered = on_leaf(0.4);
+        let wanted_retained = on_leaf(0.5);
+        let site_client_ids = on_leaf(0.5);
+        let is_offline = on_leaf(0.2);
         let legacy = self.sometimes(Feature::LegacyBrokers, 0.4);
         if keep_unwanted_local || metered || legacy {
             self.push(Step::Configure {
@@ -376,7 +380,10 @@ impl Draft {
             }
             1 if self.has(Feature::Crashes) => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
             2 if self.has(Feature::Failovers) => {
-                let [election_ms, frozen_ms, runs_ms] = [(); 3].map(|()| one_of(&mut self.random, &[0, 300, 1_500]));
+                let mut draw_ms = || one_of(&mut self.random, &[0, 300, 1_500]);
+                let election_ms = draw_ms();
+                let frozen_ms = draw_ms();
+                let runs_ms = draw_ms();
                 self.push(Step::FailOver { broker: self.brokers[0].clone(), election_ms, frozen_ms, runs_ms });
             }
             3 if self.has(Feature::Suspends) => {
