@@ -28,6 +28,14 @@ pub(crate) struct Audit {
     recent: Mutex<DenialCounts>,
 }
 
+/// The numbers of denied publications, subscriptions and other requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DenialTotals {
+    pub(crate) publications: u64,
+    pub(crate) subscriptions: u64,
+    pub(crate) others: u64,
+}
+
 impl Audit {
     /// Records a denial. `client` is the number of the client, or of a leaf broker's link. The event or filter shows
     /// what was attempted. Only an event's attribute names are logged, never its values.
@@ -80,9 +88,12 @@ impl Audit {
         (10_u64.pow(times.ilog10()) == *times).then_some(*times)
     }
 
-    /// The numbers of denied publications, subscriptions and other requests.
-    pub(crate) fn counts(&self) -> [u64; 3] {
-        [&self.publications, &self.subscriptions, &self.others].map(|count| count.load(Ordering::Relaxed))
+    pub(crate) fn counts(&self) -> DenialTotals {
+        DenialTotals {
+            publications: self.publications.load(Ordering::Relaxed),
+            subscriptions: self.subscriptions.load(Ordering::Relaxed),
+            others: self.others.load(Ordering::Relaxed),
+        }
     }
 }
 

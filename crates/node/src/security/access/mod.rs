@@ -140,9 +140,14 @@ impl Access {
     }
 
     pub(crate) fn status(&self) -> AccessStatus {
-        let [refused_publications, refused_subscriptions, refused_others] = self.audit.counts();
+        let denied = self.audit.counts();
         let rules = self.rules.borrow().count() as u64;
-        AccessStatus { rules, refused_publications, refused_subscriptions, refused_others }
+        AccessStatus {
+            rules,
+            refused_publications: denied.publications,
+            refused_subscriptions: denied.subscriptions,
+            refused_others: denied.others,
+        }
     }
 
     pub(crate) fn is_open(&self) -> bool {
