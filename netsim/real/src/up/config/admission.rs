@@ -1,6 +1,8 @@
 //! Adds what a secured network needs to admit its own brokers, and the monitor with which netsim reads their status.
 //!
-//! The user cannot name these in advance, because their keys are new. No addition changes the rights of another client.
+//! The user cannot name these in advance, because their keys are new. One addition also affects other clients: the
+//! rule `netsim-leaves` lets an uninvited leaf publish and subscribe freely at its hub, so only the leaf's own rules
+//! restrict its clients.
 
 use super::program::Program;
 use super::{is_true, list, rules};
