@@ -151,7 +151,7 @@ fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
     let mut site = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (mut input, mut lines) = (site.stdin.take().unwrap(), BufReader::new(site.stdout.take().unwrap()).lines());
     for (kind, n) in [("command", 1), ("reading", 2), ("command", 3)] {
-        writeln!(input, r#"{{"topic": {{"l1": "van", "l2": "{kind}"}}, "n": {n}}}"#).unwrap();
+        writeln!(input, r#"van/{kind} {{"n": {n}}}"#).unwrap();
     }
     for n in [1, 3] {
         let line = lines.next().unwrap().unwrap();
