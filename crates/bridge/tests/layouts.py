@@ -1,4 +1,4 @@
-"""Measures the layouts of docs/guides/scaling.md, and fails unless each finds exactly the expected matches.
+"""Measures the layouts of docs/guides/kafka.md, and fails unless each finds exactly the expected matches.
 
 It needs Linux. ENROUTE and ENROUTE_BRIDGE name the programs, and KAFKA_BROKERS replaces the mock cluster.
 """

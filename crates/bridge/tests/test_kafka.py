@@ -398,15 +398,14 @@ class Advertisements(Case):
 
 
 class Settings(Case):
-    def test_the_examples_of_the_guides_are_valid(self):
+    def test_the_examples_of_the_guide_are_valid(self):
         self.enterContext(mock.patch.dict(os.environ, KAFKA_PASSWORD="p"))
-        for page in ("kafka", "scaling"):
-            blocks = re.findall(r"```toml\n(.*?)```", (ROOT / f"docs/guides/{page}.md").read_text(), re.DOTALL)
-            blocks = [block for block in blocks if "[[kafka]]" in block]
-            self.assertTrue(blocks)
-            for block in blocks:
-                (self.directory / "example.toml").write_text(block)
-                run(BRIDGE, "--check", self.directory / "example.toml")
+        blocks = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/kafka.md").read_text(), re.DOTALL)
+        blocks = [block for block in blocks if "[[kafka]]" in block]
+        self.assertTrue(blocks)
+        for block in blocks:
+            (self.directory / "example.toml").write_text(block)
+            run(BRIDGE, "--check", self.directory / "example.toml")
 
     def test_mistakes_are_named(self):
         start = "[[kafka]]\nname = 'a'\nbrokers = ['127.0.0.1:1']\n"
