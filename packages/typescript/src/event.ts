@@ -42,8 +42,9 @@ export type Gap =
   /** Events were dropped because the receiver was too slow. */
   | { kind: "dropped"; count: number }
   /**
-   * A shared connection was replaced, and events that were still on their way in the old one are lost. With `lagging`,
-   * it was behind or had failed. Otherwise it was quiet, and has lost events only if the network had stalled.
+   * A shared connection was replaced, and no event arrived on both the old and the new one to show that none is lost.
+   * With `lagging`, the old one had failed or was still behind after 5 s. Otherwise it was quiet for 250 ms, and has
+   * lost events only if the network had stalled.
    */
   | { kind: "replaced"; lagging: boolean }
   /** The connection has failed. A subscription then receives the durable events that it has missed, but no others. */
