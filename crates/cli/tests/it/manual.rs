@@ -105,6 +105,13 @@ mod transcripts {
         }
     }
 
+    #[test]
+    fn the_secured_broker_admits_and_refuses_what_its_page_says() {
+        if find_program(&["openssl"]).is_some() {
+            follow("operations/secured-broker.md");
+        }
+    }
+
     /// Only Linux has several loopback addresses by default. The Python package's tests run the guide's program.
     #[cfg(target_os = "linux")]
     #[test]
