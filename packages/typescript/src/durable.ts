@@ -39,7 +39,7 @@ export interface DurableInfo {
   maxBackoffMs: number;
   /** The backlog: events that no consumer has acknowledged. */
   waiting: number;
-  /** The age of the oldest unacknowledged event. */
+  /** The time that the oldest unacknowledged event has spent in the backlog. */
   oldestSeconds: number | null;
   consumers: number;
   inFlight: number;
