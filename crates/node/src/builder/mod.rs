@@ -261,6 +261,7 @@ impl NodeBuilder {
     /// As [`NodeBuilder::start_node`], without the steps for a data directory, for listeners and for a core broker.
     fn start_small_node(self) -> Result<Node, NodeError> {
         let plan = Plan::new(self.config, self.settings, self.core, false)?;
+        plan.warn_of_file_limits();
 
         plan.settings.check_membership(&plan.config)?;
         let keypair = self.keypair.unwrap_or_else(Keypair::generate_ed25519);
