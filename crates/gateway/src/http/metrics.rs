@@ -340,7 +340,7 @@ fn of_durable(subscriptions: &[DurableInfo]) -> [Family; 8] {
     };
     [
         family("backlog", "Consumer lag: events that no consumer has acknowledged.", false, |it| it.waiting),
-        family("oldest_age_seconds", "Age of the oldest unacknowledged event, or 0.", false, |it| {
+        family("oldest_age_seconds", "Time in the backlog of the oldest unacknowledged event, or 0.", false, |it| {
             it.oldest_seconds.unwrap_or(0)
         }),
         family("in_flight", "Events delivered and not yet acknowledged.", false, |it| it.in_flight),
