@@ -134,7 +134,7 @@ fn the_workload_has_its_pauses_and_the_time_of_background_publishers() {
     assert_eq!(seconds(&[SETTLE, HOUR, &burst, HOUR, &burst, HOUR, CUT, HOUR]), 10_800);
     assert_eq!(seconds(&[SETTLE, &readings(10, 3_000), MINUTE, SETTLE, MINUTE]), 150);
     let steady = "{ do = 'keep-publishing', client = 'north-1', topic = 't', mode = 'durable', count = 60, interval_ms = 1_000 }";
-    assert_eq!(seconds(&[SETTLE, steady, steady, SETTLE]), 60);
+    assert_eq!(seconds(&[SETTLE, CUT, steady, steady, HOUR]), 60);
     assert_eq!(seconds(&[SETTLE, &readings(10, 3_000), "{ do = 'traffic', seconds = 70, rate = 0 }"]), 100);
 }
 
