@@ -85,6 +85,7 @@ fn is_selective(test: &Test) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(not(enroute_small))]
 mod tests {
     use super::*;
     use crate::Filter;

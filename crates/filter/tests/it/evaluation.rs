@@ -109,6 +109,8 @@ fn limits_are_stated_in_the_refusal() {
     let repeated = |count: usize| format!("a MATCHES '(?:a{{20}}){{{count}}}'");
     let large =
         |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '{n}{}'", "x".repeat(3_000)))).join(" OR ");
+    // Small nodes cannot compute widths, so they do not limit them.
+    #[cfg(not(enroute_small))]
     let wide = |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '.*{n}.{{1000}}'"))).join(" OR ");
     let groups = |count: usize| format!("a MATCHES 'x{{3000}}{}'", "(a)".repeat(count));
     let words =
@@ -123,6 +125,7 @@ fn limits_are_stated_in_the_refusal() {
         (regexes(64), regexes(65), "at most 64 allowed: expected fewer regular expressions"),
         (regex(4_096), regex(4_097), "at most 4096 bytes, not 4097"),
         (large(8), large(9), "smaller when compiled"),
+        #[cfg(not(enroute_small))]
         (wide(5), wide(6), "steps of regular expressions for each byte"),
         (groups(64), groups(65), "at most 64 capturing groups"),
         (words(3_641), words(3_642), "words of at most 32768 bytes"),

@@ -1,5 +1,6 @@
 //! Filters whose ORs are too many to be multiplied out.
 
+#[cfg(not(enroute_small))]
 use enroute_filter::keys::{describe_keys, is_scanned};
 use enroute_filter::{Bindings, Event, Filter, FormulaTest, Limit, Limits};
 
@@ -53,6 +54,7 @@ fn the_parser_and_the_decoder_limit_the_depth_alike() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn alternatives_keep_their_keys() {
     for (selection, keys) in [("x = 1 OR y SUFFIX '.exe'", &["x = 1", "y SUFFIX '.exe'"][..]), ("x = 1 OR y <> 2", &[])]
     {

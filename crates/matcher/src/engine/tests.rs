@@ -480,6 +480,7 @@ fn dense_records_agree_with_a_scan_at_range_bounds() {
 /// Lists are short and long, under strings and numbers. Events have known and unknown names, and some have more than
 /// 64.
 #[test]
+#[cfg(not(enroute_small))]
 fn prefetching_events_changes_no_result() {
     let mut checked = CheckedIndex::default();
     for number in 0..3_000_u64 {
@@ -518,7 +519,7 @@ fn the_name_filter_follows_added_and_removed_attributes() {
             assert_eq!(found, Vec::from_iter(expected), "{name} after {newest}");
         }
     }
-    assert!(engine.slots.has_name_filter());
+    assert_eq!(engine.slots.has_name_filter(), !cfg!(enroute_small));
 }
 
 /// Each filter uses a few columns of a wide table, and events have all of them.

@@ -1,6 +1,7 @@
 //! Shapes whose work must not grow with the number of filters, and the exactness of the keys that serve them.
 
 use crate::checked::CheckedIndex;
+#[cfg(not(enroute_small))]
 use enroute_filter::keys::entries;
 use enroute_filter::{Event, Filter};
 use enroute_testkit::{Random, seed};
@@ -33,6 +34,7 @@ fn the_words_of_other_tenants_cost_nothing() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn long_lists_for_arrays_have_keys() {
     for (test, item, between) in [
         ("s IN (…)", "'v#'", ", "),
@@ -48,6 +50,7 @@ fn long_lists_for_arrays_have_keys() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn a_long_list_is_a_better_key_than_a_value_that_all_filters_share() {
     for (test, item) in [
         ("ANY(s IN a WHERE s.id IN (…) AND s.qty = 3)", "#"),
@@ -69,6 +72,7 @@ fn computed_values_have_keys_on_any_number_of_attributes() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn a_rule_with_many_exceptions_has_the_keys_of_its_alternatives() {
     let exceptions = joined(16, " AND ", |it| format!("a NOT CONTAINS 'x{it};' AND (b{it} <> 1 OR b{it} IS NULL)"));
     let rule =
@@ -176,6 +180,7 @@ fn few_values_are_computed_for_every_event() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn the_entries_of_a_nested_filter_are_linear_in_its_size() {
     let exceptions = joined(40, " AND ", |it| format!("(b{it} <> 1 OR b{it} IS NULL)"));
     for (count, expected) in [(30, 30), (120, 1)] {
@@ -193,6 +198,7 @@ fn a_prefix_stays_the_key_beside_a_common_search_and_a_common_element() {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn thresholds_in_an_array_have_keys() {
     let json = r#"{"k":0,"a":[{"name":"t0","v":1,"all":[1]},{"name":"t1","v":0},{"name":"other","v":9999}]}"#;
     for shape in [

@@ -101,7 +101,8 @@ fn a_limit_on_the_steps_only_adds_matches() {
         assert!(expected.iter().all(|id| found.contains(&SubscriptionId(*id))), "{event:?}");
         added += found.len() - expected.len();
     }
-    assert!(added > 0);
+    // Small nodes have no index of arrays, whose steps this limits.
+    assert_eq!(added > 0, !cfg!(enroute_small));
 }
 
 #[test]

@@ -117,6 +117,7 @@ mod tests {
     const PATTERN: &str = "[01]*1[01]{8}";
 
     #[test]
+    #[cfg(not(enroute_small))]
     fn the_cache_stays_within_its_limit_as_automata_grow() {
         static CACHE: Cache = Cache::new(100_000);
         let (slots, mut built) = ([(); 20].map(|()| CacheSlot::new(&CACHE)), 0);

@@ -5,6 +5,7 @@ use super::*;
 use crate::keys::Tree;
 use enroute_tables::hash_number;
 
+#[cfg(not(enroute_small))]
 fn show(tree: &Tree) -> String {
     let join = |parts: &[Tree], word| format!("({})", Vec::from_iter(parts.iter().map(show)).join(word));
     match tree {
@@ -19,6 +20,7 @@ fn show(tree: &Tree) -> String {
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn unknown_parts_cost_only_their_own_literals() {
     for (pattern, expected, is_exact) in [
         (r".*\bword\b.*", "(~word~&!\n)", true),
@@ -100,10 +102,13 @@ fn random_expressions_keep_their_meaning() {
         matches += count;
         exact_matches += if is_exact { count } else { 0 };
     }
-    assert!(matches > 10_000 && exact_matches > 1_000, "{matches}, {exact_matches}");
+    assert!(matches > 10_000, "{matches}");
+    // Small nodes extract no literals.
+    assert_eq!(exact_matches > 1_000, !cfg!(enroute_small), "{exact_matches}");
 }
 
 #[test]
+#[cfg(not(enroute_small))]
 fn a_list_of_words_is_narrow_and_a_counted_gap_is_wide() {
     let width = |pattern: &str| Regex::new(pattern).unwrap().width;
     assert!(width(r"(?is).*\b(precipitation|thunderstorm|hurricane|waterlogging)\b.*") < 32);
