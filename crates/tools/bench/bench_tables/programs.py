@@ -1,6 +1,5 @@
 """Finds or builds the programs of the benchmarks, and describes them and the machine."""
 
-import contextlib
 import importlib.metadata
 import importlib.util
 import json
@@ -98,28 +97,25 @@ def crate_version(name: str) -> str:
     return version_in((PEERS / "Cargo.lock").read_text(), f'name = "{name}"\nversion = "')
 
 
-def installed_systems() -> list[str]:
-    versions: dict[str, Callable[[], str]] = {
-        "NATS": lambda: version_of("nats-server"),
-        "Zenoh": lambda: crate_version("zenoh"),
-        "RabbitMQ": rabbitmq_version,
-        "rumqttd": lambda: version_of("rumqttd"),
-        "Mosquitto": lambda: version_of("mosquitto", "-h"),
-        "nginx": lambda: version_of("nginx", "-v"),
-        "quamina": lambda: crate_version("quamina"),
-        "`hyperscan`": lambda: importlib.metadata.version("hyperscan"),
-        "`google-re2`": lambda: importlib.metadata.version("google-re2"),
+def other_systems(words: set[str]) -> list[str]:
+    """Names the version of each system that is among the words of a table's needs and commands."""
+    systems: dict[str, Callable[[], str]] = {
+        "nats-server": lambda: f"NATS {version_of('nats-server')}",
+        "zenoh-tls": lambda: f"Zenoh {crate_version('zenoh')}",
+        "rabbitmq-server": lambda: f"RabbitMQ {rabbitmq_version()}",
+        "rumqttd": lambda: f"rumqttd {version_of('rumqttd')}",
+        "mosquitto": lambda: f"Mosquitto {version_of('mosquitto', '-h')}",
+        "nginx": lambda: f"nginx {version_of('nginx', '-v')}",
+        "--quamina": lambda: f"quamina {crate_version('quamina')}",
+        "hyperscan": lambda: f"`hyperscan` {importlib.metadata.version('hyperscan')}",
+        "re2": lambda: f"`google-re2` {importlib.metadata.version('google-re2')}",
     }
-    systems = []
-    for name, version in versions.items():
-        with contextlib.suppress(Failure, importlib.metadata.PackageNotFoundError):
-            systems.append(f"{name} {version()}")
-    return systems
+    return [version() for word, version in systems.items() if word in words]
 
 
 def processor() -> str:
     found = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    return f"{found[1] if found else platform.machine()}, {len(os.sched_getaffinity(0))} threads"
+    return f"{len(os.sched_getaffinity(0))} threads of {found[1] if found else platform.machine()}"
 
 
 def commit() -> str:
@@ -131,9 +127,6 @@ def commit() -> str:
     return output_of([*log, *SOURCES]).strip() + (" with uncommitted changes" if is_modified else "")
 
 
-def describe(programs: Path) -> list[str]:
-    return [
-        f"- Machine: {processor()}, Linux {platform.machine()}",
-        f"- Build: Enroute {version_of(str(programs / 'enroute'))}, {commit()}, release profile",
-        f"- Other systems: {', '.join(installed_systems())}",
-    ]
+def describe(programs: Path) -> str:
+    """Names the build and the machine."""
+    return f"Enroute {version_of(str(programs / 'enroute'))}, {commit()}, on {processor()}"
