@@ -152,7 +152,7 @@ fn all_of_a_file_is_checked_before_anything_runs() {
         ("do = 'subscribe'\nclient = 'b00-1'\nname = 'x'\nfilter = 'a ='", 9, "a ="),
         ("do = 'replay'\nfile = 'nowhere.jsonl'\nby = 'a'\nclients = {}", 7, "nowhere.jsonl"),
         ("do = 'crash'", 5, "missing field"),
-        ("do = 'later'\nafter_ms = 5\nstep = { do = 'settle' }", 8, "only faults"),
+        ("do = 'later'\nafter_ms = 5\nstep = { do = 'settle' }", 8, "`later` does not accept the step `settle`"),
         ("do = 'traffic'\nseconds = 5\nrate = -3", 8, "below 0"),
     ] {
         let error = wrong(&format!("{head}{step}"));
