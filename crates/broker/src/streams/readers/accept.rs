@@ -173,9 +173,11 @@ impl Readers {
         let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.prompt < until)?;
         let after = cursor.offset;
         // A position without a prompt comes from the log.
-        let has_gap = cursor.prompt.is_entry() || after.is_entry() && after < until;
+        let had_stream = cursor.prompt.is_entry() || after.is_entry();
+        // A response that has moved the cursor to a later run has already reported the end of this one.
+        let has_gap = had_stream && after < until;
         if has_gap {
-            cursor.offset = after.max(until);
+            cursor.offset = until;
         }
         self.close_run(source, until);
         has_gap.then_some(Skipped { between: [after, until], lost: None, latest: now })
