@@ -3,6 +3,7 @@
 use crate::{LogFiles, Position, Settings};
 use enroute_testkit::TempDir;
 use enroute_testkit::allocation::{CountingAllocator, peak_bytes};
+#[cfg(unix)]
 use std::fs;
 use std::time::Duration;
 
