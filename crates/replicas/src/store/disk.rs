@@ -44,7 +44,8 @@ impl Disk {
             return Ok(());
         }
         let thread = std::thread::Builder::new().name(name.to_owned());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        // Otherwise the worker's reads move between many threads, and the allocator keeps free memory for each of them.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build();
         let started = runtime.and_then(|runtime| thread.spawn(move || runtime.block_on(worker)));
         started.map(drop).map_err(Error::io("start the thread", Path::new(name)))
     }
