@@ -169,3 +169,27 @@ pub(super) fn private_file() -> OpenOptions {
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+    use tokio::sync::oneshot;
+
+    #[test]
+    fn a_worker_runs_all_its_blocking_functions_on_one_thread() {
+        let (report, reported) = oneshot::channel();
+        let worker = async move {
+            let disk = Disk::real();
+            let (release, released) = oneshot::channel();
+            // The first function still blocks its thread when the second one is started.
+            let first = disk.run(move || released.blocking_recv().map(|()| thread::current().id()));
+            let second = disk.run(|| thread::current().id());
+            let (first, second, _) = futures::join!(first, second, async { release.send(()) });
+            report.send([first.unwrap(), second]).unwrap();
+        };
+        Disk::real().spawn("worker", worker).unwrap();
+        let [first, second] = reported.blocking_recv().unwrap();
+        assert_eq!(first, second);
+    }
+}
