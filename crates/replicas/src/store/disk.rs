@@ -36,7 +36,7 @@ impl Disk {
         }
     }
 
-    /// Starts a worker that may block, on a thread of its own.
+    /// Starts a worker that may block, on a thread of its own. Its calls of [`Disk::run`] execute one at a time.
     pub(crate) fn spawn(&self, name: &str, worker: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
         #[cfg(test)]
         if self.simulation.is_some() {
@@ -44,7 +44,7 @@ impl Disk {
             return Ok(());
         }
         let thread = std::thread::Builder::new().name(name.to_owned());
-        // Otherwise the worker's reads move between many threads, and the allocator keeps free memory for each of them.
+        // A larger pool spreads the worker's reads over many threads, and the allocator keeps free memory for each.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build();
         let started = runtime.and_then(|runtime| thread.spawn(move || runtime.block_on(worker)));
         started.map(drop).map_err(Error::io("start the thread", Path::new(name)))
@@ -173,6 +173,7 @@ fn parent(path: &Path) -> &Path {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::future::join_all;
     use std::thread;
     use tokio::sync::oneshot;
 
@@ -182,14 +183,14 @@ mod tests {
         let worker = async move {
             let disk = Disk::real();
             let (release, released) = oneshot::channel();
-            // The first function still blocks its thread when the second one is started.
+            // While the first function blocks its thread, a larger pool would start threads for the others.
             let first = disk.run(move || released.blocking_recv().map(|()| thread::current().id()));
-            let second = disk.run(|| thread::current().id());
-            let (first, second, _) = futures::join!(first, second, async { release.send(()) });
-            report.send([first.unwrap(), second]).unwrap();
+            let others = join_all((0..30).map(|_| disk.run(|| thread::current().id())));
+            let (first, others, _) = futures::join!(first, others, async { release.send(()) });
+            report.send((first.unwrap(), others)).unwrap();
         };
         Disk::real().spawn("worker", worker).unwrap();
-        let [first, second] = reported.blocking_recv().unwrap();
-        assert_eq!(first, second);
+        let (first, others) = reported.blocking_recv().unwrap();
+        assert_eq!(others, [first; 30]);
     }
 }
