@@ -386,6 +386,9 @@ impl Broker {
             for broker in changes.unconfirmed {
                 streams.resync_streams(broker, net);
             }
+            for leaf in changes.cancelled_leases {
+                streams.on_lease_cancelled(leaf, net);
+            }
         }
     }
 

@@ -83,13 +83,19 @@ pub(crate) struct InterestChanges {
     pub(crate) remote: Vec<Changes>,
     /// Brokers without whose acknowledgement a subscription was confirmed. Their streams may have skipped events.
     pub(crate) unconfirmed: Vec<BrokerId>,
+    /// The leaves at or below which a lease has been cancelled.
+    pub(crate) cancelled_leases: Vec<BrokerId>,
     /// Whether there are now so many expression tests that the capabilities of other brokers matter.
     pub(crate) needs_statements: bool,
 }
 
 impl InterestChanges {
     fn is_empty(&self) -> bool {
-        !self.is_remote_cleared && self.remote.is_empty() && self.unconfirmed.is_empty() && !self.needs_statements
+        !self.is_remote_cleared
+            && self.remote.is_empty()
+            && self.unconfirmed.is_empty()
+            && self.cancelled_leases.is_empty()
+            && !self.needs_statements
     }
 }
 

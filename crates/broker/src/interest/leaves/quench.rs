@@ -439,13 +439,22 @@ impl Interests {
             if (deadline <= cx.now || is_overdue) && cx.now < quenched.until {
                 quenched.until = cx.now;
                 quenched.granted = false;
-                // The leaf relies on its lease until the revocation arrives, so its streams may skip events.
-                self.changes.unconfirmed.push(leaf.id);
+                let id = leaf.id;
+                self.note_cancelled_lease(id);
                 self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
                 self.on_lease_over(link, router, cx);
             }
         }
         self.send_deferred_acks(router, cx);
+    }
+
+    /// Notes that a leaf, or one below it, relies on a cancelled lease until the revocation arrives. Its stream may skip
+    /// wanted events meanwhile, which the core broker has to know.
+    pub(crate) fn note_cancelled_lease(&mut self, leaf: BrokerId) {
+        match &mut self.uplink {
+            Some(uplink) => _ = uplink.cancelled_below.insert(leaf),
+            None => self.changes.cancelled_leases.push(leaf),
+        }
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {

@@ -79,7 +79,9 @@ impl Interests {
     /// Acknowledges a step of the parent's interest, if it came over the current uplink.
     pub(crate) fn send_ack_up(&mut self, link: LinkId, step: u64, cx: &mut Context) {
         if self.is_uplink(link) {
-            self.send_up(LeafMessage::Held { step, brokers: 0, missing: Vec::new() }, cx);
+            let missing =
+                self.uplink.iter_mut().flat_map(|uplink| std::mem::take(&mut uplink.cancelled_below)).collect();
+            self.send_up(LeafMessage::Held { step, brokers: 0, missing }, cx);
         }
     }
 

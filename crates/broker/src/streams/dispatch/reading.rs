@@ -1,6 +1,6 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
 
-use super::Streams;
+use super::{Streams, outlets};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer, Waiter};
 use crate::envelope::{
@@ -165,11 +165,21 @@ impl Streams {
     pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         // A broker that has stopped has published nothing that a later subscription could miss.
         if !net.router.has_left(proxy) {
-            for origin in self.readers.streams_served_by(proxy) {
+            // The leaves below a leaf get their filters from it, so they may have skipped events too.
+            let lower = self.sources.partial_streams_from(proxy, net).into_iter().filter(|origin| origin.0 != proxy);
+            for origin in self.readers.streams_served_by(proxy).into_iter().chain(lower) {
                 self.readers.resync(origin, &mut self.pacer, &self.journal, net);
             }
         }
         self.watch_streams(proxy, net);
+    }
+
+    /// Handles a lease that was cancelled at or below a leaf. Until the revocation arrives, its holder skips the events
+    /// that only newer filters match, although those count as acknowledged. A fetch follows the revocation.
+    pub(crate) fn on_lease_cancelled(&mut self, leaf: BrokerId, net: &mut Network) {
+        for origin in self.sources.partial_streams_from(leaf, net) {
+            self.sources.prompt_again(origin, outlets!(self), net);
+        }
     }
 
     /// Handles the loss of the route to a core broker, whose last events may still be in flight.
@@ -262,7 +272,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let (source, stream) = origin;
-        let Some((moved, follow_up)) = self.readers.accept_response(origin, &part, &self.journal, &net.cx) else {
+        let Some((moved, follow_up)) = self.readers.accept_response(origin, &part, &self.journal, net) else {
             return;
         };
         if let Some(Moved { from, age, skipped, has_left_run }) = moved {

@@ -210,6 +210,7 @@ impl Readers {
         net: &mut Network,
     ) -> Option<FollowUp> {
         let cursor = self.cursors.get_mut(&origin)?;
+        cursor.review_drain(origin, net);
         if origin.1 == Stream::Durable
             && cursor.has_left_run_before(at)
             && cursor.proxy.is_some_and(|it| shares_lineage(it, net))
@@ -251,11 +252,13 @@ impl Readers {
         origin: Origin,
         part: &FetchResponse,
         journal: &Journal,
-        cx: &Context,
+        net: &Network,
     ) -> Option<(Option<Moved>, FollowUp)> {
+        let cx = &net.cx;
         let incarnation = cx.identity.incarnation;
         let may_store = journal.may_store(cx);
         let cursor = self.cursors.get_mut(&origin)?;
+        cursor.review_drain(origin, net);
         if let Some(length) = part.delay() {
             cursor.leaf_delay = LeafDelay { fetch: cursor.last_fetch, upto: part.at, length };
             return None;

@@ -3,6 +3,10 @@
 //! Link state overtakes events, so a broker can vanish long before its last events have crossed a slow link. They are
 //! safe to accept for as long as each follows the cursor's position. After a clean stop, no fetch could repeat the
 //! reliable ones, so their run does not end with the source's restart either, while they keep arriving.
+//!
+//! Each message also skips the events that the source's copy of this broker's filters does not match. A subscription
+//! does not wait for an unreachable source, so a cursor stops draining when that copy is outdated. A source that has
+//! stopped cleanly has published nothing that a later subscription could miss.
 
 use super::cursor::{Cursor, Drain, Phase};
 use super::{FollowUp, Readers};
@@ -45,12 +49,22 @@ impl Readers {
 }
 
 impl Cursor {
-    /// Whether the cursor is draining, and no fetch could bring what is in flight.
-    pub(super) fn must_drain(&self, (source, stream): Origin, net: &Network) -> bool {
-        let (Phase::Draining(drain), Some(proxy)) = (self.phase, self.proxy) else { return false };
+    /// Resyncs a draining cursor if a fetch can bring what is in flight, or if that may skip wanted events.
+    #[inline]
+    pub(super) fn review_drain(&mut self, origin: Origin, net: &Network) {
+        if let Phase::Draining(drain) = self.phase
+            && !self.may_drain(drain, origin, net)
+        {
+            self.resync();
+        }
+    }
+
+    fn may_drain(&self, drain: Drain, (source, stream): Origin, net: &Network) -> bool {
+        let Some(proxy) = self.proxy else { return false };
         let topology = net.router.topology();
         let is_run_over = proxy == source && topology.incarnation(source) > Some(self.prompt.incarnation);
-        topology.route(proxy).is_none() || stream == Stream::Reliable && drain.has_left && is_run_over
+        let is_gone = topology.route(proxy).is_none() || stream == Stream::Reliable && drain.has_left && is_run_over;
+        is_gone && (drain.has_left || net.interest.has_current_interest(proxy, &net.router))
     }
 
     /// Adapts the reaction to an accepted message. A draining cursor has no route on which to answer.

@@ -152,7 +152,10 @@ impl Readers {
     /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
     pub(super) fn fetch(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let (source, stream) = origin;
-        let may_fetch = |it: &&Cursor| it.needs_fetch(source, net) && !it.must_drain(origin, net);
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.review_drain(origin, net);
+        }
+        let may_fetch = |it: &&Cursor| it.needs_fetch(source, net) && !matches!(it.phase, Phase::Draining(_));
         let proxy = self.cursors.get(&origin).filter(may_fetch).and_then(Cursor::proxy);
         if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
             return self.present_trail(origin, proxy, pacer, net);
@@ -172,9 +175,6 @@ impl Readers {
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
-        if matches!(cursor.phase, Phase::Draining(_)) {
-            cursor.resync();
-        }
         let retry = net.retry_delay(proxy, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
         if let Some(pending) = cursor.pending_fetch().filter(|_| pacer.is_paced(proxy)) {

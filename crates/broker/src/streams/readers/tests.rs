@@ -28,7 +28,7 @@ fn a_response_moves_the_cursor_only_in_order() {
     let mut readers = prompted(net);
     let mut accept = |fetch, previous, next, status| {
         let part = FetchResponse::empty(at(fetch), at(previous), at(next), status);
-        let (moved, follow_up) = readers.accept_response(ORIGIN, &part, &Journal::default(), &net.cx)?;
+        let (moved, follow_up) = readers.accept_response(ORIGIN, &part, &Journal::default(), net)?;
         Some((moved.and_then(|moved| moved.skipped).map(|skipped| skipped.between), follow_up))
     };
     assert_eq!(accept(0, 1, 4, FetchStatus::Gap), None, "the fetch precedes the resync");

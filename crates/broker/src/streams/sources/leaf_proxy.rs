@@ -42,8 +42,26 @@ impl Sources {
         self.remove_readers_of(origin);
         let head = Moment { at: head, time: net.cx.uptime() };
         self.streams[origin] = Source::of_leaf(prompt, head);
-        self.prompt_for(origin, net.cx.identity.id, outlets.pacer, net);
-        self.prompt_all(origin, outlets.pacer, net);
+        self.prompt_readers_of_leaf(origin, outlets.pacer, net);
+    }
+
+    /// Makes all readers of a leaf's stream ignore the responses so far, and fetch from their positions.
+    pub(crate) fn prompt_again(&mut self, origin: Origin, outlets: &mut Outlets, net: &mut Network) {
+        self.end_leaf_fetches(origin, outlets, net);
+        self.remove_readers_of(origin);
+        self.prompt_readers_of_leaf(origin, outlets.pacer, net);
+    }
+
+    fn prompt_readers_of_leaf(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        self.prompt_for(origin, net.cx.identity.id, pacer, net);
+        self.prompt_all(origin, pacer, net);
+    }
+
+    /// The [partial](super::upstream) streams that arrive over the link to a leaf, if this broker is their proxy.
+    pub(crate) fn partial_streams_from(&self, leaf: BrokerId, net: &Network) -> Vec<Origin> {
+        let leaves = &net.interest.leaves;
+        let sources = leaves.link_to(leaf).into_iter().flat_map(|link| leaves.sources.leaves_on(link));
+        sources.map(|source| (source, Stream::Durable)).filter(|origin| self.streams[*origin].is_partial).collect()
     }
 
     /// Caches a live event of a leaf broker and sends it to the readers. Returns it unless it has expired.

@@ -466,10 +466,14 @@ impl Sources {
         let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
         for broker in quiet {
             let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { continue };
-            let (fetch_id, previous) = (reader.fetch_id, reader.sent);
-            reader.sent(upto, 0, net.cx.now);
-            let part = FetchResponse::empty(fetch_id, previous, upto, FetchStatus::Continues);
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            if reader.was_cut_off {
+                // It may have further filters by now, and release 0.1.6 would accept the position all the same.
+                reader.fall_behind();
+                continue;
+            }
+            let part = FetchResponse::empty(reader.fetch_id, reader.sent, upto, FetchStatus::Continues);
+            reader.sent(upto, 0, net.cx.now);
             pacer.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
         }
     }
