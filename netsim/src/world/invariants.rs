@@ -24,6 +24,8 @@ impl World {
         checks.next = checks.inputs + 1 + checks.inputs / INPUTS_PER_STEP;
         if let Some(Err(violation)) = self.hosts[host].core.as_ref().map(|core| core.check_invariants()) {
             self.complain(format!("{} violates an invariant: {violation}", self.hosts[host].name));
+            // The broker may be in a loop, and one of reads takes all memory within a few events.
+            self.scheduler.stop();
         }
     }
 }

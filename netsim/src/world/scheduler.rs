@@ -131,8 +131,14 @@ impl Scheduler {
     /// Drops all current and future events if the limit is exceeded, and then returns that limit once.
     pub(super) fn stop_at_limit(&mut self) -> Option<u64> {
         let limit = self.limit.take_if(|limit| self.scheduled > *limit)?;
-        (self.is_stopped, self.work) = (true, 0);
-        self.queue.clear();
+        self.stop();
         Some(limit)
+    }
+
+    /// Drops all current and future events.
+    pub(super) fn stop(&mut self) {
+        self.is_stopped = true;
+        self.work = 0;
+        self.queue.clear();
     }
 }

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A request that is answered by a sequence of messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Request {
     /// A reader's fetch.
     Fetch(Position),

@@ -2,6 +2,9 @@
 //!
 //! Only simulations and tests run the checks. A violation is an error and never a panic.
 
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+
 /// The first invariant that does not hold, if there is one.
 pub(crate) type Checked = Result<(), String>;
 
@@ -15,3 +18,13 @@ macro_rules! ensure {
     };
 }
 pub(super) use ensure;
+
+/// Checks that the owners of some pending reads from the log differ. The end of a read starts its owner's next one, so
+/// further reads would multiply.
+pub(crate) fn check_one_read_each<T: Ord + Debug + Copy>(owners: impl Iterator<Item = T>) -> Checked {
+    let mut seen = BTreeSet::new();
+    for owner in owners {
+        ensure!(seen.insert(owner), "more than one read from the log is pending for {owner:?}");
+    }
+    Ok(())
+}

@@ -1,7 +1,7 @@
 //! The invariants of the streams that this broker serves.
 
 use super::Sources;
-use crate::streams::invariants::{Checked, ensure};
+use crate::streams::invariants::{Checked, check_one_read_each, ensure};
 
 impl Sources {
     pub(crate) fn check_invariants(&self) -> Checked {
@@ -13,6 +13,6 @@ impl Sources {
             let bytes: usize = source.events.iter().map(|it| it.event.as_bytes().len()).sum();
             ensure!(source.bytes == bytes, "the size of the retained events of {origin:?} is miscounted");
         }
-        Ok(())
+        check_one_read_each(self.reads.values().map(|response| (response.to, response.origin, response.request())))
     }
 }

@@ -28,7 +28,6 @@ pub(super) struct Inventory {
     /// The highest sequence number that has been examined.
     examined: u64,
     events: BTreeMap<EventId, Listed>,
-    pub(super) is_reading: bool,
     /// Whether late events have been added since the queue was last sorted.
     is_unsorted: bool,
 }
@@ -83,7 +82,7 @@ impl SessionStore {
         if let Some(at) = missing {
             if at > journal.last_stored() {
                 self.queues.wake_when_stored(name);
-            } else if !std::mem::replace(&mut inventory.is_reading, true) {
+            } else {
                 self.read_queued(name, at, journal, cx);
             }
         }

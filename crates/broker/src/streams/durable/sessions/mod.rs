@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
 use crate::interest::Network;
-use crate::streams::invariants::{Checked, ensure};
+use crate::streams::invariants::{Checked, check_one_read_each, ensure};
 use crate::streams::journal::{Journal, Session, SessionRecord, Step, has_lenient_sessions, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
@@ -66,6 +66,8 @@ pub(crate) struct SessionStore {
     pub(crate) overlaps: Overlaps,
     /// The pending reads, by number.
     reads: BTreeMap<u64, SessionRead>,
+    /// The sessions that have a pending read, or wait to repeat one that has failed.
+    reading: BTreeSet<Arc<str>>,
 }
 
 /// Identifies a subscription of a session.
@@ -96,7 +98,7 @@ impl SessionStore {
         ensure!(self.alarms.len() == alarms, "the alarms differ from the sessions that will be due");
         let queued: usize = sessions().map(|it| it.queue.len()).sum();
         ensure!(self.queues.total() == queued, "the queued events of the sessions are miscounted");
-        Ok(())
+        check_one_read_each(self.reads.values().map(|read| &read.session))
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -118,7 +118,6 @@ struct Reader {
     /// The events that a holder has left unacknowledged while others stay.
     returned: BTreeSet<u64>,
     passing: PassingQueue,
-    is_reading: bool,
 }
 
 impl Queues {
@@ -552,9 +551,7 @@ impl SessionStore {
         }
         let (sequence, at) = queued?;
         let Some(body) = queues.cache.get(&at).cloned() else {
-            if !std::mem::replace(&mut reader.is_reading, true) {
-                self.read_queued(name, at, journal, cx);
-            }
+            self.read_queued(name, at, journal, cx);
             return None;
         };
         let is_redelivery = reader.returned.remove(&sequence) || sequence <= session.sent;
@@ -563,7 +560,11 @@ impl SessionStore {
         Some(Next { sequence: Some(sequence), body, age, is_redelivery })
     }
 
+    /// Reads a queued event for the delivery or the inventory, unless the session has a read. Its end wakes both.
     pub(super) fn read_queued(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
+        if !self.reading.insert(name.clone()) {
+            return;
+        }
         let bytes = READ_BYTES.min(cx.reader_memory.portion());
         let read = journal.start_read(ReadOwner::Session, After::Position(before(at)), bytes, cx);
         self.reads.insert(read, SessionRead { session: name.clone(), needed: at });
@@ -607,12 +608,7 @@ impl SessionStore {
     }
 
     pub(crate) fn end_session_read(&mut self, name: &Arc<str>) {
-        if let Some(reader) = self.queues.readers.get_mut(name) {
-            reader.is_reading = false;
-        }
-        if let Some(inventory) = self.queues.inventories.get_mut(name) {
-            inventory.is_reading = false;
-        }
+        self.reading.remove(name);
         self.wake_session(name);
     }
 }
