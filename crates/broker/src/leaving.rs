@@ -2,8 +2,9 @@
 //!
 //! The driver disconnects the clients, closes the links to leaves, and sends [`InputExt::Leaving`](crate::InputExt).
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
-//! both have taken effect and its readers have fetched its reliable events, or for [`MAX_LEAVING_TIME`]. The driver then
-//! sends `Stopping`, and closes the other links.
+//! both have taken effect and its readers have fetched its reliable events, or for [`MAX_LEAVING_TIME`]. It also stays until
+//! its reachable readers have acknowledged those events, for as long as the driver allows. The driver then sends
+//! `Stopping`, and closes the other links.
 
 use crate::broker::Broker;
 use crate::context::Timer;
@@ -50,16 +51,35 @@ impl Broker {
             && net.router.is_bypassed(&net.cx)
             && !self.streams.awaits_reliable_fetch(net)
             && (self.waiting.is_empty() || net.cx.config.leaf);
-        if !is_done && elapsed < MAX_LEAVING_TIME {
+        // A change of route can make a reader fetch at any time, and only this process has the events.
+        let has_unacknowledged_events = self.streams.unacknowledging_readers(net).next().is_some();
+        if has_unacknowledged_events || !is_done && elapsed < MAX_LEAVING_TIME {
             net.cx.timers.set(Timer::CheckDeparture, Some(net.cx.now + CHECK_INTERVAL));
         }
     }
 
     pub(super) fn on_stopping(&mut self) {
+        self.warn_of_unacknowledged_events();
         self.streams.on_stopping(&mut self.net);
         if let parked @ 1.. = self.net.router.unrepeatable_parked_events(&self.net.cx) {
             let text = format!("the broker is stopping, so {parked} best-effort events that wait for a route are lost");
             self.net.cx.out.push(Output::Warning(text));
+        }
+    }
+
+    fn warn_of_unacknowledged_events(&mut self) {
+        let readers = Vec::from_iter(self.streams.unacknowledging_readers(&self.net));
+        if let [first, others @ ..] = &readers[..]
+            && self.net.router.leaving_since().is_some()
+        {
+            let who = match others.len() {
+                0 => format!("broker {first} has"),
+                others => format!("broker {first} and {others} more have"),
+            };
+            self.net.cx.out.push(Output::Warning(format!(
+                "the broker is stopping although {who} not acknowledged all its reliable events, so subscribers there \
+                 may miss some; raise `shutdown_timeout` or publish durable events"
+            )));
         }
     }
 

@@ -164,8 +164,9 @@ fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
 impl Router {
     /// The cost that this end lists for a link with a surcharge.
     pub(super) fn listed_cost(&self, link: &Link, surcharge: Surcharge) -> u32 {
-        let avoided = if link.is_bound { LONG_WAY } else { 0 } + if self.departure.is_some() { LEAVING } else { 0 };
-        surcharge.on(link.cost.get()).saturating_add(avoided)
+        let current = surcharge.on(link.cost.get());
+        let cost = self.departure.as_ref().map_or(current, |it| it.cost_to(link.neighbour.broker, current));
+        cost.saturating_add(if link.is_bound { LONG_WAY } else { 0 })
     }
 
     /// The links to list in this broker's link state.

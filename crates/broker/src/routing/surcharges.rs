@@ -9,9 +9,12 @@
 //! 3. A configured peer can have a **fixed cost**, which replaces a lower measured one.
 //! 4. Only one end lists these costs. Routes use the higher cost of the two ends, and timeouts the lower one, which
 //!    is the measured round trip. If both ends have a reason, the one with the lower cost or else the higher id yields.
+//! 5. A [leaving](super::departure) broker lists these costs itself, so the other end yields. Its active link stays
+//!    active until it has gone, because a cheaper standby would change the routes of its own events.
 //!
 //! All of them are far below [`LONG_WAY`], so they never draw traffic through a restricted broker.
 
+use super::departure::LEAVING;
 use super::links::{LONG_WAY, Link};
 use super::{AbsentBroker, Router};
 use crate::context::Context;
@@ -174,9 +177,10 @@ impl Router {
         let surcharge = |(id, link): (LinkId, &Link)| {
             let neighbour = link.neighbour.broker;
             let region = &self.placement(neighbour, cx).region;
-            let mut rivals = region.as_deref().and_then(|region| crossings.get(region)).into_iter().flatten();
-            let rival = rivals.find(|(_, ends)| *ends != rank(0, me, neighbour).1);
-            let surcharge = self.surcharge_of(link, rival.copied(), cx);
+            let to_region = region.as_deref().and_then(|region| crossings.get(region)).into_iter().flatten();
+            let rivals = to_region.filter(|(_, ends)| *ends != rank(0, me, neighbour).1);
+            let rival = rivals.map(|&(cost, ends)| (cost % u64::from(LEAVING), ends)).min();
+            let surcharge = self.surcharge_of(link, rival, cx);
             (surcharge != link.surcharge).then_some((id, neighbour, surcharge))
         };
         let mut has_changed = false;
@@ -204,7 +208,8 @@ impl Router {
             surcharge.added += STANDBY;
         }
         let back = self.topology.link_state(neighbour).and_then(|record| record.link_to(me));
-        let yields = back.is_some_and(|back| (back.cost % LONG_WAY, me) > (surcharge.on(link.cost.get()), neighbour));
+        let own_end = (surcharge.on(link.cost.get()), neighbour);
+        let yields = back.is_some_and(|back| back.cost >= LEAVING || (back.cost % LONG_WAY, me) > own_end);
         if yields { Surcharge::default() } else { surcharge }
     }
 }

@@ -68,6 +68,7 @@ impl Streams {
 
     /// Sends the leaves their latest bookmarks and the end of the reliable stream, before their links close.
     pub(crate) fn on_leaving(&mut self, net: &mut Network) {
+        self.sources.request_acknowledgements(&mut self.pacer, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = self.goodbye(net);
         if !net.cx.config.leaf && goodbye.heads[Stream::Reliable as usize].is_entry() {
@@ -77,6 +78,10 @@ impl Streams {
 
     pub(crate) fn awaits_reliable_fetch(&self, net: &Network) -> bool {
         self.sources.awaits_reliable_fetch(net)
+    }
+
+    pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {
+        self.sources.unacknowledging_readers(net)
     }
 
     fn goodbye(&self, net: &Network) -> Goodbye {

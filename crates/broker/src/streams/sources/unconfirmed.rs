@@ -110,6 +110,21 @@ impl Sources {
         !source.events.is_empty() && net.router.topology().reachable().any(is_behind)
     }
 
+    /// The reachable readers that have not acknowledged all the reliable events which they may want.
+    pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
+        let last = source.events.back().map(|it| it.at).unwrap_or_default();
+        let lacking = source.readers.iter().filter(move |(_, reader)| reader.is_due() && reader.acked < last);
+        lacking.map(|(broker, _)| *broker).filter(|broker| net.router.topology().route(*broker).is_some())
+    }
+
+    /// Asks those readers for their acknowledgements, which they would otherwise delay by up to two seconds.
+    pub(crate) fn request_acknowledgements(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        for broker in Vec::from_iter(self.unacknowledging_readers(net)) {
+            self.remind(net.cx.own_stream(Stream::Reliable), broker, pacer, net);
+        }
+    }
+
     /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
     pub(super) fn confirm_reliable_stream(&mut self, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];

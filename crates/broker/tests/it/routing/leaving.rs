@@ -1,6 +1,6 @@
 //! An orderly stop, and the fixed costs of links.
 
-use crate::support::{DELAY, SECOND, World, event, parse};
+use crate::support::{DELAY, SECOND, SETTLE_TIME, World, event, parse};
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,6 +102,97 @@ fn a_subscription_does_not_wait_for_a_publisher_that_has_left() {
     let began = world.now;
     world.await_subscribe(a, 2, "s", "x > 0");
     assert!(world.now.since(began) < SECOND, "{:?}", world.now.since(began));
+}
+
+#[test]
+fn a_leaving_broker_keeps_its_routes_whichever_end_lists_a_fixed_cost() {
+    for is_own in [true, false] {
+        let (mut world, [a, near, far, c]) = diamond();
+        let [end, peer] = if is_own { [a, near] } else { [near, a] };
+        world.input_ext(end, InputExt::FixedCosts([(peer, 2_000)].into()));
+        world.advance(5 * SECOND);
+        world.input_ext(a, InputExt::Leaving);
+        for _ in 0..100 {
+            assert_eq!([next_hop(&mut world, a, c), next_hop(&mut world, c, a)], [far; 2], "{is_own}");
+            world.advance(2 * DELAY);
+        }
+        // Otherwise the fixed cost would count as a round trip, and prolong the stop.
+        assert!(world.broker(a).has_left(), "{is_own}");
+    }
+}
+
+#[test]
+fn a_leaving_broker_keeps_its_routes_to_another_region_while_other_routes_avoid_it() {
+    // The ids decide which end of a link lists its surcharge, and which link is active.
+    for names in [["a", "b", "c", "d"], ["c", "d", "a", "b"], ["a", "c", "d", "b"], ["d", "b", "c", "a"]] {
+        for leaver in 0..4 {
+            let mut world = World::new();
+            let brokers = [0, 1, 2, 3].map(|place| {
+                world.config_ext.placement.region = Some(["eu", "us"][place / 2].into());
+                world.start(names[place])
+            });
+            for (a, b, cost) in [(0, 1, 1), (2, 3, 9), (0, 2, 20), (1, 3, 21), (0, 3, 22), (1, 2, 23)] {
+                world.link_with_cost(brokers[a], brokers[b], cost);
+            }
+            world.advance(SETTLE_TIME);
+            let leaver = brokers[leaver];
+            let others = Vec::from_iter(brokers.into_iter().filter(|it| *it != leaver));
+            let routes = |world: &mut World| Vec::from_iter(others.iter().map(|to| next_hop(world, leaver, *to)));
+            let before = routes(&mut world);
+            world.input_ext(leaver, InputExt::Leaving);
+            world.advance(4 * SECOND);
+            assert_eq!(routes(&mut world), before, "{names:?}");
+            for (from, to) in others.iter().flat_map(|from| others.iter().map(move |to| (*from, *to))) {
+                assert!(from == to || next_hop(&mut world, from, to) != leaver, "{names:?}");
+            }
+        }
+    }
+}
+
+/// A line whose first broker begins to leave while its reliable events need about ten seconds to cross the last link.
+fn leaving_with_a_backlog() -> (World, Vec<BrokerId>) {
+    let mut world = World::new();
+    let line = world.line(3);
+    world.await_subscribe(line[2], 1, "s", "x > 0");
+    world.publish_in(Mode::Reliable, line[0], 1);
+    world.advance(SETTLE_TIME);
+    world.slow_down(line[1], line[2], 16, 2 * DELAY);
+    for x in 2..=300 {
+        world.publish_in(Mode::Reliable, line[0], x);
+    }
+    world.start_recording();
+    world.input_ext(line[0], InputExt::Leaving);
+    (world, line)
+}
+
+#[test]
+fn a_leaving_broker_waits_until_its_reliable_events_are_acknowledged() {
+    let (mut world, line) = leaving_with_a_backlog();
+    world.advance(6 * SECOND);
+    world.drop_frames_in_flight();
+    let has_left = (0..600).any(|_| {
+        world.advance(SECOND / 10);
+        world.broker(line[0]).has_left()
+    });
+    world.stop(line[0]);
+    assert!(has_left && !world.take_recording().contains("not acknowledged"));
+    assert_eq!(world.values(line[2], 1), Vec::from_iter(1..=300));
+}
+
+#[test]
+fn a_broker_that_stops_before_its_reliable_events_are_acknowledged_names_the_reader() {
+    let (mut world, line) = leaving_with_a_backlog();
+    world.advance(SECOND);
+    world.stop(line[0]);
+    assert!(world.take_recording().contains(&format!("broker {} has not acknowledged", line[2])));
+}
+
+#[test]
+fn a_leaving_broker_does_not_wait_for_an_unreachable_reader() {
+    let (mut world, line) = leaving_with_a_backlog();
+    world.cut(line[1], line[2]);
+    world.advance(SECOND);
+    assert!(world.broker(line[0]).has_left());
 }
 
 #[test]
