@@ -132,8 +132,8 @@ pub use enroute_protocol::*;
 #[doc(hidden)]
 pub use envelope::TrafficKind;
 pub use envelope::{
-    Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_housekeeping,
-    is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,
+    Lane, announced_run, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control,
+    is_housekeeping, is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,
 };
 pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,

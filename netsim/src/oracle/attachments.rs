@@ -1,12 +1,20 @@
-//! Finds the events that neither a leaf nor its core broker could know of: rule 6 of [`loss`](super::loss).
+//! The core brokers that each leaf has had, and the streams of which they have heard.
+//!
+//! The manual promises a plain subscriber no gap if its leaf loses a hub that is cut off. The oracle still demands one,
+//! except in the two cases that no audit covers:
+//!
+//! 1. The hub was cut off before it had heard of the stream, and the leaf left it more than 15 s after the event.
+//! 2. The hub stayed cut off for more than a day after the event, until the leaf left it.
 
 use super::reliable::ReliableEvent;
-use enroute_broker::{BrokerId, EventFrame, Time, invites_to, invites_to_durable};
+use enroute_broker::{BrokerId, EventFrame, Time, announced_run, invites_to, invites_to_durable};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A leaf's audit must reach back at least this far before the loss of its path.
 const AUDITED_SPAN: Duration = Duration::from_secs(15);
+/// It covers a partition of its core broker for this long.
+const AUDITED_PARTITION: Duration = Duration::from_hours(24);
 
 /// A core broker, and the number of its crashes.
 type Run = (BrokerId, u64);
@@ -26,6 +34,9 @@ pub(crate) struct Attachments {
     crashes: BTreeMap<BrokerId, u64>,
     /// The time of the first invitation.
     invited: BTreeMap<(Run, Stream), Time>,
+    /// The time at which a broker first heard of a stream, by that broker, the source, whether the stream is durable, and
+    /// the source's incarnation.
+    announced: BTreeMap<(BrokerId, BrokerId, bool, u64), Time>,
     /// The attachments of each leaf, in order.
     leaves: BTreeMap<usize, Vec<Attachment>>,
 }
@@ -37,6 +48,26 @@ impl Attachments {
 
     pub(super) fn crashed(&mut self, broker: BrokerId) {
         *self.crashes.entry(broker).or_default() += 1;
+    }
+
+    pub(super) fn note_announcement(&mut self, at: BrokerId, frame: &EventFrame, now: Time) {
+        if let Some((source, incarnation, is_durable)) = announced_run(frame, at) {
+            self.announced.entry((at, source, is_durable, incarnation)).or_insert(now);
+        }
+    }
+
+    /// The time since which a core broker knows the stream and the run of an event. A durable stream includes the
+    /// events of its earlier runs.
+    pub(crate) fn known_since(&self, core: BrokerId, event: &ReliableEvent) -> Option<Time> {
+        let id = event.id?;
+        let key = |incarnation| (core, id.origin, event.is_durable, incarnation);
+        let last = if event.is_durable { u64::MAX } else { id.incarnation };
+        self.announced.range(key(id.incarnation)..=key(last)).map(|(_, time)| *time).min()
+    }
+
+    /// The last core broker that a leaf has had.
+    pub(crate) fn last_core(&self, leaf: usize) -> Option<BrokerId> {
+        Some(self.leaves.get(&leaf)?.last()?.run.0)
     }
 
     pub(super) fn arrived(&mut self, at: BrokerId, frame: &EventFrame, now: Time) {
@@ -62,8 +93,21 @@ impl Attachments {
         attachments.filter(move |it| it.end.is_none_or(|end| time <= end)).map(|it| it.run.0)
     }
 
-    /// Whether a leaf has, long after an event, left a core broker that had no time to read or report it.
-    pub(super) fn is_hidden_from(&self, leaf: usize, event: &ReliableEvent) -> bool {
+    /// Whether case 2 applies. `met_at` returns the first time since the event at which a core broker reached its source.
+    pub(crate) fn is_beyond_audit(
+        &self,
+        leaf: usize,
+        event: &ReliableEvent,
+        met_at: impl Fn(BrokerId) -> Option<Time>,
+    ) -> bool {
+        self.leaves.get(&leaf).into_iter().flatten().any(|it| {
+            let end = it.end.filter(|end| event.time + AUDITED_PARTITION < *end);
+            end.is_some_and(|end| met_at(it.run.0).is_none_or(|met| end < met + AUDITED_SPAN))
+        })
+    }
+
+    /// Whether case 1 applies: a leaf has, long after an event, left a core broker that had no time to read or report it.
+    pub(crate) fn is_hidden_from(&self, leaf: usize, event: &ReliableEvent) -> bool {
         let Some(id) = event.id else { return false };
         let stream = (id.origin, (!event.is_durable).then_some(id.incarnation));
         let attachments_of = |host| self.leaves.get(&host).into_iter().flatten();

@@ -1,5 +1,6 @@
 //! The oracle for a [reader](crate::world::readers) under ordinary faults: stops, crashes, cut links, failovers,
-//! suspends and wrong clocks. They leave every log intact, so this oracle accepts none of the excuses of [`loss`](super::loss).
+//! suspends and wrong clocks. They leave every log intact, so this oracle accepts none of the excuses of [`loss`](super::loss),
+//! and no [undetectable](super::undetectable) loss for a stored subscription.
 //!
 //! 1. A reader gets every durable event from its start on, in the order of the event's source.
 //! 2. An event is repeated only on a new connection, and only if its acknowledgement was not stored.
@@ -7,7 +8,8 @@
 //! 4. A loss needs a [cause](super::gaps).
 //! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected.
 //! 6. A broker counts a loss only if a reader may lack an event.
-//! 7. The notice that a source is complete follows the events that its delay has held up.
+//! 7. The notice that a source is complete follows the events that its delay has held up, in the runs and streams that
+//!    the reader's core broker knows.
 //! 8. A consumer gets no gap for a delay that has ended, and gets that of a loss until a later event is acknowledged.
 //!
 //! A retirement is the one other fault that it knows. Each event of the retired broker that a reader lacks needs the

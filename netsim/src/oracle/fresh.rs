@@ -115,6 +115,7 @@ impl World {
             (edge.costs, edge.delay) = (costs[&own], self.net.edges[own].delay);
         }
         for host in self.brokers(true) {
+            fresh.hosts[host].profile.peer_costs.clone_from(&self.hosts[host].profile.peer_costs);
             fresh.start(host);
         }
         for client in self.clients.iter() {

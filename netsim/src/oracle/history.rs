@@ -9,6 +9,7 @@
 //! - A subscription that existed for a part of it **may** receive the event.
 //! - Any other subscription **must not** receive it.
 
+use crate::oracle::undetectable::{Excused, Undetectable};
 use crate::report::extended::Exercised;
 use enroute_filter::{Event, Filter};
 use serde::Serialize;
@@ -170,7 +171,7 @@ pub struct History {
     missing: Vec<usize>,
     complaints: Vec<String>,
     /// The deliveries that are missing although no surviving process can know it. No verdict counts them.
-    pub(crate) undetectable: u64,
+    pub(crate) excused: Excused,
     pub(crate) exercised: Exercised,
 }
 
@@ -195,6 +196,13 @@ impl History {
     /// Counts an operation for the report.
     pub(crate) fn count(&mut self, operation: &'static str) {
         *self.exercised.entry(operation).or_default() += 1;
+    }
+
+    /// Counts deliveries that are missing without a gap.
+    pub(crate) fn excuse(&mut self, excuse: Undetectable, deliveries: u64) {
+        if deliveries > 0 {
+            *self.excused.entry(excuse).or_default() += deliveries;
+        }
     }
 
     /// The descriptions of the violations.

@@ -6,30 +6,14 @@
 //! unless a clone of its source has run at the same time, or the source was retired before a backfill had read it.
 //! Under the retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
-//! # What no surviving process can know
-//!
-//! The oracle counts these losses separately, as **undetectable**:
-//!
-//! 1. A plain copy of a data directory looks exactly like the directory of a broker that crashed when the copy was made.
-//!    The only evidence of the later events is a **witness**: a core broker that has read one of them, still has that
-//!    in its memory or its log, and can reach the source. A subscriber that has received one is its own witness.
-//! 2. A clock can be behind and still ahead of the restored log. The broker then starts below lost incarnations that
-//!    it cannot know. The subscriber must get the gap of that restore, but without a witness of those incarnations the
-//!    range of the gap does not include their events.
-//! 3. A restore or a lost tail took the creation, the last filter change or the last seek of a durable subscription. Its
-//!    guarantee starts again when a client attaches.
-//! 4. The subscriber's broker has never heard of a reliable stream, and a fault of the source's disk has cost the marker
-//!    of that stream.
-//! 5. A broker cannot tell a long downtime from a clock that was set forward, so an event can leave the window of a
-//!    replay by time. No wall clock excuses anything for a durable subscription.
-//! 6. A leaf's core broker was cut off from a source before it had heard of the stream, and the leaf left it more than
-//!    15 s after the event. Neither knows of that source, and the source does not know the leaf's plain subscriptions.
+//! The losses that no surviving process can know of are counted separately, as [undetectable](super::undetectable).
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
 //! event that the log still has.
 
 use super::archive::{ARCHIVED_TAG, take_number};
+use super::undetectable::Undetectable;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
@@ -51,6 +35,17 @@ pub(crate) enum Cause {
     PlainRestore(u64),
     /// A restore from `enroute backup`, after which the broker has started at this position, below the entry.
     AboveGap(Position),
+}
+
+impl Cause {
+    /// The way in which it can hide a loss from the subscribers.
+    pub(crate) fn concealment(self) -> Option<Undetectable> {
+        match self {
+            Cause::PlainRestore(_) => Some(Undetectable::PlainCopy),
+            Cause::AboveGap(_) => Some(Undetectable::RunsAboveGap),
+            Cause::Evicted | Cause::Detectable | Cause::Released => None,
+        }
+    }
 }
 
 /// The entries that a broker's log has lost at any time. An entry stays here even if a later restore brings it back.
@@ -105,7 +100,7 @@ pub(crate) enum Excuse {
     /// It was notified of a gap that covers the event.
     Reported,
     /// No broker can know of the loss.
-    Undetectable,
+    Undetectable(Undetectable),
 }
 
 /// The oracle's view of a broker's log.
@@ -148,10 +143,14 @@ pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
 fn backfilled_for(entry: &[u8]) -> Option<&[u8]> {
-    /// The first byte of such an entry. The name follows, after its length.
     const BACKFILLED_TAG: u8 = 15;
+    subscription_in(entry, BACKFILLED_TAG)
+}
+
+/// The name of a subscription in an entry whose first byte is `tag`. The name follows, after its length.
+fn subscription_in(entry: &[u8], tag: u8) -> Option<&[u8]> {
     match entry {
-        [BACKFILLED_TAG, length, rest @ ..] => rest.get(..usize::from(*length)),
+        [first, length, rest @ ..] if *first == tag => rest.get(..usize::from(*length)),
         _ => None,
     }
 }
@@ -211,7 +210,7 @@ impl Log<'_> {
 
     /// Whether a restore has removed an event without a trace, and no later one has brought it back.
     pub(crate) fn has_forgotten(&self, event: &ReliableEvent) -> bool {
-        matches!(self.lost(event), Some(Cause::PlainRestore(_) | Cause::AboveGap(_))) && !self.has_position_of(event)
+        self.lost(event).and_then(Cause::concealment).is_some() && !self.has_position_of(event)
     }
 
     /// Whether an event was published to this copy of the log, even if retention or damage has taken it since.
@@ -238,7 +237,7 @@ impl Log<'_> {
         let is_evidence = |(number, other): (usize, &ReliableEvent)| {
             let Some(seen) = other.id.map(Position::from).filter(|_| other.host == event.host) else { return false };
             let has_witness = self.witnessed.contains(&number) || seen < at && received(number);
-            // The gap that the witness reveals ends at the broker's next start (rule 2).
+            // The gap that the witness reveals ends at the broker's next start.
             let is_beyond = || self.segments.has_started_between(seen, at) && is_told_up_to(seen);
             has_witness && self.lost(other) == Some(cause) && self.has_forgotten(other) && !is_beyond()
         };
@@ -246,7 +245,8 @@ impl Log<'_> {
             Cause::AboveGap(start) => is_told_up_to(start) || !self.segments.has_started_at(start),
             _ => true,
         };
-        (has_gap_of_restore && !reliable.acknowledged().any(is_evidence)).then_some(Excuse::Undetectable)
+        let loss = cause.concealment().filter(|_| has_gap_of_restore && !reliable.acknowledged().any(is_evidence));
+        loss.map(Excuse::Undetectable)
     }
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
@@ -286,6 +286,13 @@ impl Log<'_> {
         self.segments
             .readable()
             .any(|entry| stores(&entry.bytes, event) && backfilled_for(&entry.bytes) == Some(name.as_bytes()))
+    }
+
+    /// The number of a subscription's dead letters that retention has deleted.
+    pub(crate) fn deleted_dead_letters(&self, name: &str) -> u64 {
+        const DEAD_LETTER_TAG: u8 = 17;
+        let deleted = self.losses.entries().filter(|entry| !self.losses.is_damaged(entry.at));
+        deleted.filter(|entry| subscription_in(&entry.bytes, DEAD_LETTER_TAG) == Some(name.as_bytes())).count() as u64
     }
 
     /// Whether eviction or damage has taken an entry with an event. A lost tail does not count: it is fetched again.

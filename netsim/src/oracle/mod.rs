@@ -44,6 +44,7 @@ pub(crate) mod retries;
 mod routes;
 pub(crate) mod sessions;
 pub(crate) mod shared;
+pub(crate) mod undetectable;
 mod uploads;
 pub(crate) mod wills;
 
@@ -356,6 +357,7 @@ impl Oracle {
             return;
         }
         self.copies.arrived(at, frame);
+        self.reliable.attachments.note_announcement(at, frame, now);
         if frame.destinations.contains(&at) {
             self.reliable.attachments.arrived(at, frame, now);
             if let Some(&number) = self.numbers.get(&frame.id) {

@@ -5,8 +5,8 @@
 //! It must receive each once and in its publisher's order, or be notified of a gap that covers it. At a leaf,
 //! this holds once the subscription has reached all brokers, and events may be out of order.
 //!
-//! The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and lists the losses that
-//! cannot be detected. A durable event without a receipt is optional.
+//! The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and
+//! [`undetectable`](crate::oracle::undetectable) lists the losses that cause no gap. A durable event without a receipt is optional.
 //!
 //! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
@@ -15,6 +15,7 @@ use crate::oracle::attachments::Attachments;
 use crate::oracle::gaps::ReportedGaps;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log, covers};
+use crate::oracle::undetectable::Undetectable;
 use crate::world::restrictions::is_permitted;
 use enroute_broker::attribute::TTL;
 use enroute_broker::{BrokerId, Delivery, EventId, Gap, Time};
@@ -117,7 +118,7 @@ pub(crate) struct Recipient {
 enum Outcome {
     Delivered,
     Reported,
-    Undetectable,
+    Undetectable(Undetectable),
     Missing,
 }
 
@@ -261,8 +262,10 @@ impl ReliableOracle {
                 let may_get = is_permitted(bounds, [publication.host, home.host], &publication.event);
                 let must = may_get && history.matching(home.client, &publication.event).any(claims);
                 let outcome = self.outcome(home, number, publication, id, logs);
-                history.undetectable += u64::from(must && outcome == Outcome::Undetectable);
-                let must = must && outcome != Outcome::Undetectable;
+                if let Outcome::Undetectable(loss) = outcome {
+                    history.excuse(loss, must.into());
+                }
+                let must = must && !matches!(outcome, Outcome::Undetectable(_));
                 let verdict = history.verdict_mut(home.client);
                 verdict.expected += u64::from(must);
                 match outcome {
@@ -270,7 +273,7 @@ impl ReliableOracle {
                     Outcome::Delivered if must => verdict.received += 1,
                     Outcome::Delivered => verdict.optional += 1,
                     _ if !must => {}
-                    Outcome::Undetectable => {}
+                    Outcome::Undetectable(_) => {}
                     Outcome::Reported => verdict.lost_and_told += 1,
                     Outcome::Missing => {
                         verdict.missed += 1;
@@ -305,17 +308,17 @@ impl ReliableOracle {
             // A leaf reports the events that passed during an outage, although their source still has them.
             Outcome::Reported
         } else if self.attachments.is_hidden_from(home.host, publication) {
-            Outcome::Undetectable
+            Outcome::Undetectable(Undetectable::LostHub)
         } else if publication.is_durable {
             match log.excuse(publication, &gaps, self, received) {
                 Some(Excuse::Reported) => Outcome::Reported,
-                Some(Excuse::Undetectable) => Outcome::Undetectable,
+                Some(Excuse::Undetectable(loss)) => Outcome::Undetectable(loss),
                 None => Outcome::Missing,
             }
         } else if gaps.iter().any(|gap| publication.is_in(gap)) {
             Outcome::Reported
         } else if !self.has_heard(home.broker, id) && log.may_lack_marker(id.incarnation) {
-            Outcome::Undetectable
+            Outcome::Undetectable(Undetectable::MissingMarker)
         } else {
             Outcome::Missing
         }

@@ -15,6 +15,7 @@ use crate::oracle::archive::is_reported_by_archive;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
+use crate::oracle::undetectable::Undetectable;
 use crate::world::clients::PendingRequest;
 use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -185,10 +186,9 @@ impl Replays {
                 } else {
                     excuse
                 };
-                if !received(number)
-                    && excuse.or(has_left_window.then_some(Excuse::Undetectable)) == Some(Excuse::Undetectable)
-                {
-                    history.undetectable += 1;
+                let by_clock = has_left_window.then_some(Excuse::Undetectable(Undetectable::ClockSetForward));
+                if let Some(Excuse::Undetectable(loss)) = excuse.or(by_clock).filter(|_| !received(number)) {
+                    history.excuse(loss, 1);
                     continue;
                 }
                 let verdict = history.verdict_mut(client);

@@ -52,6 +52,7 @@ impl World {
                 ));
             }
         }
+        self.note_fixed_costs();
         self.note_listed_costs();
         let graph = self.net.graph();
         let every = (self.hosts.len() * self.hosts.len()).div_ceil(MAX_CHECKED_PATHS).max(1);
@@ -72,6 +73,15 @@ impl World {
             if !edge.uplink && std::mem::replace(&mut edge.costs[side], link.cost) != link.cost {
                 self.invalidate_links();
             }
+        }
+    }
+
+    /// Raises the cost of each link to the `peer_costs` of its ends.
+    fn note_fixed_costs(&mut self) {
+        for edge in self.net.edges.iter_mut().filter(|edge| !edge.uplink) {
+            let [a, b] = edge.hosts;
+            let fixed = |(own, other): (usize, usize)| self.hosts[own].profile.peer_costs.get(&other).copied();
+            edge.listed_cost = [(a, b), (b, a)].into_iter().filter_map(fixed).max().unwrap_or(0);
         }
     }
 

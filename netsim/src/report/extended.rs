@@ -1,5 +1,7 @@
 //! The figures for which the released, exhaustive reports have no field.
 
+use crate::oracle::history::History;
+use crate::oracle::undetectable::Excused;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +19,9 @@ pub struct Extended<R> {
     /// The acknowledged events that a subscriber lacks without a gap, because no surviving process can know of the
     /// loss. No other figure counts these deliveries.
     pub undetectable: u64,
+    /// The same deliveries, by their excuses.
+    #[serde(skip)]
+    pub(crate) excused: Excused,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) exercised: Exercised,
     /// The failing seeds of an exploration, by the kind of the schedule that failed.
@@ -27,14 +32,14 @@ pub struct Extended<R> {
 impl<R> Extended<R> {
     /// Adds the figures of a finished world.
     pub(crate) fn of(report: R, world: crate::World) -> Extended<R> {
-        let history = world.oracle.history;
-        Extended { report, undetectable: history.undetectable, exercised: history.exercised, failed_kinds: [].into() }
+        let History { excused, exercised, .. } = world.oracle.history;
+        Extended { report, undetectable: excused.values().sum(), excused, exercised, failed_kinds: [].into() }
     }
 
     /// The further figures alone, beside another report.
     pub(crate) fn with<T>(&self, report: T) -> Extended<T> {
         let (exercised, failed_kinds) = (self.exercised.clone(), self.failed_kinds.clone());
-        Extended { report, undetectable: self.undetectable, exercised, failed_kinds }
+        Extended { report, undetectable: self.undetectable, excused: self.excused.clone(), exercised, failed_kinds }
     }
 }
 
@@ -50,9 +55,12 @@ impl<R: fmt::Display> fmt::Display for Extended<R> {
         for (operation, count) in &self.exercised {
             writeln!(f, "{count:>9} {}", operation.replace('_', " "))?;
         }
-        match self.undetectable {
-            0 => Ok(()),
-            count => writeln!(f, "undetectable: {count} deliveries were lost where no surviving process could know it"),
+        if let count @ 1.. = self.undetectable {
+            writeln!(f, "undetectable: {count} deliveries were lost where no surviving process could know it")?;
         }
+        for (excuse, count) in &self.excused {
+            writeln!(f, "{count:>9} see \"{}\" in docs/design/losses.md", excuse.entry())?;
+        }
+        Ok(())
     }
 }

@@ -19,6 +19,7 @@ use crate::{
     Action, Names, Order, ReaderKind, Runner, Scenario, ScenarioError, Settings, Traffic, World, read_event,
     read_filter, seeded,
 };
+use enroute_broker::MAX_FIXED_COST;
 use enroute_broker::attribute::TTL;
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -301,8 +302,12 @@ impl Script {
                 remote_filter_bytes,
                 key_bytes,
                 reader_bytes,
+                peer_costs,
                 ..
             } => {
+                let is_valid = peer_costs.values().all(|cost| (1..=MAX_FIXED_COST).contains(cost));
+                ensure(is_valid, format!("each of `peer_costs` must be from 1 to {MAX_FIXED_COST}"))?;
+                let peer_costs = peer_costs.iter().map(|(peer, cost)| Ok((self.names.broker(peer)?, *cost)));
                 let profile = Profile {
                     keep_unwanted_local,
                     metered,
@@ -311,6 +316,7 @@ impl Script {
                     remote_filter_bytes,
                     key_bytes,
                     reader_bytes,
+                    peer_costs: peer_costs.collect::<Result<_, ScenarioError>>()?,
                 };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }

@@ -648,6 +648,9 @@ pub enum StepExt {
         /// The share of `memory_limit` for the events that readers hold ahead of their clients. Default: no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reader_bytes: Option<usize>,
+        /// The setting `peer_costs`, with the names of core brokers in place of their addresses.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        peer_costs: BTreeMap<String, u32>,
     },
     /// Checks the number of tombstones in a broker's map of retained messages.
     #[non_exhaustive]

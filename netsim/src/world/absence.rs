@@ -5,14 +5,18 @@
 //! are in flight at the stop, unless another fault follows before the network has converged again.
 //!
 //! The rule does not hold at a leaf whose own path ends with the sleeper. Nor does it hold for a broker that may still
-//! be catching up, because the sleeper's reliable stream has begun since the convergence.
+//! be catching up, because the sleeper's reliable stream has begun since the convergence. A reader that still waits for
+//! memory gets a delay for the events that it lacks.
 
 use crate::World;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
-use enroute_broker::{BrokerId, CommandExt, Gap, Input, InputExt, Time};
+use enroute_broker::{BrokerId, ClientId, CommandExt, Gap, Input, InputExt, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// A node's limit on the first phase of its stop, which is half of the default `shutdown_timeout`.
+const MAX_LEAVING_TIME: Duration = Duration::from_secs(15);
 
 /// A broker that has stopped in a converged network.
 #[derive(Debug)]
@@ -96,12 +100,13 @@ impl World {
     /// Whether this generation of a broker is in the first phase of its stop.
     pub(super) fn is_still_leaving(&self, host: usize, generation: u64) -> bool {
         let host = &self.hosts[host];
-        host.is_leaving && host.generation == generation && host.core.as_ref().is_some_and(|core| !core.has_left())
+        let is_in_time = host.leaves_until.is_some_and(|until| self.now < until);
+        is_in_time && host.generation == generation && host.core.as_ref().is_some_and(|core| !core.has_left())
     }
 
     /// Ends a broker's core and closes its links. Returns false if the broker was already down.
     pub(super) fn say_goodbye(&mut self, host: usize) -> bool {
-        self.hosts[host].is_leaving = false;
+        self.hosts[host].leaves_until = None;
         self.feed_ext(host, InputExt::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return false };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
@@ -153,7 +158,7 @@ impl World {
             return;
         }
         ends.retain(|(number, side)| is_uplink(number) && *side == 1);
-        self.hosts[host].is_leaving = true;
+        self.hosts[host].leaves_until = Some(self.now + MAX_LEAVING_TIME);
         self.stop_gateway(host);
         let clients = [self.dismiss_clients(host), self.dismiss_readers(host), self.workers.disconnect(host)].concat();
         self.feed_ext(host, InputExt::Dismissed(clients.clone()));
@@ -208,8 +213,10 @@ impl World {
     }
 
     /// Checks that a gap at a broker is not about the sleeper.
-    pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, gap: Gap) {
-        let Some(Sleeper { id, incarnation, readers, .. }) = &self.oracle.absences.sleeper else { return };
+    pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, client: ClientId, gap: Gap) {
+        let Some(Sleeper { host: source, id, incarnation, readers, .. }) = &self.oracle.absences.sleeper else {
+            return;
+        };
         // Retention can delete the events that it acknowledges after waking, before it has reconnected.
         let has_later_loss = || {
             self.oracle.reliable.acknowledged().any(|(_, event)| {
@@ -220,6 +227,7 @@ impl World {
         if readers.contains(&host)
             && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation)
             && !has_later_loss()
+            && !(gap.is_unreachable() && self.is_reader_short_of_memory(client, *source))
         {
             let reader = &self.hosts[host].name;
             self.complain(format!(

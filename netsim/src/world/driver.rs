@@ -76,7 +76,7 @@ impl World {
         }
         if let Output::Gap { client, gap } = output {
             self.check_gap_has_cause(host, client, gap);
-            self.check_gap_against_sleeper(host, gap);
+            self.check_gap_against_sleeper(host, client, gap);
         }
         self.time_recovery(host, &output);
         self.time_consumption(host, &output);

@@ -101,8 +101,8 @@ pub(crate) struct Host {
     pub(crate) core: Option<Process>,
     /// The number of starts. Events that were scheduled before the last start are ignored.
     pub(crate) generation: u64,
-    /// Whether it has begun an orderly stop, and still forwards.
-    pub(crate) is_leaving: bool,
+    /// Set while it has begun an orderly stop and still forwards: the time at which it closes its links at the latest.
+    pub(crate) leaves_until: Option<Time>,
     /// Whether its core has stopped, and its links still carry its last messages.
     pub(crate) is_stopping: bool,
     /// The setting `archive`.
@@ -205,7 +205,7 @@ impl Settings {
 impl Host {
     /// Whether the broker accepts connections.
     pub(crate) fn is_serving(&self) -> bool {
-        self.core.is_some() && !self.is_leaving
+        self.core.is_some() && self.leaves_until.is_none()
     }
 
     /// Creates the machine of a broker that has not started yet.
@@ -217,7 +217,7 @@ impl Host {
             id: BrokerId::of_peer(known_as),
             core: None,
             generation: 0,
-            is_leaving: false,
+            leaves_until: None,
             is_stopping: false,
             has_archive: false,
             profile: Profile::default(),

@@ -3,6 +3,7 @@
 use crate::World;
 use crate::process::Process;
 use enroute_broker::{ConfigExt, DeliveryToken, InputExt};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The keep-alive interval of the metered link profile.
@@ -11,7 +12,7 @@ const METERED_KEEP_ALIVE: Duration = Duration::from_secs(60);
 const TAKING_TIME: Duration = Duration::from_millis(1);
 
 /// See [`StepExt::Configure`](crate::StepExt::Configure).
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Profile {
     pub(crate) keep_unwanted_local: bool,
     pub(crate) metered: bool,
@@ -20,6 +21,8 @@ pub(crate) struct Profile {
     pub(crate) remote_filter_bytes: Option<usize>,
     pub(crate) key_bytes: Option<usize>,
     pub(crate) reader_bytes: Option<usize>,
+    /// The fixed cost of the link to each of these brokers.
+    pub(crate) peer_costs: BTreeMap<usize, u32>,
 }
 
 impl World {
@@ -41,6 +44,15 @@ impl World {
             config.keep_alive = METERED_KEEP_ALIVE;
         }
         config
+    }
+
+    /// Gives a broker that has just started the fixed costs of its links.
+    pub(crate) fn send_peer_costs(&mut self, host: usize) {
+        let costs = self.hosts[host].profile.peer_costs.iter().map(|(peer, cost)| (self.hosts[*peer].id, *cost));
+        let costs = BTreeMap::from_iter(costs);
+        if !costs.is_empty() {
+            self.feed_ext(host, InputExt::FixedCosts(costs));
+        }
     }
 
     /// Returns a token to the run of the broker that has issued it. Only a broker with `reader_bytes` issues any.

@@ -274,7 +274,9 @@ impl World {
         let mut listed = self.hosts[pool.host].core.iter().flat_map(|core| core.status_ext().durable);
         let info = listed.find(|it| it.name == name).ok_or("has no subscription")?;
         require(info.waiting == 0, "keeps a backlog")?;
-        require(info.dead_letters >= invalid, "lacks a dead letter")?;
+        // Dead letters do not prevent the deletion of their segment.
+        let deleted = self.log(pool.host).deleted_dead_letters(name);
+        require(info.dead_letters + deleted >= invalid, "lacks a dead letter")?;
         Ok(())
     }
 }

@@ -118,6 +118,19 @@ pub fn invites_to_durable(frame: &EventFrame) -> Option<BrokerId> {
     prompt_in(frame, Stream::Durable).map(|(source, _)| source)
 }
 
+/// If a frame tells a broker of a stream, by a prompt or a leaf's offer, returns the source, its incarnation and whether
+/// the stream is durable. Only this project's simulator uses it, and it may change.
+#[doc(hidden)]
+pub fn announced_run(frame: &EventFrame, to: BrokerId) -> Option<(BrokerId, u64, bool)> {
+    let StreamEnvelope { stream, named, message } = StreamMessage::read(&frame.event)?;
+    let prompt = match message {
+        StreamMessage::Prompt { prompt, .. } if frame.destinations.contains(&to) => prompt,
+        StreamMessage::Offer { prompt, .. } => prompt,
+        _ => return None,
+    };
+    Some((named.unwrap_or(frame.id.origin), prompt.incarnation, stream == Stream::Durable))
+}
+
 fn prompt_in(frame: &EventFrame, kind: Stream) -> Option<(BrokerId, u64)> {
     match StreamMessage::read(&frame.event)? {
         StreamEnvelope { stream, named, message: StreamMessage::Prompt { prompt, .. } } if stream == kind => {

@@ -73,8 +73,11 @@ impl Change {
                 legacy: false,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
+                ref peer_costs,
                 ..
-            } => Some(Change::Configure(names.broker(broker).ok()?, Profile { metered, keep_unwanted_local })),
+            } if peer_costs.is_empty() => {
+                Some(Change::Configure(names.broker(broker).ok()?, Profile { metered, keep_unwanted_local }))
+            }
             _ => None,
         }
     }

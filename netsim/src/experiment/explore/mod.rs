@@ -23,6 +23,7 @@ pub use schedule::schedule;
 pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
+use crate::oracle::undetectable::Excused;
 use crate::report::extended::Exercised;
 use crate::scenario::Step;
 use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
@@ -114,7 +115,7 @@ pub struct Failed {
 struct Outcome {
     publications: u64,
     total: Verdict,
-    undetectable: u64,
+    excused: Excused,
     exercised: Exercised,
     virtual_time_us: u64,
     /// The schedule that failed, and its first violation.
@@ -153,10 +154,11 @@ impl Explore {
         let outcomes = self.outcomes(kind, progress);
         let mut failed_kinds: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
-        let (mut undetectable, mut exercised) = (0, Exercised::new());
+        let mut excused = Excused::new();
+        let mut exercised = Exercised::new();
         for outcome in outcomes {
             explored.take(&outcome);
-            undetectable += outcome.undetectable;
+            add_counts(&mut excused, outcome.excused);
             add_counts(&mut exercised, outcome.exercised);
             if let Some((kind, scenario, complaint)) = outcome.failure {
                 failed_kinds.entry(kind.name()).or_default().push(scenario.seed);
@@ -166,7 +168,7 @@ impl Explore {
                 break;
             }
         }
-        Ok(Extended { report: explored, undetectable, exercised, failed_kinds })
+        Ok(Extended { report: explored, undetectable: excused.values().sum(), excused, exercised, failed_kinds })
     }
 
     /// Runs the seeds, and returns their outcomes in order.
@@ -206,9 +208,9 @@ impl Explored {
     }
 }
 
-fn add_counts(total: &mut Exercised, counts: Exercised) {
-    for (operation, count) in counts {
-        *total.entry(operation).or_default() += count;
+fn add_counts<K: Ord>(total: &mut BTreeMap<K, u64>, counts: BTreeMap<K, u64>) {
+    for (key, count) in counts {
+        *total.entry(key).or_default() += count;
     }
 }
 
@@ -253,9 +255,9 @@ fn explore(seed: u64, brokers: usize, only: Option<ScheduleKind>) -> Outcome {
             }
             Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
         };
-        let complaint = report.map_or_else(Some, |Extended { report, undetectable, exercised, .. }| {
+        let complaint = report.map_or_else(Some, |Extended { report, excused, exercised, .. }| {
             add_counts(&mut outcome.exercised, exercised);
-            outcome.undetectable += undetectable;
+            add_counts(&mut outcome.excused, excused);
             outcome.publications += report.publications as u64;
             outcome.total.add(&report.total);
             outcome.virtual_time_us += report.virtual_time_us;

@@ -489,10 +489,11 @@ impl DurableOracle {
                     continue;
                 }
                 let excuse = subscription.excuse(promised, *host, logs, reliable, &self.retired);
+                let excuse = excuse.filter(|it| !matches!(it, Excuse::Undetectable(loss) if !loss.needs_restore()));
                 let is_new = u64::from(excuse.is_some() && subscription.judged.insert(number));
                 let verdict = history.verdict_mut(client);
-                if excuse == Some(Excuse::Undetectable) {
-                    history.undetectable += is_new;
+                if let Some(Excuse::Undetectable(loss)) = excuse {
+                    history.excuse(loss, is_new);
                 } else if excuse.is_some() {
                     verdict.expected += is_new;
                     verdict.lost_and_told += is_new;

@@ -139,7 +139,7 @@ impl World {
         let is_lost_at_home = homes.iter().any(|home| self.log(*home).has_discarded(&event.event));
         let cause = source.lost(event);
         require(cause.is_some() || is_superseded || is_lost_at_home, "missed an acknowledged message")?;
-        let is_hidden = matches!(cause, Some(Cause::PlainRestore(_) | Cause::AboveGap(_)));
+        let is_hidden = cause.and_then(Cause::concealment).is_some();
         require(is_hidden || !self.mqtt.warned.is_disjoint(homes), "lost a message without a warning")
     }
 

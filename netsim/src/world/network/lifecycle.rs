@@ -78,7 +78,7 @@ impl World {
         let has_set_clock = is_clock_set(self.hosts[host].disk.wall_us(self.now));
         let broker = &mut self.hosts[host];
         broker.generation += 1;
-        broker.is_leaving = false;
+        broker.leaves_until = None;
         broker.dials = 0;
         broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
@@ -129,6 +129,7 @@ impl World {
         self.hosts[host].core = Some(core);
         self.recover(host);
         self.send_restrictions(host);
+        self.send_peer_costs(host);
     }
 
     fn dial_at_start(&mut self, host: usize) {

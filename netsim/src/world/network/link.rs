@@ -110,7 +110,7 @@ pub(crate) struct Edge {
     pub(crate) delay: u64,
     /// The cost that each end announces.
     pub(crate) costs: [u32; 2],
-    /// The higher surcharged cost of its ends, if the brokers choose their links.
+    /// The higher surcharged cost of its ends, if they have `peer_costs` or choose their links.
     pub(crate) listed_cost: u32,
     /// Bytes per second, for each channel.
     pub(crate) bandwidth: Option<u64>,

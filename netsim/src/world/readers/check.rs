@@ -1,7 +1,8 @@
 //! The rules of the [contract](crate::oracle::contract) that hold once a reader has caught up.
 
-use super::session::Reader;
+use super::session::{Delay, Reader};
 use crate::oracle::reliable::ReliableEvent;
+use crate::oracle::undetectable::Undetectable;
 use crate::oracle::{Checked, require};
 use crate::{ReaderKind, World};
 use enroute_broker::{BrokerId, ClientId, EventId};
@@ -96,6 +97,7 @@ impl World {
             it.host == source
                 && it.time + margin < connected
                 && !(delay.reported_at < it.time && it.id.is_some_and(follows_goodbye))
+                && self.is_covered_by_notice(reader.host, delay, it)
         };
         let lacking = self.lacking(reader).find(|(_, it)| is_held_up(it) && !is_reported_lost(reader, it));
         let checked = match lacking {
@@ -110,6 +112,28 @@ impl World {
         );
         self.oracle.history.count("completions_checked");
         self.report(subject, checked);
+    }
+
+    /// Whether the core broker that decides a notice knows the run and the stream of an event. A reliable stream has a
+    /// delay of its own, so that broker must have known it when the delay began.
+    fn is_covered_by_notice(&self, host: usize, delay: &Delay, event: &ReliableEvent) -> bool {
+        let attachments = &self.oracle.reliable.attachments;
+        let is_leaf = self.net.is_leaf(host);
+        let core = if is_leaf { attachments.last_core(host) } else { Some(self.hosts[host].id) };
+        let Some(core) = core.filter(|core| *core != self.hosts[event.host].id) else { return true };
+        let decided_at = if event.is_durable { self.now } else { delay.reported_at };
+        let transit = if is_leaf { self.net.propagation_time() } else { Duration::ZERO };
+        attachments.known_since(core, event).is_some_and(|since| since + transit <= decided_at)
+    }
+
+    /// Whether a client is a reader under a limit on memory that has yet to get an event of a source.
+    pub(crate) fn is_reader_short_of_memory(&self, client: ClientId, source: usize) -> bool {
+        let reader = self.readers.connections.get(&client).map(|name| &self.readers.by_name[name]);
+        reader.is_some_and(|reader| {
+            self.hosts[reader.host].profile.reader_bytes.is_some()
+                && reader.plan.kind.has_position()
+                && self.lacking(reader).any(|(_, event)| event.host == source)
+        })
     }
 
     /// Whether some event was not durable, so that an ordinary fault may have lost it.
@@ -189,6 +213,10 @@ impl World {
                 ))
             }
         };
+        let lacking = self.owed(reader).filter(|(number, event)| !reader.model.has(*number) && !is_reported(event));
+        for loss in Vec::from_iter(lacking.filter_map(|(_, event)| self.undetectable_loss(reader, event))) {
+            self.oracle.history.excuse(loss, 1);
+        }
         for _ in 0..self.promised(reader).count() {
             self.oracle.history.count("reader_deliveries_required");
         }
@@ -201,10 +229,27 @@ impl World {
     }
 
     /// The publications that a reader must receive.
-    pub(super) fn promised(
+    pub(super) fn promised(&self, reader: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        self.owed(reader).filter(|(_, event)| self.undetectable_loss(reader, event).is_none())
+    }
+
+    /// The publications that a reader has subscribed to.
+    fn owed(&self, Reader { plan, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        let is_owed = move |(number, event): &(usize, &ReliableEvent)| {
+            (event.is_durable || plan.kind == ReaderKind::Plain)
+                && model.is_owed(*number, event)
+                && plan.filter.matches(&event.event)
+                && !event.has_expired(self.now)
+        };
+        self.oracle.reliable.publications.iter().map(|(number, event)| (*number, event)).filter(is_owed)
+    }
+
+    /// The excuse for a reader that lacks an event without a gap.
+    fn undetectable_loss(
         &self,
         Reader { plan, host, model, .. }: &Reader,
-    ) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        event: &ReliableEvent,
+    ) -> Option<Undetectable> {
         // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
         let is_untraceable = |it: &ReliableEvent| {
             let (source, reader) = (&self.hosts[it.host], self.hosts[*host].id);
@@ -225,14 +270,26 @@ impl World {
                 && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
                 && !model.has_earlier_of_source(it)
         };
-        let is_promised = move |(number, event): &(usize, &ReliableEvent)| {
-            (event.is_durable || plan.kind == ReaderKind::Plain && !is_untraceable(event))
-                && model.is_owed(*number, event)
-                && plan.filter.matches(&event.event)
-                && !event.has_expired(self.now)
-                && !may_have_left_window(event)
+        if plan.kind.is_stored() {
+            None
+        } else if !event.is_durable && is_untraceable(event) {
+            Some(Undetectable::MissingMarker)
+        } else if may_have_left_window(event) {
+            Some(Undetectable::ClockSetForward)
+        } else {
+            (!plan.kind.has_position() && self.has_lost_hub(*host, event)).then_some(Undetectable::LostHub)
+        }
+    }
+
+    /// Whether a leaf has lost a hub that was cut off, in a way that leaves an event outside its audit.
+    fn has_lost_hub(&self, leaf: usize, event: &ReliableEvent) -> bool {
+        let attachments = &self.oracle.reliable.attachments;
+        let met_at = |core: BrokerId| {
+            let core = self.hosts.iter().position(|it| it.id == core)?;
+            self.net.paths.connected_since(event.host, core, event.time + self.net.propagation_time())
         };
-        self.oracle.reliable.publications.iter().map(|(number, event)| (*number, event)).filter(is_promised)
+        !event.is_durable && attachments.is_hidden_from(leaf, event)
+            || event.host != leaf && attachments.is_beyond_audit(leaf, event, met_at)
     }
 
     /// Checks rule 3.

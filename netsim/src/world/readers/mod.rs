@@ -138,7 +138,7 @@ impl World {
             let name = name.to_owned();
             return self.when_awake(host, move |world| world.connect_reader(&name));
         }
-        let can_connect = |it: &&mut Reader| it.connection.id.is_none() && !self.hosts[it.host].is_leaving;
+        let can_connect = |it: &&mut Reader| it.connection.id.is_none() && self.hosts[it.host].leaves_until.is_none();
         let Some(reader) = self.readers.by_name.get_mut(name).filter(can_connect) else { return };
         let (host, client) = (reader.host, self.clients.new_connection());
         let requests = reader.connect(client);

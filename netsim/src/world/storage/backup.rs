@@ -4,6 +4,7 @@
 
 use crate::oracle::loss::{Cause, stores};
 use crate::oracle::replays::ClockJump;
+use crate::oracle::undetectable::Undetectable;
 use crate::world::storage::segments::Segments;
 use crate::{Damage, World, read_filter};
 use enroute_broker::Position;
@@ -134,7 +135,8 @@ impl World {
         self.forget_known_sources(host);
         self.roll_back_gateway(host, moment);
         let stored = self.hosts[host].disk.log.entries().map(|entry| entry.at).collect();
-        self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, &stored, &self.oracle.reliable);
+        let undone = self.oracle.durable.roll_back(host, moment, &stored, &self.oracle.reliable);
+        self.oracle.history.excuse(Undetectable::UndoneSubscription, undone);
         for client in self.clients.iter_mut().filter(|client| client.host == host) {
             client.producer.roll_back();
         }

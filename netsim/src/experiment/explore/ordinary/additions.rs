@@ -1,5 +1,5 @@
-//! The parts of an ordinary schedule that are drawn independently of its actions: regions, limits on the filters of
-//! other brokers and on the memory of readers, a pool of workers, and a last clean stop with events in flight.
+//! The parts of an ordinary schedule that are drawn independently of its actions: regions or a standby link, limits on
+//! the filters of other brokers and on the memory of readers, a pool of workers, and a last clean stop with events in flight.
 
 use super::{FILTERS, Feature, SETTLE, client};
 use crate::experiment::explore::slow_links::one_of;
@@ -15,6 +15,8 @@ const FILTER_LIMIT_SHARE: f64 = 0.2;
 const READER_LIMIT_SHARE: f64 = 0.25;
 const WORKER_SHARE: f64 = 0.3;
 const LAST_STOP_SHARE: f64 = 0.5;
+/// The fixed cost of a standby link, which exceeds that of every detour.
+const STANDBY_COST: u32 = 5_000;
 
 /// See the [module documentation](self).
 pub(super) struct Additions {
@@ -22,19 +24,26 @@ pub(super) struct Additions {
     pub(super) core: Vec<String>,
     /// The core brokers and the leaves.
     pub(super) brokers: Vec<String>,
+    /// The brokers that may publish.
+    pub(super) publishers: Vec<String>,
     pub(super) features: Vec<Feature>,
+    pub(super) has_small_logs: bool,
+    /// Whether the core is a triangle, of which one link is to be a standby.
+    pub(super) has_standby: bool,
 }
 
 impl Additions {
     /// Adds the parts to a complete schedule. `has_retirement` says whether a broker is gone at its end.
-    pub(super) fn apply(mut self, steps: &mut Vec<Step>, has_retirement: bool) {
+    /// `last_outage` follows the repair, unless the brokers choose their links.
+    pub(super) fn apply(mut self, steps: &mut Vec<Step>, has_retirement: bool, last_outage: Vec<Step>) {
         let is_current = !self.features.contains(&Feature::LegacyBrokers);
-        let candidates = if self.random.random_bool(0.5) { &self.core } else { &self.brokers };
+        let is_core = self.random.random_bool(0.5) || self.has_standby;
+        let candidates = if is_core { &self.core } else { &self.brokers };
         let broker = pick(&mut self.random, candidates).expect("a network has a broker");
         if self.random.random_bool(WORKER_SHARE) && is_current {
             self.add_workers(steps, &broker);
         }
-        if self.random.random_bool(LAST_STOP_SHARE) && is_current && !has_retirement {
+        if (self.random.random_bool(LAST_STOP_SHARE) || self.has_standby) && is_current && !has_retirement {
             self.add_last_stop(steps, &broker);
         }
         if self.random.random_bool(FILTER_LIMIT_SHARE) {
@@ -44,7 +53,10 @@ impl Additions {
         if self.random.random_bool(READER_LIMIT_SHARE) {
             self.limit_readers(steps);
         }
-        if has_regions {
+        if self.has_standby {
+            self.add_standby(steps, &broker);
+        }
+        if has_regions && !self.has_standby {
             let step = Step::ChooseLinks {
                 regions: BTreeMap::new(),
                 split: 2,
@@ -55,29 +67,49 @@ impl Additions {
                 max_links: 8,
             };
             steps.insert(0, step);
+        } else {
+            insert_before_checks(steps, last_outage);
+        }
+    }
+
+    /// Makes a link of the broker that stops last a standby. Either of its ends may have the setting.
+    fn add_standby(&mut self, steps: &mut Vec<Step>, broker: &str) {
+        let others = Vec::from_iter(self.core.iter().filter(|it| *it != broker).cloned());
+        let mut ends = [broker.to_owned(), pick(&mut self.random, &others).expect("the core is a triangle")];
+        if self.random.random_bool(0.7) {
+            ends.reverse();
+        }
+        let [end, peer] = ends;
+        if let Step::Configure { peer_costs, .. } = configuration_of(steps, end) {
+            peer_costs.insert(peer, STANDBY_COST);
         }
     }
 
     fn add_workers(&mut self, steps: &mut Vec<Step>, broker: &str) {
-        let start = steps.iter().position(|step| matches!(step, Step::Wait { .. })).unwrap_or_default();
+        // A leaf with a small log waits only for the subscriptions of core brokers that it knows before its first event.
+        let broker =
+            if self.has_small_logs && !self.core.iter().any(|it| it == broker) { &self.core[0] } else { broker };
+        let is_start = |step: &Step| matches!(step, Step::Wait { .. } | Step::Settle { .. });
+        let start = steps.iter().position(is_start).unwrap_or_default();
         let filter = one_of(&mut self.random, &FILTERS).into();
         steps.insert(start, Step::StartWorkers { broker: broker.into(), name: "jobs".into(), filter, key: None });
     }
 
     /// Stops a broker of the repaired network just after a burst. It may start again while the events are in flight.
     fn add_last_stop(&mut self, steps: &mut Vec<Step>, broker: &str) {
-        let Some(end) = steps.iter().position(|step| matches!(step, Step::CheckReaders {})) else {
-            return;
-        };
+        let publisher = self.publishers.iter().find(|it| *it == broker).or(self.publishers.last()).cloned();
+        let Some(publisher) = publisher else { return };
         let padding = "x".repeat(one_of(&mut self.random, &[0, 200, 1_000]));
         let publish = |mode, count| Step::Publish {
-            client: Some(client(broker, 0).name),
+            client: Some(client(&publisher, 0).name),
             event: Some(format!(r#"{{"topic":"t/1","padding":"{padding}"}}"#)),
             mode,
             count,
             gap_us: 0,
         };
         let mode = one_of(&mut self.random, &[Mode::Reliable, Mode::Durable]);
+        // A reliable event does not wait for a full hub.
+        let mode = if self.has_small_logs { Mode::Durable } else { mode };
         let restart = Box::new(Step::Restart { broker: broker.into() });
         let last = [
             publish(mode, 1),
@@ -90,44 +122,50 @@ impl Additions {
             Step::RestartAll,
             SETTLE,
         ];
-        steps.splice(end..end, last);
+        insert_before_checks(steps, last);
     }
 
     /// Gives a core broker so little room for the filters of other brokers that it summarises them.
     fn limit_filters(&mut self, steps: &mut Vec<Step>) {
         let Some(broker) = pick(&mut self.random, &self.core) else { return };
-        let remote_filter_bytes = Some(one_of(&mut self.random, &[500, 2_000, 8_000]));
-        configure_limits(steps, broker, remote_filter_bytes, None);
+        let limit = one_of(&mut self.random, &[500, 2_000, 8_000]);
+        if let Step::Configure { remote_filter_bytes, legacy: false, .. } = configuration_of(steps, broker) {
+            *remote_filter_bytes = Some(limit);
+        }
     }
 
     /// Gives the readers of the brokers room for only a few events together, so that they often wait for it.
     fn limit_readers(&mut self, steps: &mut Vec<Step>) {
-        let reader_bytes = Some(one_of(&mut self.random, &[1_000, 8_000]));
+        let limit = one_of(&mut self.random, &[1_000, 8_000]);
         for broker in &self.brokers {
-            configure_limits(steps, broker.clone(), None, reader_bytes);
+            if let Step::Configure { reader_bytes, legacy: false, .. } = configuration_of(steps, broker.clone()) {
+                *reader_bytes = Some(limit);
+            }
         }
     }
 }
 
-/// Starts a broker with these limits, unless the schedule configures it already.
-fn configure_limits(
-    steps: &mut Vec<Step>,
-    broker: String,
-    remote_filter_bytes: Option<usize>,
-    reader_bytes: Option<usize>,
-) {
-    let is_configured = |step: &Step| matches!(step, Step::Configure { broker: it, .. } if *it == broker);
-    if !steps.iter().any(is_configured) {
+fn insert_before_checks(steps: &mut Vec<Step>, more: impl IntoIterator<Item = Step>) {
+    let end = steps.iter().position(|step| matches!(step, Step::CheckReaders {})).unwrap_or(steps.len());
+    steps.splice(end..end, more);
+}
+
+/// The step that configures a broker. One with the default settings is added if the schedule has none.
+fn configuration_of(steps: &mut Vec<Step>, broker: String) -> &mut Step {
+    let place = steps.iter().position(|step| matches!(step, Step::Configure { broker: it, .. } if *it == broker));
+    if place.is_none() {
         let step = Step::Configure {
             broker,
             keep_unwanted_local: false,
             metered: false,
             legacy: false,
             tombstone_bytes: None,
-            remote_filter_bytes,
+            remote_filter_bytes: None,
             key_bytes: None,
-            reader_bytes,
+            reader_bytes: None,
+            peer_costs: BTreeMap::new(),
         };
         steps.insert(0, step);
     }
+    &mut steps[place.unwrap_or(0)]
 }

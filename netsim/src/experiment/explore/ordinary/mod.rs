@@ -4,6 +4,7 @@
 
 mod additions;
 mod long_outage;
+mod new_filters;
 mod uploads;
 
 use super::slow_links::one_of;
@@ -15,7 +16,9 @@ use crate::{
 use additions::Additions;
 use enroute_broker::Mode;
 use long_outage::LongOutage;
+use new_filters::NewFilters;
 use rand::RngExt;
+use std::collections::BTreeMap;
 use uploads::Uploads;
 
 const MAX_BROKERS: usize = 7;
@@ -38,6 +41,8 @@ const CLOCK_OFFSETS: [i32; 6] = [UNSET_CLOCK_S, -7_200, -90, 0, 90, 7_200];
 const LONG_SUSPEND_MS: u32 = 100_000;
 /// The share of the schedules in which a leaf has a pruned feed.
 const WIDE_FEED_SHARE: f64 = 0.15;
+/// The share of the schedules whose core is a triangle with a standby link, among those with enough brokers.
+const STANDBY_SHARE: f64 = 0.2;
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
 
 /// Something that a schedule either has or lacks.
@@ -91,7 +96,8 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let mut random = seeded(seed, "explored ordinary faults");
     let mut features: Vec<Feature> =
         FEATURES.into_iter().filter(|(_, share)| random.random_bool(*share)).map(|(it, _)| it).collect();
-    let (topology, leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), &mut random);
+    let has_standby = brokers >= MAX_CORE_BROKERS && seeded(seed, "standby links").random_bool(STANDBY_SHARE);
+    let (topology, leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), has_standby, &mut random);
     let links = LinkSettings {
         bandwidth: one_of(&mut random, &[None, Some(125_000), Some(32_000), Some(8_000)]),
         delay_us: one_of(&mut random, &[[100, 2_000], [1_000, 40_000], [20_000, 300_000]]),
@@ -109,12 +115,6 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let uploads = Uploads::draw(seed, &topology.names, &leaf_plans, &clients, &mut features);
     let has_small_logs = uploads.is_some();
     let has_final_outage = long_outage.as_ref().is_some_and(|it| it.is_final);
-    let additions = Additions {
-        random: seeded(seed, "additions to ordinary faults"),
-        core: topology.names.clone(),
-        brokers: brokers.clone(),
-        features: features.clone(),
-    };
     let draft = Draft {
         // A full log is reviewed every second, which would make an outage of days too expensive.
         long_outage: long_outage.filter(|it| !has_small_logs || !it.lasts_days()),
@@ -127,13 +127,31 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         readers: Vec::new(),
         steps: Vec::new(),
     };
+    let additions = Additions {
+        random: seeded(seed, "additions to ordinary faults"),
+        core: topology.names.clone(),
+        brokers: draft.brokers.clone(),
+        publishers: draft.brokers.iter().filter(|it| draft.may_publish(it)).cloned().collect(),
+        features: draft.features.clone(),
+        has_small_logs,
+        has_standby,
+    };
+    let new_filters = NewFilters {
+        random: seeded(seed, "filters from an outage"),
+        core: &topology.names,
+        brokers: &draft.brokers,
+        links: &draft.links,
+        features: &draft.features,
+    };
+    let is_suited = !has_small_logs && !has_final_outage && !draft.has(Feature::LegacyBrokers);
+    let last_outage = if is_suited { new_filters.steps() } else { Vec::new() };
     let name = format!("ordinary faults with seed {seed}");
     // Only a signature lets a broker be accepted whose clock is more than a day ahead of another's.
     let (signed, mut steps) = (draft.has(Feature::WrongClocks), draft.steps());
     if !has_small_logs {
         widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
-        additions.apply(&mut steps, has_final_outage);
     }
+    additions.apply(&mut steps, has_final_outage, last_outage);
     Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, ..Scenario::default() }
         .with_steps(steps)
 }
@@ -151,11 +169,12 @@ fn widen_a_feed(steps: &mut Vec<Step>, leaves: &[LeafPlan], random: &mut Random)
 }
 
 /// A small core, and leaves whose uplinks are core brokers or earlier leaves.
-fn network(brokers: usize, random: &mut Random) -> (Topology, Vec<LeafPlan>) {
+fn network(brokers: usize, is_triangle: bool, random: &mut Random) -> (Topology, Vec<LeafPlan>) {
     let size = random.random_range(1..=brokers.div_ceil(2).min(MAX_CORE_BROKERS));
+    let size = if is_triangle { MAX_CORE_BROKERS } else { size };
     let mut names: Vec<String> = (0..size).map(|number| format!("b{number}")).collect();
     let mut links: Vec<LinkPlan> = names.windows(2).map(|it| [it[0].clone(), it[1].clone()].into()).collect();
-    if size > 2 && random.random_bool(0.5) {
+    if is_triangle || size > 2 && random.random_bool(0.5) {
         links.push([names[0].clone(), names[size - 1].clone()].into());
     }
     for link in links.iter_mut().filter(|_| random.random_bool(0.6)) {
@@ -275,6 +294,7 @@ impl Draft {
                 remote_filter_bytes: None,
                 key_bytes: None,
                 reader_bytes: None,
+                peer_costs: BTreeMap::new(),
             });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {

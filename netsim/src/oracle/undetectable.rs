@@ -1,0 +1,70 @@
+//! The oracle's only excuses for an acknowledged event that a subscriber lacks without a gap.
+//!
+//! Each names its entry in `docs/design/losses.md`. A durable event of a durable subscription has only those that
+//! [need a restore](Undetectable::needs_restore), so no stop, crash or cut excuses its loss.
+
+use std::collections::BTreeMap;
+
+/// A loss of which no surviving process can know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Undetectable {
+    /// The subscriber's broker has never heard of a reliable stream, and the source lacks the marker of that stream. A
+    /// fault of its disk has cost it, or the source is of release 0.1.2.
+    MissingMarker,
+    /// A leaf has left a core broker that was cut off from a source. The [attachments](super::attachments) decide that.
+    LostHub,
+    /// A plain copy of a data directory looks exactly like the directory of a broker that crashed when the copy was made.
+    /// The only evidence of the later events is a **witness**: a core broker that has read one of them, still has that
+    /// in its memory or its log, and can reach the source. A subscriber that has received one is its own witness.
+    PlainCopy,
+    /// A clock can be behind and still ahead of the restored log. The broker then starts below lost incarnations that
+    /// it cannot know. The subscriber must get the gap of that restore, but without a witness of those incarnations the
+    /// range of the gap does not include their events.
+    RunsAboveGap,
+    /// A restore or a lost tail took the creation, the last filter change or the last seek of a durable subscription. Its
+    /// guarantee starts again when a client attaches.
+    UndoneSubscription,
+    /// A broker cannot tell a long downtime from a clock that was set forward, so an event can leave the window of a
+    /// replay by time.
+    ClockSetForward,
+}
+
+/// The number of missing deliveries with each excuse.
+pub(crate) type Excused = BTreeMap<Undetectable, u64>;
+
+impl Undetectable {
+    /// The words with which its entry in the list of losses begins.
+    pub(crate) fn entry(self) -> &'static str {
+        match self {
+            Undetectable::MissingMarker => "A source without a marker stops with reliable events",
+            Undetectable::LostHub => "If a leaf loses a hub that is cut off or crashes",
+            Undetectable::PlainCopy => "A data directory is replaced by an older plain copy",
+            Undetectable::RunsAboveGap => "A restored broker's clock is slow",
+            Undetectable::UndoneSubscription => "A restore undoes the creation, a filter change or a seek",
+            Undetectable::ClockSetForward => "A source's clock is set forward while it is down",
+        }
+    }
+
+    /// Whether a log must have gone back, which no ordinary fault causes.
+    pub(crate) fn needs_restore(self) -> bool {
+        match self {
+            Undetectable::PlainCopy | Undetectable::RunsAboveGap | Undetectable::UndoneSubscription => true,
+            Undetectable::MissingMarker | Undetectable::LostHub | Undetectable::ClockSetForward => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Undetectable::*;
+
+    #[test]
+    fn each_excuse_has_its_entry_in_the_list_of_losses() {
+        let page = include_str!("../../../docs/design/losses.md").replace("**", "");
+        for excuse in [MissingMarker, LostHub, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward] {
+            let entry = format!("\n- {}", excuse.entry());
+            let section = page.split("\n### ").find(|section| section.contains(&entry)).expect(&entry);
+            assert_eq!(section.starts_with("Restores"), excuse.needs_restore(), "{excuse:?}");
+        }
+    }
+}
