@@ -6,7 +6,8 @@
 //! 1. Under `refuse` or disk pressure, a leaf deletes only uploaded events. No gap excuses a violation.
 //! 2. Under `evict`, a leaf that deletes any other event raises the alarm.
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
-//!    limits, and it deletes the segments that it has sealed by then without the alarm.
+//!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
+//!    until it has asked its proxy again, which it must do within a minute.
 //!
 //! # Exceptions
 //!
@@ -27,6 +28,9 @@ const ALARM: &str = "this leaf may not have sent yet";
 
 /// The least time for which a proxy awaits an absent home. It records a contact only once a day.
 const AWAITED_TIME: Duration = Duration::from_hours(6 * 24);
+
+/// The longest time between two questions of a leaf whose segment waits for its deletion.
+const QUESTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state of these rules. Brokers are identified by their indices.
 #[derive(Debug, Default)]
@@ -117,22 +121,37 @@ impl World {
 
     /// Checks rule 3 in a converged network.
     pub(crate) fn check_leaves_have_room(&mut self) {
-        let has_limit = |leaf: &usize| self.hosts[*leaf].disk.retention.has_limit();
-        let leaves: Vec<usize> = self.net.leaves.iter().copied().filter(has_limit).collect();
-        if leaves.is_empty() || self.has_legacy_or_clone() || !self.can_all_store() {
-            return;
-        }
-        for leaf in leaves {
+        for leaf in self.leaves_owed_room() {
             let Some(sealed) = self.hosts[leaf].disk.log.closed().last().map(|last| last.at) else { continue };
-            if self.is_gone(leaf) {
-                continue;
-            }
             self.oracle.uploads.releasable.insert(leaf, sealed);
-            if (self.is_over_size(leaf) || self.needs_room(leaf)) && !self.has_backlog(leaf) {
+            if self.is_log_full(leaf) && !self.has_backlog(leaf) {
                 let name = &self.hosts[leaf].name;
                 self.complain(format!("leaf {name} stays full, although all brokers can store its events"));
             }
         }
+    }
+
+    /// Runs a quiet network until the leaves that would break rule 3 have room, or their next questions are overdue.
+    /// Returns whether there are any.
+    pub(crate) fn await_questions_of_full_leaves(&mut self) -> bool {
+        let mut full = self.leaves_owed_room();
+        full.retain(|leaf| self.is_log_full(*leaf) && !self.has_backlog(*leaf));
+        let overdue_at = self.now + QUESTION_INTERVAL;
+        while self.now < overdue_at && full.iter().any(|leaf| self.is_log_full(*leaf)) {
+            self.run_for(Duration::from_secs(1));
+        }
+        !full.is_empty()
+    }
+
+    /// The leaves to which rule 3 applies.
+    fn leaves_owed_room(&mut self) -> Vec<usize> {
+        let has_limit = |leaf: &usize| self.hosts[*leaf].disk.retention.has_limit() && !self.is_gone(*leaf);
+        let leaves: Vec<usize> = self.net.leaves.iter().copied().filter(has_limit).collect();
+        if leaves.is_empty() || self.has_legacy_or_clone() || !self.can_all_store() { Vec::new() } else { leaves }
+    }
+
+    fn is_log_full(&self, host: usize) -> bool {
+        self.is_over_size(host) || self.needs_room(host)
     }
 
     fn has_legacy_or_clone(&self) -> bool {

@@ -121,6 +121,7 @@ impl World {
             within.map_or(start.max(progress).max(download).max(world.scheduler.planned_until), |_| start) + bound
         };
         let mut due = start + bound;
+        let mut may_await_questions = true;
         loop {
             let next = self.scheduler.next_time();
             let has_work = self.scheduler.has_work() || !self.background_stops.is_empty();
@@ -130,7 +131,12 @@ impl World {
                 let pause_end = quiet_at + self.settings.config.scope_pause;
                 if next.is_none_or(|next| next > pause_end || next > quiet_at && !self.has_unsynchronised_broker()) {
                     self.now = self.now.max(quiet_at);
-                    break;
+                    if !std::mem::take(&mut may_await_questions) || !self.await_questions_of_full_leaves() {
+                        break;
+                    }
+                    // The pause before a question can be as long as the limit, which therefore starts again.
+                    due = self.now + bound;
+                    continue;
                 }
             }
             match next {

@@ -131,9 +131,5 @@ impl Draft {
         let (wait, client) = (Step::Wait { ms: RECOVERY_MS, us: 0 }, client(&self.brokers[0], 0).name);
         let retire = Step::Retire { client, broker: broker.clone() };
         self.steps.extend([wait, Step::Crash { broker }, Step::HealAll, SETTLE, retire]);
-        if self.uploads.is_some() {
-            // A full leaf learns of the retirement at its next question, which it asks once a minute.
-            self.push(Step::Wait { ms: MINUTE_MS, us: 0 });
-        }
     }
 }
