@@ -129,12 +129,14 @@ impl Pacer {
     }
 
     /// Takes a companion's next message if that is a new event up to a position, and rules 3 and 4 allow it. It also
-    /// takes the announcement of a leaf's delay, which would otherwise keep the events behind it from sharing frames.
+    /// takes a position or a leaf's delay, which would otherwise keep the events behind it from sharing frames.
     fn take_live(&mut self, (to, origin): (BrokerId, Origin), upto: Position, net: &Network) -> Option<Waiting> {
         let is_in_convoy = self.convoys.has((to, origin.1), Flow::Stream(origin.0));
         let outbox = self.outbox_mut((to, origin.1))?;
-        let next = &outbox.queues.get(&Flow::Stream(origin.0))?.front()?.outgoing;
-        if matches!(&next.message, StreamMessage::FetchResponse(part) if part.delay().is_some()) {
+        let queue = outbox.queues.get(&Flow::Stream(origin.0))?;
+        let next = &queue.front()?.outgoing;
+        // A response continues when its queue has drained, which only the reader's own turn reports.
+        if queue.len() > 1 && matches!(&next.message, StreamMessage::FetchResponse(part) if part.event.is_empty()) {
             return outbox.pop_from(Flow::Stream(origin.0));
         }
         let at = Position::from(next.id);
