@@ -457,8 +457,8 @@ impl Sources {
     }
 
     /// Advances the live readers that wanted none of the latest events, so that they do not fetch that range after it
-    /// is evicted.
-    fn advance_idle_readers(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    /// is evicted or deleted.
+    pub(super) fn advance_idle_readers(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         let source = &mut self.streams[origin];
         let upto = source.head();
         source.announced = upto;
@@ -466,12 +466,11 @@ impl Sources {
         let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
         for broker in quiet {
             let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { continue };
-            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            // It may have further filters by now, and release 0.1.6 would accept the position all the same.
             if reader.was_cut_off {
-                // It may have further filters by now, and release 0.1.6 would accept the position all the same.
-                reader.fall_behind();
                 continue;
             }
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             let part = FetchResponse::empty(reader.fetch_id, reader.sent, upto, FetchStatus::Continues);
             reader.sent(upto, 0, net.cx.now);
             pacer.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
