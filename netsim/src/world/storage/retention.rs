@@ -138,7 +138,9 @@ impl World {
     /// Deletes the segments that a broker has released.
     pub(crate) fn release(&mut self, host: usize, upto: Position) {
         let Retention { max_segments, max_age, .. } = self.hosts[host].disk.retention;
-        let cause = if self.refuses_when_full(host) || max_segments.is_none() && max_age.is_none() {
+        // A limit may have been lifted while the broker was sweeping the segment.
+        let was_over_limit = self.oracle.gap_causes.over_limit.get(&host) == Some(&upto);
+        let cause = if self.refuses_when_full(host) || max_segments.is_none() && max_age.is_none() && !was_over_limit {
             Cause::Released
         } else {
             Cause::Evicted

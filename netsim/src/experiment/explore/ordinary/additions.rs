@@ -87,8 +87,10 @@ impl Additions {
 
     fn add_workers(&mut self, steps: &mut Vec<Step>, broker: &str) {
         // A leaf with a small log waits only for the subscriptions of core brokers that it knows before its first event.
-        let broker =
-            if self.has_small_logs && !self.core.iter().any(|it| it == broker) { &self.core[0] } else { broker };
+        // Their broker publishes an event for each dead letter.
+        let homes = self.core.iter().filter(|it| self.publishers.contains(it));
+        let home = homes.max_by_key(|it| *it == broker).map(String::as_str);
+        let Some(broker) = (if self.has_small_logs { home } else { Some(broker) }) else { return };
         let is_start = |step: &Step| matches!(step, Step::Wait { .. } | Step::Settle { .. });
         let start = steps.iter().position(is_start).unwrap_or_default();
         let filter = one_of(&mut self.random, &FILTERS).into();
