@@ -76,6 +76,28 @@ fn a_fetch_does_not_overtake_a_new_filter() {
 }
 
 #[test]
+fn no_position_from_older_filters_skips_the_events_of_an_outage() {
+    for tenths in 0..20 {
+        let (mut world, line) = line_with_subscriber();
+        for _ in 0..9 {
+            publish(&mut world, line[0], 0);
+        }
+        world.cut(line[1], line[2]);
+        world.await_subscribe(line[2], 2, "negative", "x < 0");
+        publish(&mut world, line[0], -1);
+        world.control_delay = Duration::from_millis(300);
+        world.link(line[1], line[2]);
+        world.advance(tenths * Duration::from_millis(100));
+        // These make the source advance its idle readers.
+        for _ in 0..20 {
+            publish(&mut world, line[0], 0);
+        }
+        world.advance(SETTLE_TIME);
+        assert_eq!(world.values(line[2], 2), [-1], "{tenths}");
+    }
+}
+
+#[test]
 fn an_event_in_a_widened_scope_reaches_a_reader_that_has_not_answered_yet() {
     let mut world = World::new();
     let line = world.line(2);

@@ -1,7 +1,7 @@
 //! The parts of an ordinary schedule that are drawn independently of its actions: regions or a standby link, limits on
 //! the filters of other brokers and on the memory of readers, a pool of workers, and a last clean stop with events in flight.
 
-use super::{FILTERS, Feature, SETTLE, client};
+use super::{FILTERS, Feature, SETTLE, client, default_configuration};
 use crate::experiment::explore::slow_links::one_of;
 use crate::scenario::Step;
 use crate::{Random, pick};
@@ -156,18 +156,7 @@ fn insert_before_checks(steps: &mut Vec<Step>, more: impl IntoIterator<Item = St
 fn configuration_of(steps: &mut Vec<Step>, broker: String) -> &mut Step {
     let place = steps.iter().position(|step| matches!(step, Step::Configure { broker: it, .. } if *it == broker));
     if place.is_none() {
-        let step = Step::Configure {
-            broker,
-            keep_unwanted_local: false,
-            metered: false,
-            legacy: false,
-            tombstone_bytes: None,
-            remote_filter_bytes: None,
-            key_bytes: None,
-            reader_bytes: None,
-            peer_costs: BTreeMap::new(),
-        };
-        steps.insert(0, step);
+        steps.insert(0, default_configuration(broker));
     }
     &mut steps[place.unwrap_or(0)]
 }

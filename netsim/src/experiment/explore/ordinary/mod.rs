@@ -196,6 +196,20 @@ fn client(broker: &str, number: usize) -> ClientPlan {
     ClientPlan { name: format!("{broker}-{number}"), broker: broker.into(), subscribe, advertise }
 }
 
+fn default_configuration(broker: String) -> Step {
+    Step::Configure {
+        broker,
+        keep_unwanted_local: false,
+        metered: false,
+        legacy: false,
+        tombstone_bytes: None,
+        remote_filter_bytes: None,
+        key_bytes: None,
+        reader_bytes: None,
+        peer_costs: BTreeMap::new(),
+    }
+}
+
 /// The generator of the steps.
 struct Draft {
     random: Random,

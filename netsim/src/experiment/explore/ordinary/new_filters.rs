@@ -2,7 +2,7 @@
 //! the new filter matches, and unwanted ones just as the outage ends. Its copy of the filters is then outdated, so no
 //! reader may accept the position that it computes from them.
 
-use super::{Feature, SETTLE, client, one_of};
+use super::{Feature, SETTLE, client, default_configuration, one_of};
 use crate::scenario::Step;
 use crate::{Random, ReaderKind, pick};
 use enroute_broker::Mode;
@@ -10,7 +10,7 @@ use rand::RngExt;
 
 /// The share of the schedules that have it.
 const SHARE: f64 = 0.4;
-/// No other part of a schedule subscribes to these topics, except by a filter that names none.
+/// No other part of a schedule subscribes to these topics.
 const NEW_TOPIC: &str = "new";
 const NEW_FILTER: &str = "topic = 'new'";
 const UNWANTED_TOPIC: &str = "unwanted";
@@ -58,6 +58,7 @@ impl NewFilters<'_> {
         let wait = |ms| Step::Wait { ms, us: 0 };
 
         let mut steps = Vec::from_iter(before);
+        steps.extend(is_stall.then(|| skip_with_a_long_lease(&source)));
         // The source advances its readers during these events, and then not until as many more have followed.
         steps.extend([wait(QUIET_MS), publish(UNWANTED_TOPIC, 17), SETTLE]);
         if is_stall {
@@ -126,4 +127,14 @@ impl NewFilters<'_> {
         };
         (None, change)
     }
+}
+
+/// Makes a leaf skip unwanted events, and rely on its parent's filters for longer than a stall lasts.
+fn skip_with_a_long_lease(leaf: &str) -> Step {
+    let mut step = default_configuration(leaf.into());
+    if let Step::Configure { keep_unwanted_local, metered, .. } = &mut step {
+        *keep_unwanted_local = true;
+        *metered = true;
+    }
+    step
 }
