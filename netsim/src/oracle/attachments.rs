@@ -4,7 +4,7 @@
 //! except in the two cases that no audit covers:
 //!
 //! 1. The hub was cut off before it had heard of the stream, and the leaf left it more than 15 s after the event.
-//! 2. The hub stayed cut off for more than a day after the event, until the leaf left it.
+//! 2. The leaf has had only cut-off hubs for more than a day after the event, and no earlier event of that source.
 
 use super::reliable::ReliableEvent;
 use enroute_broker::{BrokerId, EventFrame, Time, announced_run, invites_to, invites_to_durable};
@@ -100,10 +100,10 @@ impl Attachments {
         event: &ReliableEvent,
         met_at: impl Fn(BrokerId) -> Option<Time>,
     ) -> bool {
-        self.leaves.get(&leaf).into_iter().flatten().any(|it| {
-            let end = it.end.filter(|end| event.time + AUDITED_PARTITION < *end);
-            end.is_some_and(|end| met_at(it.run.0).is_none_or(|met| end < met + AUDITED_SPAN))
-        })
+        let is_cut_off = |(core, end): &(BrokerId, Time)| met_at(*core).is_none_or(|met| *end < met + AUDITED_SPAN);
+        let ended = self.leaves.get(&leaf).into_iter().flatten().filter_map(|it| Some((it.run.0, it.end?)));
+        let mut cut_off = ended.filter(|(_, end)| event.time < *end).take_while(is_cut_off);
+        cut_off.any(|(_, end)| event.time + AUDITED_PARTITION < end)
     }
 
     /// Whether case 1 applies: a leaf has, long after an event, left a core broker that had no time to read or report it.

@@ -60,7 +60,9 @@ mod tests {
 
     #[test]
     fn each_excuse_has_its_entry_in_the_list_of_losses() {
-        let page = include_str!("../../../docs/design/losses.md").replace("**", "");
+        let page =
+            include_str!("../../../docs/design/losses.md").replace("](../reference/failures.md#reliable-events)", "");
+        let page = page.replace(['*', '['], "");
         for excuse in [MissingMarker, LostHub, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward] {
             let entry = format!("\n- {}", excuse.entry());
             let section = page.split("\n### ").find(|section| section.contains(&entry)).expect(&entry);

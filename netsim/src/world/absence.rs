@@ -227,7 +227,8 @@ impl World {
         if readers.contains(&host)
             && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation)
             && !has_later_loss()
-            && !(gap.is_unreachable() && self.is_reader_short_of_memory(client, *source))
+            && !(gap.is_unreachable()
+                && self.is_reader_short_of_memory(client, *source, self.oracle.absences.converged_at))
         {
             let reader = &self.hosts[host].name;
             self.complain(format!(

@@ -86,6 +86,14 @@ fn the_schedules_of_past_faults_pass() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+#[test]
+fn a_report_names_the_entry_of_an_undetectable_loss() {
+    let scenario = read_scenario("tests/schedules", "leaf-leaves-a-hub-after-two-days.toml");
+    let report = Run::new(scenario, 0).and_then(Run::run_extended).unwrap();
+    assert_eq!(report.undetectable, 1);
+    assert!(report.to_string().contains("1 see \"If a leaf loses a hub that is cut off or crashes\""), "{report}");
+}
+
 /// The number of gaps that the clients of a schedule get.
 fn count_gaps(name: &str) -> Option<u64> {
     let scenario = read_scenario("tests/schedules", name);

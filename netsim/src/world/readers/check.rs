@@ -1,11 +1,12 @@
 //! The rules of the [contract](crate::oracle::contract) that hold once a reader has caught up.
 
 use super::session::{Delay, Reader};
+use crate::oracle::contract::ReaderModel;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::undetectable::Undetectable;
 use crate::oracle::{Checked, require};
 use crate::{ReaderKind, World};
-use enroute_broker::{BrokerId, ClientId, EventId};
+use enroute_broker::{BrokerId, ClientId, EventId, Time};
 use std::time::Duration;
 
 /// The time that a converged network gets for its slowest retries.
@@ -126,11 +127,13 @@ impl World {
         attachments.known_since(core, event).is_some_and(|since| since + transit <= decided_at)
     }
 
-    /// Whether a client is a reader under a limit on memory that has yet to get an event of a source.
-    pub(crate) fn is_reader_short_of_memory(&self, client: ClientId, source: usize) -> bool {
+    /// Whether a client is a reader that lacks an event of a source, whose events since a time exceed its memory.
+    pub(crate) fn is_reader_short_of_memory(&self, client: ClientId, source: usize, since: Time) -> bool {
         let reader = self.readers.connections.get(&client).map(|name| &self.readers.by_name[name]);
         reader.is_some_and(|reader| {
-            self.hosts[reader.host].profile.reader_bytes.is_some()
+            let recent = self.owed(reader).filter(|(_, event)| event.host == source && since <= event.time);
+            let bytes: usize = recent.map(|(_, it)| it.event.as_bytes().len()).sum();
+            self.hosts[reader.host].profile.reader_bytes.is_some_and(|limit| limit < bytes)
                 && reader.plan.kind.has_position()
                 && self.lacking(reader).any(|(_, event)| event.host == source)
         })
@@ -277,19 +280,25 @@ impl World {
         } else if may_have_left_window(event) {
             Some(Undetectable::ClockSetForward)
         } else {
-            (!plan.kind.has_position() && self.has_lost_hub(*host, event)).then_some(Undetectable::LostHub)
+            (!plan.kind.has_position() && self.has_lost_hub(*host, model, event)).then_some(Undetectable::LostHub)
         }
     }
 
     /// Whether a leaf has lost a hub that was cut off, in a way that leaves an event outside its audit.
-    fn has_lost_hub(&self, leaf: usize, event: &ReliableEvent) -> bool {
+    fn has_lost_hub(&self, leaf: usize, model: &ReaderModel, event: &ReliableEvent) -> bool {
         let attachments = &self.oracle.reliable.attachments;
         let met_at = |core: BrokerId| {
             let core = self.hosts.iter().position(|it| it.id == core)?;
             self.net.paths.connected_since(event.host, core, event.time + self.net.propagation_time())
         };
+        let has_position = || {
+            let mut publications = self.oracle.reliable.publications.iter();
+            publications.any(|(number, it)| {
+                it.is_durable == event.is_durable && it.host == event.host && it.time < event.time && model.has(*number)
+            })
+        };
         !event.is_durable && attachments.is_hidden_from(leaf, event)
-            || event.host != leaf && attachments.is_beyond_audit(leaf, event, met_at)
+            || event.host != leaf && attachments.is_beyond_audit(leaf, event, met_at) && !has_position()
     }
 
     /// Checks rule 3.
