@@ -19,6 +19,10 @@ macro_rules! ensure {
 }
 pub(super) use ensure;
 
+/// The most reads from the log that may be pending beyond those that their owners wait for. An owner that ends or starts
+/// again abandons its read.
+pub(crate) const MAX_ABANDONED_READS: usize = 256;
+
 /// Checks that the owners of some pending reads from the log differ. The end of a read starts its owner's next one, so
 /// further reads would multiply.
 pub(crate) fn check_one_read_each<T: Ord + Debug + Copy>(owners: impl Iterator<Item = T>) -> Checked {

@@ -19,6 +19,6 @@ impl Journal {
             let is_waiting = self.ledger.subscriptions.get(set).is_some_and(|it| !it.acked.has(at));
             ensure!(is_waiting, "failed names of {set} have outlived their message");
         }
-        Ok(())
+        self.check_reads()
     }
 }

@@ -4,6 +4,7 @@ use super::{Journal, READ_BYTES, ReadResult, before};
 use crate::common::Charge;
 use crate::context::Context;
 use crate::output::Output;
+use crate::streams::invariants::{Checked, MAX_ABANDONED_READS, ensure};
 use crate::{After, BrokerId, Fetched, Position};
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 ///
 /// The table has no filters. An owner names its filter only when the input ends, because a subscription can change after
 /// its read has started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ReadOwner {
     /// A source's response to a fetch.
     Response,
@@ -62,6 +63,23 @@ impl Journal {
         let place = self.place_to_read(owner, after);
         self.fetch(self.reads.last, Read { owner, after, bytes, place, _charge }, cx);
         self.reads.last
+    }
+
+    /// Checks the number of reads of each kind of owner, unless that kind checks its own.
+    pub(super) fn check_reads(&self) -> Checked {
+        let mut counts = BTreeMap::<ReadOwner, usize>::new();
+        for read in self.reads.pending.values() {
+            *counts.entry(read.owner).or_default() += 1;
+        }
+        for (owner, count) in counts {
+            let awaited = match owner {
+                ReadOwner::Response | ReadOwner::ArchiveScan | ReadOwner::Session => continue,
+                ReadOwner::Follower(_) | ReadOwner::StandIn => 1,
+                ReadOwner::Consumers | ReadOwner::BacklogScan | ReadOwner::Scan => 2 * self.ledger.subscriptions.len(),
+            };
+            ensure!(count <= awaited + MAX_ABANDONED_READS, "{count} reads from the log are pending for {owner:?}");
+        }
+        Ok(())
     }
 
     fn place_to_read(&self, owner: ReadOwner, after: After) -> Place {

@@ -4,7 +4,7 @@ use super::key::reader_id;
 use super::{Key, Replay, Replays};
 use crate::common::Room;
 use crate::context::Context;
-use crate::streams::invariants::{Checked, ensure};
+use crate::streams::invariants::{Checked, MAX_ABANDONED_READS, ensure};
 
 impl Replays {
     pub(crate) fn check_invariants(&self, cx: &Context) -> Checked {
@@ -23,6 +23,11 @@ impl Replays {
         for key in self.behind.iter().chain(&self.askers).chain(self.relays.keys.values()) {
             ensure!(self.replays.contains_key(key), "{key:?} has ended, but is still listed");
         }
+        let reads = self.scans.len();
+        ensure!(
+            reads <= self.replays.len() + MAX_ABANDONED_READS,
+            "{reads} reads from the log are pending for replays"
+        );
         self.archive.check_invariants()
     }
 
