@@ -609,6 +609,7 @@ impl Broker {
             self.streams.on_route_lost(broker, &mut self.net);
         }
         for &broker in &change.appeared {
+            self.streams.on_route_returned(broker, &self.net);
             self.net.router.send_withheld_records(broker, &mut self.net.cx);
             self.net.interest.sync_if_scope_changed(broker, &mut self.net.router, &mut self.net.cx);
             self.streams.durables.announce_homes_to(broker, &mut self.net.cx);

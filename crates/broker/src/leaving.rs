@@ -2,9 +2,8 @@
 //!
 //! The driver disconnects the clients, closes the links to leaves, and sends [`InputExt::Leaving`](crate::InputExt).
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
-//! both have taken effect and its readers have fetched its reliable events, or for [`MAX_LEAVING_TIME`]. It also stays until
-//! its reachable readers have acknowledged those events, for as long as the driver allows. The driver then sends
-//! `Stopping`, and closes the other links.
+//! both have taken effect, or for [`MAX_LEAVING_TIME`]. It also stays until the reachable brokers have acknowledged its
+//! reliable events, for as long as the driver allows. The driver then sends `Stopping`, and closes the other links.
 
 use crate::broker::Broker;
 use crate::context::Timer;
@@ -49,7 +48,6 @@ impl Broker {
         let is_done = has_no_subscribers
             && net.interest.finish_withdrawal(&mut net.router, &mut net.cx)
             && net.router.is_bypassed(&net.cx)
-            && !self.streams.awaits_reliable_fetch(net)
             && (self.waiting.is_empty() || net.cx.config.leaf);
         // A change of route can make a reader fetch at any time, and only this process has the events.
         let has_unacknowledged_events = self.streams.unacknowledging_readers(net).next().is_some();

@@ -16,8 +16,8 @@
 //!    its latest prompt and are newer than the previous fetch.
 //! 3. A reader accepts a response message if it has everything before that message and not the message itself. It
 //!    accepts only responses to fetches sent since its last resync, and no live events until it has caught up.
-//! 4. A reader resyncs when a subscription was confirmed without the source, and when the path to the source breaks.
-//!    Until a path returns, it accepts the messages in flight, unless they were computed from outdated filters.
+//! 4. A reader resyncs when a subscription was confirmed without the source, and when a broken path to the source returns.
+//!    Meanwhile it accepts the messages in flight, unless they were computed from outdated filters.
 //! 5. The source sends no live events to a reader that has not answered its current scope. That reader fetches again
 //!    after it has answered.
 //! 6. Before it evicts events, the source advances the readers that wanted none of them. A reader that lacks evicted

@@ -452,7 +452,7 @@ impl Interests {
     /// wanted events meanwhile, which the core broker has to know.
     pub(crate) fn note_cancelled_lease(&mut self, leaf: BrokerId) {
         match &mut self.uplink {
-            Some(uplink) => _ = uplink.cancelled_below.insert(leaf),
+            Some(uplink) => uplink.cancelled_below = Some(leaf),
             None => self.changes.cancelled_leases.push(leaf),
         }
     }

@@ -15,7 +15,6 @@ use crate::routing::LinkCounts;
 use crate::{AnnouncedFilter, Bound, BrokerId, EventId, LeafMessage, LinkId, Message, Time, UplinkStatus};
 use buffer::OutgoingQueue;
 use lease::Lease;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A connected parent, which may not have accepted this leaf yet.
@@ -49,8 +48,8 @@ pub(crate) struct Uplink {
     brokers: u32,
     /// The brokers that had not acknowledged that step.
     missing: Vec<BrokerId>,
-    /// The leaves at or below which a lease has been cancelled. The next acknowledgement names them as missing.
-    pub(super) cancelled_below: BTreeSet<BrokerId>,
+    /// A leaf at or below which a lease has been cancelled. The next acknowledgement names it as missing.
+    pub(super) cancelled_below: Option<BrokerId>,
     lease: Lease,
     outgoing: OutgoingQueue,
     /// The events that it does not let this leaf publish stay at the site.

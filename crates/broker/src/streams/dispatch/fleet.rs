@@ -76,10 +76,6 @@ impl Streams {
         }
     }
 
-    pub(crate) fn awaits_reliable_fetch(&self, net: &Network) -> bool {
-        self.sources.awaits_reliable_fetch(net)
-    }
-
     pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {
         self.sources.unacknowledging_readers(net)
     }

@@ -77,8 +77,7 @@ impl Streams {
             if net.cx.config.leaf {
                 self.sources.on_leaf_checkpoint(&mut self.pacer, &mut self.journal, net);
             } else {
-                // Retention does not wait for a reader that wants nothing, which would then take the deletion for a loss.
-                self.sources.advance_idle_readers(net.cx.own_stream(Stream::Durable), &mut self.pacer, net);
+                self.sources.on_new_segment(&mut self.pacer, net);
             }
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);

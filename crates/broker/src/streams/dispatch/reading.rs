@@ -191,6 +191,10 @@ impl Streams {
         self.review_partition_soon(&mut net.cx);
     }
 
+    pub(crate) fn on_route_returned(&mut self, reader: BrokerId, net: &Network) {
+        self.sources.on_route_returned(reader, &self.pacer, net);
+    }
+
     /// Lets a hub check which core brokers it is cut off from.
     pub(super) fn review_partition_soon(&self, cx: &mut Context) {
         if self.readers.is_hub() {

@@ -457,22 +457,27 @@ impl Sources {
     }
 
     /// Advances the live readers that wanted none of the latest events, so that they do not fetch that range after it
-    /// is evicted or deleted.
-    pub(super) fn advance_idle_readers(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    /// is evicted.
+    fn advance_idle_readers(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let source = &mut self.streams[origin];
+        source.announced = source.head();
+        self.advance_readers(origin, |_| true, pacer, net);
+    }
+
+    /// Advances the readers that retention does not wait for, because they would take a deletion for a loss.
+    pub(super) fn on_new_segment(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        self.advance_readers(net.cx.own_stream(Stream::Durable), |reader| !reader.is_due(), pacer, net);
+    }
+
+    fn advance_readers(&mut self, origin: Origin, which: fn(&Reader) -> bool, pacer: &mut Pacer, net: &mut Network) {
         let source = &mut self.streams[origin];
         let upto = source.head();
-        source.announced = upto;
-        let quiet = |(_, reader): &(&BrokerId, &Reader)| reader.state == ReaderState::Live && reader.sent < upto;
-        let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
-        for broker in quiet {
-            let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { continue };
-            // It may have further filters by now, and release 0.1.6 would accept the position all the same.
-            if reader.was_cut_off {
-                continue;
-            }
-            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+        // One that was cut off may have further filters by now, and release 0.1.6 would accept the position all the same.
+        let is_idle = |reader: &Reader| reader.state == ReaderState::Live && reader.sent < upto && !reader.was_cut_off;
+        for (&broker, reader) in source.readers.iter_mut().filter(|(_, reader)| is_idle(reader) && which(reader)) {
             let part = FetchResponse::empty(reader.fetch_id, reader.sent, upto, FetchStatus::Continues);
             reader.sent(upto, 0, net.cx.now);
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             pacer.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
         }
     }

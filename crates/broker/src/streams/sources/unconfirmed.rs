@@ -98,24 +98,17 @@ impl Sources {
                 .all(is_informed)
     }
 
-    /// Whether a reachable broker has yet to fetch reliable events, which a stop would take with it.
-    pub(crate) fn awaits_reliable_fetch(&self, net: &Network) -> bool {
-        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
-        // A broker becomes a reader only when its filters have arrived.
-        let is_behind = |broker: BrokerId| {
-            broker != net.cx.identity.id
-                && net.router.reads_streams(broker, &net.cx)
-                && source.readers.get(&broker).is_none_or(|reader| reader.state != ReaderState::Live)
-        };
-        !source.events.is_empty() && net.router.topology().reachable().any(is_behind)
-    }
-
-    /// The reachable readers that have not acknowledged all the reliable events which they may want.
+    /// The reachable brokers that have not acknowledged all the reliable events which they may want.
     pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
-        let last = source.events.back().map(|it| it.at).unwrap_or_default();
-        let lacking = source.readers.iter().filter(move |(_, reader)| reader.is_due() && reader.acked < last);
-        lacking.map(|(broker, _)| *broker).filter(|broker| net.router.topology().route(*broker).is_some())
+        let lacks = move |broker: &BrokerId, last: Position| {
+            *broker != net.cx.identity.id
+                && net.router.reads_streams(*broker, &net.cx)
+                // A broker becomes a reader only when its filters have arrived.
+                && source.readers.get(broker).is_none_or(|reader| reader.is_due() && reader.acked < last)
+        };
+        let last = source.events.back().map(|it| it.at);
+        net.router.topology().reachable().filter(move |broker| last.is_some_and(|last| lacks(broker, last)))
     }
 
     /// Asks those readers for their acknowledgements, which they would otherwise delay by up to two seconds.

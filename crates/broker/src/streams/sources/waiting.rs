@@ -4,7 +4,7 @@ use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
-use crate::common::PeerFilter;
+use crate::common::{INITIAL_RETRY_DELAY, PeerFilter};
 use crate::context::Context;
 use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
@@ -50,6 +50,16 @@ impl Sources {
                 self.paused.remove(&(broker, stream));
             }
             self.release((broker, stream), outlets, net);
+        }
+    }
+
+    /// Makes a broker that is reachable again fetch. It may have further filters, and may not have noticed the outage.
+    pub(crate) fn on_route_returned(&mut self, broker: BrokerId, pacer: &Pacer, net: &Network) {
+        for origin in Vec::from_iter(self.streams.origins().filter(|_| pacer.is_paced(broker))) {
+            if let Some(reader) = self.streams[origin].readers.get_mut(&broker) {
+                reader.fall_behind();
+                self.reminders.start((broker, origin), net.cx.now + net.retry_delay(broker, INITIAL_RETRY_DELAY));
+            }
         }
     }
 

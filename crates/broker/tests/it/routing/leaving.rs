@@ -116,8 +116,23 @@ fn a_leaving_broker_keeps_its_routes_whichever_end_lists_a_fixed_cost() {
             assert_eq!([next_hop(&mut world, a, c), next_hop(&mut world, c, a)], [far; 2], "{is_own}");
             world.advance(2 * DELAY);
         }
-        // Otherwise the fixed cost would count as a round trip, and prolong the stop.
-        assert!(world.broker(a).has_left(), "{is_own}");
+    }
+}
+
+#[test]
+fn the_fixed_costs_of_its_neighbours_do_not_prolong_the_stop_of_a_broker() {
+    for middle in ["a", "b", "c"] {
+        let mut world = World::new();
+        let ends = ["left", "right"].map(|name| world.start(name));
+        let middle = world.start(middle);
+        for end in ends {
+            world.link(end, middle);
+            world.input_ext(end, InputExt::FixedCosts([(middle, MAX_FIXED_COST)].into()));
+        }
+        world.advance(SETTLE_TIME);
+        world.input_ext(middle, InputExt::Leaving);
+        world.advance(SECOND);
+        assert!(world.broker(middle).has_left());
     }
 }
 
