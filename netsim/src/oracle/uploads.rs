@@ -13,9 +13,13 @@
 //!
 //! - A subscription or an archive that began after the event gets what remains, and so does a subscription at a leaf.
 //! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse`, and only if it knows that home.
+//! - It cannot [know](World::may_be_unknown) a subscription that was created or widened during that absence. The rules
+//!   for durable subscriptions then demand a gap.
+//! - A broker cannot tell what a leaf has deleted during its absence, so it gets a gap even if it wanted none of that.
 //! - Nothing is promised for the events from before a restore or damage, for those of a retired leaf, or in a network
 //!   with a clone or a broker of an earlier release.
 
+use super::durable::DurableId;
 use super::reliable::ReliableEvent;
 use crate::World;
 use crate::world::restrictions::is_permitted;
@@ -45,6 +49,10 @@ pub(crate) struct Uploads {
     refuses_since: BTreeMap<usize, u64>,
     archives_since: BTreeMap<usize, u64>,
     damaged_at: BTreeMap<usize, u64>,
+    /// The times of the moments at which requests about durable subscriptions were answered.
+    reply_times: BTreeMap<u64, Time>,
+    /// The core brokers in whose absence a leaf has deleted an event that they had not announced an interest in.
+    passed_over: BTreeSet<usize>,
 }
 
 impl Uploads {
@@ -68,6 +76,15 @@ impl Uploads {
         self.damaged_at.insert(host, moment);
         self.evictable.remove(&host);
         self.releasable.remove(&host);
+    }
+
+    pub(crate) fn note_reply(&mut self, moment: u64, now: Time) {
+        self.reply_times.insert(moment, now);
+    }
+
+    /// Whether a broker may have got a gap for events that a leaf did not have to keep for it.
+    pub(crate) fn was_passed_over(&self, host: usize) -> bool {
+        self.passed_over.contains(&host)
     }
 
     pub(crate) fn note_evictable(&mut self, host: usize, upto: Position) {
@@ -103,6 +120,7 @@ impl World {
             return;
         }
         self.oracle.history.count("leaf_releases_checked");
+        self.note_absent_brokers(host, deleted);
         let uploads = &self.oracle.uploads;
         let may_evict = uploads.evictable.get(&host) == Some(&upto);
         let is_releasable = uploads.releasable.get(&host).is_some_and(|end| upto <= *end);
@@ -117,6 +135,36 @@ impl World {
             let verb = if may_evict { "evicts without an alarm" } else { "deletes an event too early:" };
             self.complain(format!("leaf {name} {verb} {missing}"));
         }
+    }
+
+    /// Notes the core brokers that a refusing leaf has not waited for.
+    fn note_absent_brokers(&mut self, leaf: usize, deleted: &[LogEntry]) {
+        if !self.refuses_when_full(leaf) {
+            return;
+        }
+        let mut passed_over = BTreeSet::new();
+        let mut has_missed_event = false;
+        for (number, event) in self.events_among(leaf, deleted) {
+            let proxies = self.proxies_since(leaf, event.time);
+            let is_absent = |host: &usize| {
+                !self.net.is_leaf(*host)
+                    && proxies.iter().any(|it| it != host && !self.net.paths.joined(*it, *host, event.time, self.now))
+            };
+            for host in (0..self.hosts.len()).filter(is_absent) {
+                let owed: Vec<_> = self.owed(number, event).filter(|(home, _)| *home == host).collect();
+                if owed.iter().all(|place| proxies.iter().any(|proxy| self.may_be_unknown(place, *proxy, event))) {
+                    passed_over.insert(host);
+                    has_missed_event |= owed.iter().any(|it| !self.log(host).has_committed_for(&event.event, &it.1));
+                }
+            }
+        }
+        if passed_over.iter().any(|host| self.net.paths.connected_since(leaf, *host, self.now).is_none()) {
+            self.oracle.history.count("leaf_releases_without_a_broker");
+        }
+        if has_missed_event {
+            self.oracle.history.count("leaf_releases_before_a_new_filter");
+        }
+        self.oracle.uploads.passed_over.append(&mut passed_over);
     }
 
     /// Checks rule 3 in a converged network.
@@ -181,19 +229,37 @@ impl World {
         if self.oracle.gap_causes.retired.contains_key(&leaf) {
             return None;
         }
-        let is_promised = |event: &ReliableEvent| {
-            event.host == leaf
-                && event.is_durable
-                && event.id.is_some_and(|id| entries.iter().any(|entry| entry.at == id.into()))
-                && !event.has_expired(self.now)
-                && !self.oracle.uploads.is_damaged_since(leaf, event)
-        };
-        self.oracle.reliable.acknowledged().filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
+        let is_promised =
+            |event: &ReliableEvent| !event.has_expired(self.now) && !self.oracle.uploads.is_damaged_since(leaf, event);
+        self.events_among(leaf, entries).filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);
             let reader =
                 self.lacking_subscription(number, event, &proxies).or_else(|| self.lacking_archive(event, &proxies))?;
             Some(format!("publication {number}, which is not stored for {reader}"))
         })
+    }
+
+    /// The acknowledged durable events among a leaf's entries, with their numbers.
+    fn events_among(&self, leaf: usize, entries: &[LogEntry]) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        self.oracle.reliable.acknowledged().filter(move |(_, event)| {
+            event.host == leaf
+                && event.is_durable
+                && event.id.is_some_and(|id| entries.iter().any(|entry| entry.at == id.into()))
+        })
+    }
+
+    /// The stored subscriptions that are owed an event.
+    fn owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
+        self.oracle.durable.owed(number, event).chain(self.readers.owed(number, event))
+    }
+
+    /// Whether a subscription has matched an event only since a time from which its home was apart from a proxy, until
+    /// the event.
+    fn may_be_unknown(&self, place: &DurableId, proxy: usize, event: &ReliableEvent) -> bool {
+        let moment = self.oracle.durable.matches_since(place, &event.event);
+        let confirmed_at = moment.and_then(|it| self.oracle.uploads.reply_times.get(&it));
+        confirmed_at
+            .is_some_and(|at| self.net.paths.connected_since(proxy, place.0, *at).is_none_or(|it| it > event.time))
     }
 
     /// The core brokers that may have answered a leaf since a time.
@@ -204,11 +270,12 @@ impl World {
 
     /// Describes an awaited subscription that is owed an event, and whose broker has not committed it.
     fn lacking_subscription(&self, number: usize, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
-        let mut owed = self.oracle.durable.owed(number, event).chain(self.readers.owed(number, event));
-        let (home, name) = owed.find(|(home, name)| {
+        let (home, name) = self.owed(number, event).find(|place @ (home, name)| {
             !self.net.is_leaf(*home)
                 && is_permitted(&self.settings.bounds, [event.host, *home], &event.event)
-                && proxies.iter().all(|proxy| self.awaits(*proxy, *home, event))
+                && proxies
+                    .iter()
+                    .all(|proxy| self.awaits(*proxy, *home, event) && !self.may_be_unknown(place, *proxy, event))
                 && !self.log(*home).has_committed_for(&event.event, name)
         })?;
         Some(format!("{name} at broker {home}"))

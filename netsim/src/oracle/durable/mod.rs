@@ -397,6 +397,14 @@ impl DurableOracle {
         self.subscriptions.iter().filter(move |(_, it)| is_owed(it)).map(|(place, _)| place.clone())
     }
 
+    /// The first confirmation since which all filters of a subscription have matched an event.
+    pub(super) fn matches_since(&self, place: &DurableId, event: &Event) -> Option<u64> {
+        let subscription = self.subscriptions.get(place)?;
+        let earlier = subscription.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
+        let filters = std::iter::once((&subscription.filter, subscription.answered)).chain(earlier);
+        filters.take_while(|(filter, _)| filter.matches(event)).filter_map(|(_, answered)| answered).last()
+    }
+
     /// Records and checks the delivery of an event from a position in the broker's log.
     pub(crate) fn delivered(
         &mut self,

@@ -299,6 +299,7 @@ impl World {
 
     pub(crate) fn on_durable_reply(&mut self, session: ClientId, request: &DurableRequest, reply: &Reply) {
         let moment = self.oracle.history.moment();
+        self.oracle.uploads.note_reply(moment, self.now);
         match (request, reply) {
             (DurableRequest::Attach(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.durable.answered(place, session.0, filter, *changes, moment);

@@ -186,6 +186,7 @@ impl World {
         let has_lost = |client: usize| self.clients[client].host == host && self.verdict(client).lost() > 0;
         let may_have_lost = self.may_have_lost_volatile_events(host)
             || self.may_have_lost_to_retirement(host)
+            || self.oracle.uploads.was_passed_over(host)
             || (0..self.clients.len()).any(has_lost)
             || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
         let may_be_delayed = self.may_have_legacy_path(host);
@@ -313,7 +314,9 @@ impl World {
         let info = listed.find(|it| *it.name == *plan.subscription()).ok_or("does not exist")?;
         require(!info.is_backfilling && !info.is_catching_up, "never caught up")?;
         require(info.delayed_sources == 0 || self.may_have_legacy_path(*host), "stays delayed")?;
-        let may_have_lost = self.may_have_lost_volatile_events(*host) || self.may_have_lost_to_retirement(*host);
+        let may_have_lost = self.may_have_lost_volatile_events(*host)
+            || self.may_have_lost_to_retirement(*host)
+            || self.oracle.uploads.was_passed_over(*host);
         require(plan.kind != ReaderKind::Table || info.gaps == 0 || may_have_lost, "stays incomplete")?;
         require(info.waiting == 0, "keeps a backlog")
     }
