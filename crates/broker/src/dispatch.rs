@@ -148,7 +148,7 @@ impl Broker {
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
                 self.net.cx.statements.set(broker, Capabilities::NONE);
-                self.streams.note_purge(broker);
+                self.streams.note_purge(broker, &mut self.net);
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
             }
@@ -606,6 +606,7 @@ impl Broker {
         self.streams.journal.note_vanished_hubs(&change.vanished, &self.net.cx);
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
+            self.streams.note_absence(broker, &mut self.net);
             self.streams.on_route_lost(broker, &mut self.net);
         }
         for &broker in &change.appeared {

@@ -127,3 +127,24 @@ fn an_event_from_before_a_subscription_is_no_gap() {
     let names = ["audit-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"];
     assert_eq!(names.map(count_gaps), [None, Some(1)]);
 }
+
+/// How often a schedule, which must pass, exercises a check.
+fn count_exercised(name: &str, check: &str) -> Option<u64> {
+    let scenario = read_scenario("tests/schedules", name);
+    let seed = scenario.seed;
+    let extended = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
+    assert!(extended.report.is_good(), "{}", extended.report);
+    serde_json::json!(extended)["exercised"][check].as_u64()
+}
+
+#[test]
+fn a_leaf_deletes_up_to_the_first_event_that_an_absent_home_wants() {
+    assert!(count_exercised("refusing-leaf-and-an-unrelated-home.toml", "leaf_releases_without_a_broker") > Some(0));
+}
+
+/// The oracle demands the gaps only if the leaf deletes events of those subscriptions.
+#[test]
+fn a_leaf_does_not_wait_for_subscriptions_that_its_hub_cannot_know() {
+    let name = "subscriptions-from-the-absence-of-a-home.toml";
+    assert!(count_exercised(name, "leaf_releases_before_a_new_filter") > Some(0));
+}

@@ -1,6 +1,7 @@
 //! The interest subsystem: local and remote subscriptions, scopes, and their exchange with core brokers, leaves and the
 //! parent. The [crate documentation](crate) describes the protocol.
 
+mod absent;
 mod announce;
 mod bounds;
 mod confirmations;
@@ -23,6 +24,7 @@ use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::routing::Router;
 use crate::{BrokerId, Config};
+use absent::AbsentBrokers;
 use announce::Announcements;
 use bounds::Bounds;
 use confirmations::Waits;
@@ -63,6 +65,7 @@ pub(crate) struct Interests {
     local: LocalInterest,
     announcements: Announcements,
     pub(crate) remote: RemoteInterest,
+    absent: AbsentBrokers,
     bounds: Bounds,
     scope: OwnScope,
     view: View,
@@ -131,6 +134,7 @@ impl Interests {
             local: LocalInterest::new(config.merging),
             announcements: Announcements::default(),
             remote: RemoteInterest::new(filters),
+            absent: AbsentBrokers::default(),
             bounds: Bounds::default(),
             scope: OwnScope::default(),
             view: View::default(),

@@ -43,7 +43,7 @@ pub(super) struct PeerSync {
 pub(crate) struct RemoteInterest {
     pub(super) peers: BTreeMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
-    /// The estimated memory of the filters.
+    /// The estimated memory of the filters, and of their [copies](super::absent).
     pub(crate) bytes: usize,
     /// The origins that have a [summary](super::summary).
     pub(crate) summarised: BTreeSet<BrokerId>,
@@ -199,6 +199,9 @@ impl Interests {
         let scope_version = interest.scope_version;
         let limit = cx.config.filters_per_broker;
         let before = self.remote.peers.get(&from).map_or(0, |peer| peer.interest.scope_version);
+        if scope_version != before {
+            self.absent.invalidate(from);
+        }
         match self.apply_interest(from, interest, limit, router, cx) {
             Some(Progress::Incomplete) if scope_version > before => {
                 self.remote.answering.insert(from);
@@ -222,6 +225,7 @@ impl Interests {
 
     /// Discards a broker's interest.
     pub(crate) fn drop_remote_interest(&mut self, broker: BrokerId) {
+        self.absent.invalidate(broker);
         self.remote.forget_filters_of(broker);
         self.remote.peers.remove(&broker);
         self.remote.summarised.remove(&broker);
@@ -240,8 +244,11 @@ impl Interests {
     /// Drops the interest of all other brokers, including their group members. They announce it again if this broker
     /// has a scope.
     pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
+        for broker in Vec::from_iter(self.remembered_absent()) {
+            self.copy_absent_filters(broker, cx);
+        }
         self.remote.peers.clear();
-        self.remote.bytes = 0;
+        self.remote.bytes = self.absent.bytes;
         self.remote.summarised.clear();
         self.remote.answering.clear();
         self.remote.filters.clear();

@@ -27,13 +27,20 @@ const SHARE_PER_COVER_BYTE: usize = 128;
 /// The number of filters that widen a cover together.
 const BATCH_FILTERS: usize = 64;
 /// Reading more stored filters than this would stall the broker, so their cover matches everything.
-const MAX_READ_FILTERS: usize = 100_000;
+pub(super) const MAX_READ_FILTERS: usize = 100_000;
 /// The time for which there must be room before a summarised origin is fetched again.
 const REFETCH_DELAY: Duration = Duration::from_secs(5);
 
 /// The estimated memory of some filters in the matcher.
 pub(super) fn memory_of<'a>(filters: impl IntoIterator<Item = &'a AnnouncedFilter>) -> usize {
     filters.into_iter().map(|filter| FILTER_BYTES + BYTES_PER_ENCODED_BYTE * filter.0.len()).sum()
+}
+
+/// A few filters that cover all those that do not belong to a group.
+pub(super) fn cover_of(filters: &[AnnouncedFilter]) -> Vec<AnnouncedFilter> {
+    let mut summary = Summary { max_cover_bytes: MAX_COVER_BYTES, ..Summary::default() };
+    summary.widen(filters);
+    summary.cover()
 }
 
 /// The state that replaces the exact set of one origin.

@@ -80,13 +80,13 @@ impl Interests {
     }
 
     /// Whether a broker has finished starting and has answered the current scope.
-    fn has_answered(&self, broker: BrokerId, router: &Router) -> bool {
+    pub(super) fn has_answered(&self, broker: BrokerId, router: &Router) -> bool {
         let starting = router.topology().link_state(broker).is_some_and(|record| record.starting);
         !starting && self.remote.answered(broker, self.scope.version())
     }
 
     /// Whether a broker has answered one of the scopes that have had the stable part.
-    fn has_answered_stable_part(&self, broker: BrokerId, router: &Router) -> bool {
+    pub(super) fn has_answered_stable_part(&self, broker: BrokerId, router: &Router) -> bool {
         let starting = router.topology().link_state(broker).is_some_and(|record| record.starting);
         !starting && self.remote.has_answered_since(broker, self.scope.stable.since)
     }
@@ -229,6 +229,8 @@ impl Interests {
     pub(crate) fn view_changed_by(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
         if router.topology().route(broker).is_none() {
             self.remote.answering.remove(&broker);
+        } else {
+            self.forget_absent(broker);
         }
         let answered = self.has_answered(broker, router);
         if answered {

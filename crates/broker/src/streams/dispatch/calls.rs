@@ -53,8 +53,9 @@ impl Streams {
         self.readers.incomplete_sources(&self.sources, &self.journal, net)
     }
 
-    pub(crate) fn note_purge(&mut self, broker: BrokerId) {
+    pub(crate) fn note_purge(&mut self, broker: BrokerId, net: &mut Network) {
         self.sources.note_purge(broker);
+        self.sources.review_purged(broker, &self.journal, net);
     }
 
     pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {

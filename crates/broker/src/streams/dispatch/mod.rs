@@ -158,6 +158,7 @@ impl Streams {
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
             Timer::RecordContacts => {
                 self.forget_departed(local, net);
+                self.prune_needs(net);
                 self.durables.record_contacts(lower!(self), net)
             }
             Timer::StoreOffsets => self.on_store_cursors_due(&mut net.cx),

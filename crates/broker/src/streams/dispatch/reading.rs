@@ -244,8 +244,10 @@ impl Streams {
         net: &mut Network,
     ) {
         let (origin, step) = ((id.origin, stream), [previous, id.into()]);
+        let before = self.offset_as_proxy(origin, net);
         let accepted = self.readers.accept_live(origin, step, event.len(), &mut self.pacer, &mut self.journal, net);
         let Some(follow_up) = accepted else { return };
+        self.note_own_read(origin, before, &event, false, net);
         self.deliver_fetched(id, stream, event, None, local, net);
         self.readers.follow_up(origin, follow_up, &mut self.pacer, &self.journal, net);
     }
@@ -276,9 +278,11 @@ impl Streams {
         net: &mut Network,
     ) {
         let (source, stream) = origin;
+        let before = self.offset_as_proxy(origin, net);
         let Some((moved, follow_up)) = self.readers.accept_response(origin, &part, &self.journal, net) else {
             return;
         };
+        self.note_own_read(origin, before, &part.event, part.status == FetchStatus::Gap, net);
         if let Some(Moved { from, age, skipped, has_left_run }) = moved {
             if let Some(skipped) = skipped {
                 self.report_gap(origin, skipped, local, &mut net.cx);

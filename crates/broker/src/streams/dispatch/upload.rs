@@ -11,7 +11,9 @@ use crate::envelope::{AskStored, Origin, PositionKind, Signal, Stored, Stream, S
 use crate::interest::Network;
 use crate::streams::base::base;
 use crate::streams::journal::{Deferral, OnCommit, StoredAnswer};
+use crate::streams::sources::OwnRead;
 use crate::{BrokerId, Position};
+use bytes::Bytes;
 
 impl Streams {
     /// Handles a question from a leaf, or from the proxy of a leaf.
@@ -83,5 +85,41 @@ impl Streams {
             Some(_) => self.sources.on_stored_above(answer, &mut self.journal, net),
             None => self.sources.on_reader_stored(from, origin, answer, &mut self.pacer, &self.journal, net),
         }
+    }
+
+    /// The position of this broker's cursor, if the stream is the durable one of a leaf whose proxy it is.
+    pub(super) fn offset_as_proxy(&self, origin: Origin, net: &Network) -> Option<Position> {
+        if origin.1 != Stream::Durable || !self.sources.serves(origin) {
+            return None;
+        }
+        let is_own = self.readers.proxy_or_source(origin) == net.cx.identity.id;
+        Some(self.readers.cursors().get(&origin).filter(|_| is_own)?.offset())
+    }
+
+    /// Accounts for a message that such a cursor has accepted at the position `from`.
+    pub(super) fn note_own_read(
+        &mut self,
+        origin: Origin,
+        from: Option<Position>,
+        event: &Bytes,
+        is_gap: bool,
+        net: &mut Network,
+    ) {
+        let Some(from) = from else { return };
+        let Some(to) = self.offset_as_proxy(origin, net).filter(Position::is_set) else { return };
+        // A message that has not moved the cursor only repeats what it has read.
+        let event = if from == to { &Bytes::new() } else { event };
+        self.sources.on_own_read(origin, OwnRead { from, to, event, is_gap: is_gap && from != to }, net);
+    }
+
+    /// Handles a core broker that has become unreachable.
+    pub(crate) fn note_absence(&self, broker: BrokerId, net: &mut Network) {
+        self.sources.note_absence(broker, net);
+    }
+
+    /// Forgets the needs of the brokers, and for the leaves, that are no longer expected.
+    pub(super) fn prune_needs(&mut self, net: &mut Network) {
+        let has_cursor = |leaf| self.readers.cursors().contains_key(&(leaf, Stream::Durable));
+        self.sources.prune_needs(has_cursor, &self.journal, net);
     }
 }

@@ -64,6 +64,11 @@ impl Journal {
         homes.filter(|home| net.router.topology().route(*home).is_none()).collect()
     }
 
+    /// Whether a broker has had durable subscriptions, and is not retired.
+    pub(crate) fn is_home(&self, broker: BrokerId, cx: &Context) -> bool {
+        self.ledger.homes.get(&broker).is_some_and(|seen| !is_home_retired(*seen, cx))
+    }
+
     pub(crate) fn note_home_in_contact(&mut self, home: BrokerId, cx: &mut Context) {
         cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
         if !needs_record(self.ledger.homes.get(&home), cx) {

@@ -11,6 +11,7 @@ mod leaf_fetch;
 mod leaf_proxy;
 mod lineage;
 mod lower_readers;
+mod needs;
 mod outlets;
 mod positions;
 mod requests;
@@ -25,6 +26,7 @@ mod upload;
 mod upstream;
 mod waiting;
 
+pub(crate) use needs::OwnRead;
 pub(crate) use outlets::{LocalRequester, Outlets};
 pub(crate) use response::Response;
 pub(crate) use upload::Holdup;
@@ -40,6 +42,7 @@ use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Ti
 use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
 use lower_readers::LowerReaders;
+use needs::Needs;
 use smallvec::SmallVec;
 use source::{Moment, Reader, ReaderState, Retained, StreamTable};
 use std::collections::{BTreeMap, VecDeque};
@@ -61,6 +64,8 @@ pub(crate) struct Sources {
     pub(super) run_scopes: run_scopes::RunScopes,
     streams: StreamTable,
     upload: Upload,
+    /// At a proxy: the needs for the durable stream of each leaf. They outlast the leaf's connection.
+    needs: BTreeMap<BrokerId, Needs>,
     /// The time of the next reminder for each reader that has not fetched or acknowledged.
     reminders: Timers<(BrokerId, Origin)>,
     /// Reliable publications that wait until readers have acknowledged enough of the stream.

@@ -406,6 +406,7 @@ impl Sources {
             if responds_to_proxy(response, net) {
                 self.note_fetched(response.origin, at, net);
             }
+            self.note_needed(response, previous);
             self.announce_downtime(response, age.downtime, outlets, net);
             response.announce_unknown_age(at, outlets, net);
             let event = response.hold(at, event, &mut net.cx);

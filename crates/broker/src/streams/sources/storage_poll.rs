@@ -6,6 +6,7 @@
 //!    therefore does not grow with the number of readers.
 //! 3. All reachable brokers must answer, and so must a home of durable subscriptions that is still a reader. For a leaf
 //!    that refuses, every reader and every absent home must answer too.
+//! 4. The proxy answers for an absent broker, up to the first event that the broker may [need](super::needs).
 
 use super::Sources;
 use super::source::Reader;
@@ -22,6 +23,13 @@ pub(super) struct Poll {
     question: AskStored,
     /// The result of the last comparison of the answers.
     lowest: Answer,
+}
+
+impl Poll {
+    /// Whether the leaf has the policy `refuse`.
+    pub(super) fn refuses(&self) -> bool {
+        self.question.refuses
+    }
 }
 
 /// The answer of one broker. A missing one is lower than all others.
@@ -57,7 +65,8 @@ impl Sources {
     }
 
     /// Asks a reader that has caught up, unless its last answer has reached the target.
-    pub(super) fn ask_again(&self, broker: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    pub(super) fn ask_again(&mut self, broker: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        self.track_needs_of(broker, origin, net);
         let source = &self.streams[origin];
         if let Some((poll, reader)) = source.poll.zip(source.readers.get(&broker))
             && reader.stored < Some(poll.question.target)
@@ -80,6 +89,7 @@ impl Sources {
         let reader = source.readers.get_mut(&broker).filter(|reader| reader.prompt == offer);
         let Some((reader, before)) = reader.zip(source.poll) else { return };
         reader.stored = position;
+        self.confirm_needs(broker, origin, position);
         // Comparing all readers at each answer would take quadratic time.
         if broker != before.lowest.broker && position >= before.lowest.position {
             return;
@@ -91,7 +101,7 @@ impl Sources {
         }
     }
 
-    /// Applies rule 3.
+    /// Applies rules 3 and 4.
     fn lowest_answer(&self, origin: Origin, refuses: bool, journal: &Journal, net: &Network) -> Answer {
         let own = net.cx.identity.id;
         let readers = &self.streams[origin].readers;
@@ -106,7 +116,16 @@ impl Sources {
         let reachable = net.router.topology().reachable().filter(|it| net.router.reads_streams(*it, &net.cx));
         let homes = journal.absent_homes(net).into_iter().filter(|it| refuses || readers.contains_key(it));
         let recent = readers.keys().copied().filter(|it| refuses && !journal.is_retired(*it));
-        reachable.chain(homes).chain(recent).map(answer_of).fold(answer_of(own), Answer::min)
+        let own_answer = answer_of(own);
+        let answer_for = |broker| {
+            let answer = answer_of(broker);
+            let is_absent = broker != own && net.router.topology().route(broker).is_none();
+            let Some(unneeded) = self.unneeded_by(broker, origin.0).filter(|_| is_absent) else { return Some(answer) };
+            // An absent broker sends no answer that would renew the comparison, so it must not win a tie.
+            let position = answer.position.max(Some(unneeded));
+            (position < own_answer.position).then_some(Answer { position, broker })
+        };
+        reachable.chain(homes).chain(recent).filter_map(answer_for).fold(own_answer, Answer::min)
     }
 }
 

@@ -5,7 +5,9 @@
 //!    even if it is lower, because a reader may have been restored.
 //! 2. The leaf asks when it has events after the position: at an offer, at a checkpoint, and when a segment is due. The
 //!    end of its log is then the **target**, and it repeats the question until that is reached.
-//! 3. It also asks when an event up to the position is fetched again, because the last answer is then outdated.
+//! 3. It also asks when an event up to the position is fetched again, because the last answer is then outdated. Under
+//!    `refuse`, it asks on every new path, because a proxy needs an answer of each broker before it can
+//!    [answer for it](super::needs).
 //! 4. The log records the position, so that a leaf which restarts offline can still make room.
 //!
 //! A proxy of an earlier release cannot be asked, so the leaf [estimates](super::compat::Backlogs) its answer.
@@ -114,6 +116,9 @@ impl Sources {
         self.upload.offer = Some(offer);
         self.upload.backlogs.on_offer(self.upload.uploaded, head, net.cx.now);
         self.ask_about_whole_log(pacer, journal, net);
+        if self.upload.wait.is_none() {
+            self.ask_without_waiting(pacer, journal, net);
+        }
     }
 
     /// Handles a checkpoint, which stores the position without an entry.
@@ -185,6 +190,15 @@ impl Sources {
     /// Handles the statement of the path's capabilities. A question could not be sent if the offer has preceded it.
     pub(crate) fn on_path_statement(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
         if self.upload.wait.is_some() {
+            self.ask_stored(pacer, journal, net);
+        } else {
+            self.ask_without_waiting(pacer, journal, net);
+        }
+    }
+
+    /// Asks on a new path although all events are stored. The proxy may not know that.
+    fn ask_without_waiting(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if net.cx.config_ext.retention == RetentionPolicy::Refuse && can_ask(net) {
             self.ask_stored(pacer, journal, net);
         }
     }

@@ -1,5 +1,6 @@
 //! Reliable and durable events, replays and durable subscriptions.
 
+mod absent_homes;
 mod administration;
 mod archive;
 mod catch_up;

@@ -8,22 +8,22 @@ use std::ops::RangeInclusive;
 const MINUTE: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// A hub, and a leaf whose first event has arrived there.
-struct Site {
-    world: World,
-    hub: BrokerId,
-    leaf: BrokerId,
-    policy: RetentionPolicy,
+pub(super) struct Site {
+    pub(super) world: World,
+    pub(super) hub: BrokerId,
+    pub(super) leaf: BrokerId,
+    pub(super) policy: RetentionPolicy,
 }
 
 /// The way in which a core broker reads the leaf's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reads {
+pub(super) enum Reads {
     Durably,
     Archive,
     Plainly,
 }
 
-fn start_core(world: &mut World, name: &str, reads: Reads) -> BrokerId {
+pub(super) fn start_core(world: &mut World, name: &str, reads: Reads) -> BrokerId {
     world.config_ext.name = name.into();
     world.config_ext.archive = (reads == Reads::Archive).then(ArchiveConfig::default);
     let broker = world.start_with_log(name);
@@ -36,11 +36,11 @@ fn start_core(world: &mut World, name: &str, reads: Reads) -> BrokerId {
 }
 
 impl Site {
-    fn new(policy: RetentionPolicy, reads: Reads) -> Site {
+    pub(super) fn new(policy: RetentionPolicy, reads: Reads) -> Site {
         Site::in_world(World::new(), policy, reads)
     }
 
-    fn in_world(mut world: World, policy: RetentionPolicy, reads: Reads) -> Site {
+    pub(super) fn in_world(mut world: World, policy: RetentionPolicy, reads: Reads) -> Site {
         let hub = start_core(&mut world, "hub", reads);
         world.release = Release::Current;
         let mut site = Site { world, hub, leaf: BrokerId::of_peer("leaf"), policy };
@@ -54,7 +54,7 @@ impl Site {
     }
 
     /// Switches the leaf off without a clean stop, and on again.
-    fn restart_offline(&mut self) {
+    pub(super) fn restart_offline(&mut self) {
         self.world.kill(self.leaf);
         self.world.config_ext.name = "leaf".into();
         self.world.config_ext.retention = self.policy;
@@ -62,11 +62,11 @@ impl Site {
         self.world.config_ext.retention = RetentionPolicy::Evict;
     }
 
-    fn connect(&mut self) {
+    pub(super) fn connect(&mut self) {
         self.world.attach(self.leaf, self.hub);
     }
 
-    fn add_core(&mut self, name: &str, reads: Reads) -> BrokerId {
+    pub(super) fn add_core(&mut self, name: &str, reads: Reads) -> BrokerId {
         let broker = start_core(&mut self.world, name, reads);
         self.world.link(broker, self.hub);
         self.world.advance(SETTLE_TIME);
@@ -74,7 +74,7 @@ impl Site {
     }
 
     /// Publishes a segment, and returns its end.
-    fn publish(&mut self, values: RangeInclusive<i64>) -> Position {
+    pub(super) fn publish(&mut self, values: RangeInclusive<i64>) -> Position {
         for x in values {
             self.world.publish_in(Mode::Durable, self.leaf, x);
         }
@@ -82,7 +82,7 @@ impl Site {
     }
 
     /// Reminds the leaf for some seconds that a segment exceeds its size limit, as its driver does.
-    fn releases_within(&mut self, seconds: u64, upto: Position) -> bool {
+    pub(super) fn releases_within(&mut self, seconds: u64, upto: Position) -> bool {
         (0..seconds).any(|_| {
             self.world.input_ext(self.leaf, InputExt::RetentionDue { upto, is_over_size: true });
             self.world.advance(SECOND);
@@ -101,13 +101,13 @@ impl Site {
         problems.into_iter().find(|it| it.kind == kind).map(|it| format!("{}: {}", it.cause, it.remedy))
     }
 
-    fn assert_problem(&mut self, kind: &str, text: &str) {
+    pub(super) fn assert_problem(&mut self, kind: &str, text: &str) {
         let problem = self.problem(kind);
         assert!(problem.as_ref().is_some_and(|it| it.contains(text)), "{problem:?} lacks {text:?}");
     }
 
     /// Asserts that a broker's durable subscription has exactly these events, and no gap.
-    fn assert_consumed(&self, broker: BrokerId, values: RangeInclusive<i64>) {
+    pub(super) fn assert_consumed(&self, broker: BrokerId, values: RangeInclusive<i64>) {
         assert_eq!(self.world.consumed(broker, 1), Vec::from_iter(values));
         assert_eq!(self.world.gaps(broker, 1), []);
     }
