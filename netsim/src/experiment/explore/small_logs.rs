@@ -64,7 +64,7 @@ impl Site {
     }
 
     /// Publishes enough to exceed a small limit, and gives the leaf time to delete.
-    fn burst(&self) -> [Step; 2] {
+    pub(super) fn burst(&self) -> [Step; 2] {
         [self.publish(BURST_EVENTS), wait(RETENTION_CHECK_MS)]
     }
 }

@@ -7,7 +7,7 @@ use super::{Draft, FILTERS, Feature, SETTLE};
 use crate::experiment::explore::slow_links::one_of;
 use crate::experiment::explore::small_logs::{Site, SmallLogs, Strain};
 use crate::scenario::Step;
-use crate::{ClientPlan, LeafPlan, ReaderKind, pick};
+use crate::{ClientPlan, LeafPlan, ReaderKind, pick, seeded};
 use enroute_broker::RetentionPolicy::{Evict, Refuse};
 use rand::RngExt;
 
@@ -15,6 +15,10 @@ use rand::RngExt;
 const SHARE: f64 = 0.25;
 /// All filters but the first match it.
 const EVENT: &str = r#"{"topic":"t/1"}"#;
+/// No filter matches it.
+const UNWANTED_EVENT: &str = r#"{"topic":"unwanted"}"#;
+/// The share of the actions in which a site publishes that event while a core broker is down.
+const UNWANTED_SHARE: f64 = 0.04;
 /// A reader stops at the refusal of a failed disk, and a reset is no ordinary fault.
 const STRAINS: [Strain; 3] = [Strain::StalledDisk, Strain::Absence, Strain::BriefConnections];
 /// The share of the actions that are strains.
@@ -26,6 +30,9 @@ pub(super) struct Uploads {
     sites: Vec<Site>,
     /// The core brokers whose logs are small too.
     small_hubs: Vec<String>,
+    /// The generator of the absences with unwanted events, and the sites as they publish those.
+    absences: SmallLogs,
+    unwanted_sites: Vec<Site>,
 }
 
 impl Uploads {
@@ -40,10 +47,12 @@ impl Uploads {
         let mut logs = SmallLogs::draw(seed, "explored ordinary small logs", SHARE)?;
         let first = pick(&mut logs.random, leaves)?;
         let small = leaves.iter().filter(|leaf| leaf.name == first.name || logs.random.random_bool(0.6));
-        let sites = small.filter_map(|leaf| Site::of(leaf, clients, EVENT)).collect();
+        let sites: Vec<Site> = small.filter_map(|leaf| Site::of(leaf, clients, EVENT)).collect();
+        let unwanted_sites = sites.iter().filter_map(|site| Site::of(&site.leaf, clients, UNWANTED_EVENT)).collect();
+        let absences = SmallLogs { random: seeded(seed, "explored ordinary absent homes") };
         let small_hubs = core.iter().filter(|_| logs.random.random_bool(0.4)).cloned().collect();
         features.retain(|it| it.suits_small_logs());
-        Some(Uploads { logs, sites, small_hubs })
+        Some(Uploads { logs, sites, small_hubs, absences, unwanted_sites })
     }
 }
 
@@ -71,7 +80,7 @@ impl Draft {
     /// Sets the limits, and starts the readers.
     pub(super) fn begin_uploads(&mut self) {
         let has_archives = self.has(Feature::Archives);
-        let Some(Uploads { logs, sites, small_hubs }) = &mut self.uploads else { return };
+        let Some(Uploads { logs, sites, small_hubs, .. }) = &mut self.uploads else { return };
         let core = &self.brokers[..self.core_brokers];
         // Under `evict`, a leaf does not wait for an absent home.
         let policies: &[_] = if core.len() == 1 { &[Refuse, Evict] } else { &[Refuse] };
@@ -107,13 +116,18 @@ impl Draft {
 
     /// Sometimes lets a site publish while a core broker cannot store. A small hub fills whenever its reader is away.
     pub(super) fn strain_upload(&mut self) {
-        let Some(Uploads { logs, sites, .. }) = &mut self.uploads else { return };
-        let Some(site) = pick(&mut logs.random, sites).filter(|_| logs.random.random_bool(STRAIN_SHARE)) else {
-            return;
+        let Some(Uploads { logs, sites, absences, unwanted_sites, .. }) = &mut self.uploads else { return };
+        let core = &self.brokers[..self.core_brokers];
+        let draw = |logs: &mut SmallLogs, sites: &[Site], share, strains: &[Strain]| {
+            let site = pick(&mut logs.random, sites).filter(|_| logs.random.random_bool(share))?;
+            Some((logs.strain(strains, &site, core), site))
         };
-        let steps = logs.strain(&STRAINS, &site, &self.brokers[..self.core_brokers]);
-        if !site.uplinks().any(|link| self.is_cut_for_good(&link)) {
-            self.steps.extend(steps);
+        let strain = draw(logs, sites, STRAIN_SHARE, &STRAINS);
+        let absence = draw(absences, unwanted_sites, UNWANTED_SHARE, &[Strain::Absence]);
+        for (steps, site) in strain.into_iter().chain(absence) {
+            if !site.uplinks().any(|link| self.is_cut_for_good(&link)) {
+                self.steps.extend(steps);
+            }
         }
     }
 }
