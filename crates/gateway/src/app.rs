@@ -64,6 +64,8 @@ pub(crate) struct UserSessions {
     observer: OnceCell<Arc<StatusClient>>,
     /// Publishes the events that are charged to the rate of `publisher` in advance. It is connected on first use.
     prepaid: OnceCell<Publisher>,
+    /// The requests that wait to prepay queue for this lock.
+    pub(crate) prepay_turn: tokio::sync::Mutex<()>,
 }
 
 impl UserSessions {
@@ -204,7 +206,12 @@ impl App {
         let slot = self.0.users.lock().slot(caller.name(), Instant::now());
         let connect = || async {
             let publisher = Publisher::new(self.shared_client(caller, "publisher").await?, self.0.advertised.clone());
-            Ok(Arc::new(UserSessions { publisher, observer: OnceCell::new(), prepaid: OnceCell::new() }))
+            Ok(Arc::new(UserSessions {
+                publisher,
+                observer: OnceCell::new(),
+                prepaid: OnceCell::new(),
+                prepay_turn: tokio::sync::Mutex::default(),
+            }))
         };
         slot.get_or_try_init(connect).await.cloned()
     }

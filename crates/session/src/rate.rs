@@ -90,8 +90,19 @@ impl Rate {
     pub fn prepay(&self, events: u64, now: Instant) -> Result<Prepayment<'_>, Duration> {
         let mut state = self.0.lock();
         state.check(now)?;
+        Ok(self.add_prepayment(&mut state, events, now))
+    }
+
+    /// Charges events that have waited for their turn, whatever the client has published meanwhile. Only this project's
+    /// gateway uses it, and it may change.
+    #[doc(hidden)]
+    pub fn prepay_in_turn(&self, events: u64, now: Instant) -> Prepayment<'_> {
+        self.add_prepayment(&mut self.0.lock(), events, now)
+    }
+
+    fn add_prepayment(&self, state: &mut State, events: u64, now: Instant) -> Prepayment<'_> {
         state.add(events, now);
-        Ok(Prepayment { rate: self, per_second: state.per_second, events, used: 0 })
+        Prepayment { rate: self, per_second: state.per_second, events, used: 0 }
     }
 }
 

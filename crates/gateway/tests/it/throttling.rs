@@ -5,6 +5,8 @@ use crate::site::{HttpResponse, Site, soon, user};
 use enroute_filter::Filter;
 use enroute_node::{AccessRules, Node};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const ANN: &str = "authorization: Bearer ann";
 const BOB: &str = "authorization: Bearer bob";
@@ -18,10 +20,25 @@ async fn site() -> Site {
     Site::of(Node::builder().access(read), &users).await
 }
 
-async fn export(site: &Site, token: &str, numbers: impl Iterator<Item = i32>) -> HttpResponse {
+fn batch(numbers: impl Iterator<Item = i32>) -> String {
     let record = |n: i32| json!({"attributes": [{"key": "n", "value": {"intValue": n}}]});
-    let body = json!({"resourceLogs": [{"scopeLogs": [{"logRecords": Value::from_iter(numbers.map(record))}]}]});
-    site.call("POST /v1/logs", &format!("content-type: application/json\n{token}"), body.to_string()).await
+    json!({"resourceLogs": [{"scopeLogs": [{"logRecords": Value::from_iter(numbers.map(record))}]}]}).to_string()
+}
+
+async fn export(site: &Site, token: &str, numbers: impl Iterator<Item = i32>) -> HttpResponse {
+    site.call("POST /v1/logs", &format!("content-type: application/json\n{token}"), batch(numbers)).await
+}
+
+/// Sends a request as `ann`, and leaves without awaiting the response. Returns when the gateway has dropped it.
+async fn export_and_leave(site: &Site, body: &str) {
+    let length = body.len();
+    let head = format!("POST /v1/logs HTTP/1.1\r\n{ANN}\r\ncontent-type: application/json\r\ncontent-length: {length}");
+    let mut stream = TcpStream::connect(site.gateway.address()).await.unwrap();
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    stream.shutdown().await.unwrap();
+    let mut response = String::new();
+    soon(stream.read_to_string(&mut response)).await.unwrap();
+    assert_eq!(response, "");
 }
 
 fn retry_after(answer: &HttpResponse) -> u64 {
@@ -45,6 +62,24 @@ async fn one_of_several_parallel_requests_is_admitted_and_the_others_publish_not
     for n in 0..=1_000 {
         assert_eq!(soon(client.next()).await.unwrap().event.to_json(), json!({"n": n}).to_string());
     }
+}
+
+#[tokio::test]
+async fn a_request_waits_out_a_short_debt_and_publishes_nothing_if_its_sender_has_left() {
+    let site = site().await;
+    let client = site.node.client().await.unwrap();
+    client.subscribe("all", Filter::parse("n >= 0").unwrap()).await.unwrap();
+    assert_eq!(export(&site, ANN, 0..2).await.status, 200);
+    // The server reads a short body by itself, but a long one only when the request has waited.
+    for padding in [0, 300_000] {
+        export_and_leave(&site, &(batch(2..3) + &" ".repeat(padding))).await;
+    }
+    assert_eq!(export(&site, ANN, 2..3).await.status, 200);
+    assert_eq!(export(&site, ANN, 3..4).await.status, 200);
+    for n in 0..4 {
+        assert_eq!(soon(client.next()).await.unwrap().event.to_json(), json!({"n": n}).to_string());
+    }
+    assert_eq!(counters(&site).await, [0, 0, 0]);
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 //! A resource may follow its records, so a body is read whole. Its envelope is checked before anything is published.
 //! The records are then decoded one at a time, which bounds their memory, and lets an invalid one be skipped.
 //!
-//! An exporter gives up a request that is slowed, and sends all of it again. A request is therefore either refused for
-//! its user's rate before anything is published, or charged as a whole and published at full speed.
+//! An exporter gives up a request that is slowed, and sends all of it again. A request therefore [waits](pacing) for its
+//! user's rate before anything is published. It is then charged as a whole, and published at full speed.
 
 mod buffers;
 mod envelope;
@@ -12,6 +12,7 @@ mod event;
 mod json;
 mod lists;
 mod messages;
+mod pacing;
 
 pub(crate) use buffers::Buffers;
 
@@ -30,18 +31,17 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use enroute_session::rate::{Prepayment, Rate};
+use enroute_session::rate::Prepayment;
 use enroute_session::{Mode, TraceContext};
 use envelope::Group;
 use event::{Converter, Origin};
 use messages::{ExportResponse, PartialSuccess, Status};
+use pacing::Pacing;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 pub(crate) const PATH: &str = "/v1/logs";
 /// The maximum size of a record, both as it arrives and as a document. Its event then fits into the log.
@@ -118,20 +118,24 @@ async fn publish(
 ) -> Result<Response, Problem> {
     let (encoding, sessions) = match check_head(app, caller, parameters, headers).await {
         Ok(checked) => checked,
-        Err(problem) => {
-            discard(body).await;
-            return Err(problem);
-        }
+        Err(problem) => return refuse(body, problem).await,
     };
-    let (body, _room) = admission::admit(unpack(app, headers, body).await?, app);
-    let (body, mut reservation) = buffers.read(body, app, caller).await?;
+    let mut pacing = Pacing::new(sessions.rate(), &sessions.prepay_turn, app.stopping());
+    // A user who is over its rate takes no room.
+    if let Err(problem) = pacing.wait().await {
+        return refuse(body, problem).await;
+    }
+    let read = async {
+        let (body, room) = admission::admit(unpack(app, headers, body).await?, app);
+        Ok::<_, Problem>((buffers.read(body, app, caller).await?, room))
+    };
+    let ((body, mut reservation), room) = pacing.while_reading(read).await?;
     let is_long = body.len() > LONG_BODY_BYTES;
     let body = without_blocking_if(is_long, || envelope::with_valid_text(encoding, body, &mut reservation))?;
     let groups = without_blocking_if(is_long, || envelope::split(encoding, &body, &mut reservation))?;
-    let rate = sessions.rate();
-    let publisher = match rate {
-        Some(_) => app.prepaid_publisher(&sessions, caller).await?,
-        None => &sessions.publisher,
+    let publisher = match pacing.has_rate() {
+        true => app.prepaid_publisher(&sessions, caller).await?,
+        false => &sessions.publisher,
     };
     let mode = if app.has_log().await { Mode::Durable } else { Mode::BestEffort };
     let mut batch = Batch::new(publisher, app, caller, mode, parameters, headers)?.of_records();
@@ -142,8 +146,7 @@ async fn publish(
         return Ok(success(encoding, 0, &[warning.into()]));
     }
     let count = groups.iter().map(|group| group.records.len() as u64).sum();
-    let prepay = |rate| Rate::prepay(rate, count, Instant::now()).map_err(over_rate);
-    let mut prepayment = rate.map(prepay).transpose()?;
+    let mut prepayment = pacing.prepay(count, room.as_ref()).await?;
     let added = add_all(&mut batch, encoding, groups, app, buffers, &mut prepayment).await;
     let respond = |published: &Published| {
         let skipped = published.skipped.unwrap_or(0);
@@ -155,7 +158,7 @@ async fn publish(
     batch.finish_with(added, respond).await
 }
 
-/// Makes the checks that need no body, so that a user who is over its rate takes no room.
+/// Makes the checks that need no body.
 async fn check_head(
     app: &App,
     caller: &Caller,
@@ -164,11 +167,12 @@ async fn check_head(
 ) -> Result<(Encoding, Arc<UserSessions>), Problem> {
     parameters.only(&[])?;
     let encoding = Encoding::of(headers)?;
-    let sessions = app.sessions(caller).await?;
-    if let Some(rate) = sessions.rate() {
-        rate.check(Instant::now()).map_err(over_rate)?;
-    }
-    Ok((encoding, sessions))
+    Ok((encoding, app.sessions(caller).await?))
+}
+
+async fn refuse(unread: Body, problem: Problem) -> Result<Response, Problem> {
+    discard(unread).await;
+    Err(problem)
 }
 
 async fn add_all(
@@ -234,12 +238,6 @@ fn check_size(what: &str, bytes: usize) -> Result<(), Problem> {
         return Err(too_large(format!("the {what} has {bytes} bytes, and the limit is {MAX_RECORD_BYTES}")));
     }
     Ok(())
-}
-
-fn over_rate(delay: Duration) -> Problem {
-    let detail = "the user has exceeded the events_per_second of its access rule";
-    let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "limit_rate", detail);
-    problem.hint("retry after the time in Retry-After, because nothing was published").deferred_by(delay)
 }
 
 fn invalid(what: &str, error: impl Display) -> Problem {
