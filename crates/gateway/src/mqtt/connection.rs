@@ -244,7 +244,8 @@ impl Connection {
     }
 
     fn waits_for_memory(&self) -> bool {
-        self.outgoing.can_leave_rest_queued() && self.holding.is_share_full()
+        self.outgoing.can_leave_rest_queued()
+            && self.holding.shrunk_window().is_some_and(|window| self.outgoing.bytes() >= window)
     }
 
     async fn on_packet(&mut self, packet: Packet) -> Result<(), CloseReason> {

@@ -9,8 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Persistent sessions get fewer messages ahead while all connections hold the limit divided by this.
+/// No window shrinks while all connections hold less than the limit divided by this.
 const SHARE_DIVISOR: u64 = 8;
+/// Windows shrink from this percentage of the limit. Sent messages cannot be taken back, so it lies below the one from
+/// which the broker refuses stored state and disconnects clients.
+const SHRINK_PERCENT: u64 = 70;
+const SHRUNK_WINDOW_BYTES: usize = 128 << 10;
+/// From this percentage they shrink again, because thousands of such windows would still exceed the limit.
+const MIN_WINDOW_PERCENT: u64 = 90;
+const MIN_WINDOW_BYTES: usize = 16 << 10;
 /// The interval at which a connection that holds memory is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Less traffic than this is no progress, because a stalled client may still send pings.
@@ -29,7 +36,7 @@ struct Watch {
     check: Pin<Box<Sleep>>,
 }
 
-/// Waits until the share is worth checking again.
+/// Waits until the window is worth checking again.
 pub(super) async fn next_check() {
     // A timer in the future itself would enlarge every connection.
     Box::pin(sleep(CHECK_INTERVAL)).await;
@@ -55,10 +62,17 @@ impl Holding {
         }
     }
 
-    /// Whether all connections together hold their share of `memory_limit`.
-    pub(super) fn is_share_full(&self) -> bool {
+    /// The bytes of unacknowledged messages at which a persistent session has to pause, if memory is short.
+    pub(super) fn shrunk_window(&self) -> Option<usize> {
         let account = self.charge.account();
-        account.limit().is_some_and(|limit| account.buffered_bytes() as u64 >= limit / SHARE_DIVISOR)
+        let limit = account.limit().filter(|limit| account.buffered_bytes() as u64 >= limit / SHARE_DIVISOR)?;
+        // Where the process cannot be measured, the connections have only their share.
+        let Some(resident) = account.estimated_resident() else { return Some(SHRUNK_WINDOW_BYTES) };
+        match resident / (limit / 100) {
+            ..SHRINK_PERCENT => None,
+            SHRINK_PERCENT..MIN_WINDOW_PERCENT => Some(SHRUNK_WINDOW_BYTES),
+            MIN_WINDOW_PERCENT.. => Some(MIN_WINDOW_BYTES),
+        }
     }
 
     /// Waits until the client has to be disconnected. Cancel safe.
@@ -93,6 +107,28 @@ mod tests {
             }
         }
         false
+    }
+
+    #[test]
+    fn a_window_shrinks_only_if_the_share_is_full_and_memory_is_short() {
+        let percent = |percent: u64| LIMIT * percent / 100;
+        // The percentages that are resident, that the connections hold at that measurement, and that they hold now.
+        for (resident, held_then, held_now, expected) in [
+            (95, 10, 10, None),
+            (65, 50, 50, None),
+            (75, 15, 15, Some(SHRUNK_WINDOW_BYTES)),
+            (30, 0, 45, Some(SHRUNK_WINDOW_BYTES)),
+            (75, 50, 20, None),
+            (95, 15, 15, Some(MIN_WINDOW_BYTES)),
+            (0, 0, 15, Some(SHRUNK_WINDOW_BYTES)),
+        ] {
+            let account = Arc::new(Account::new(Some(LIMIT)));
+            let mut others = Charge::new(Arc::clone(&account));
+            others.set(percent(held_then) as usize);
+            account.set_resident(percent(resident));
+            others.set(percent(held_now) as usize);
+            assert_eq!(Holding::new(account).shrunk_window(), expected, "{resident} {held_then} {held_now}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

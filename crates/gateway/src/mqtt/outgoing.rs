@@ -25,10 +25,6 @@ use std::sync::Arc;
 const SEQUENCE_IDS: u16 = 1 << 15;
 /// Maximum unacknowledged messages, whatever the settings say. It leaves most packet ids free.
 const MAX_IN_FLIGHT: usize = 1 << 13;
-/// The window of a persistent session while memory is short. Clients are used to it, because it is Mosquitto's default.
-const MIN_IN_FLIGHT: usize = 20;
-/// That window also ends at this size.
-const MIN_IN_FLIGHT_BYTES: usize = 128 << 10;
 /// Sending pauses once the unacknowledged messages reach this size.
 const MAX_IN_FLIGHT_BYTES: usize = 4 << 20;
 /// Limits on one pinned message and on all of them, which the broker's limits on entries impose.
@@ -126,9 +122,9 @@ impl Outgoing {
         self.in_flight + self.unsent.len() < self.limit && self.bytes < MAX_IN_FLIGHT_BYTES
     }
 
-    /// Returns whether the client has enough messages to go on, and a stored queue would keep further ones.
+    /// Returns whether a stored queue would keep the messages that are not added.
     pub(super) fn can_leave_rest_queued(&self) -> bool {
-        self.session.is_some() && (self.messages.len() >= MIN_IN_FLIGHT || self.bytes >= MIN_IN_FLIGHT_BYTES)
+        self.session.is_some()
     }
 
     /// Returns the memory of the messages that the client has not acknowledged.

@@ -162,11 +162,19 @@ async fn the_events_of_stalled_clients_stay_in_the_account_and_arrive_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_stays_in_its_queue_while_unacknowledged_messages_fill_their_share() {
-    tokio::join!(check_window_of_a_full_share(10, 20), check_window_of_a_full_share(50_000, 3));
+async fn a_backlog_stays_in_its_queue_only_while_unacknowledged_messages_make_memory_short() {
+    tokio::join!(
+        check_window(75, 50_000, 3, 9),
+        // Small messages fit into a shrunk window.
+        check_window(75, 10, 100, 100),
+        // The share is full, but memory is free.
+        check_window(25, 50_000, 9, 9),
+    );
 }
 
-async fn check_window_of_a_full_share(payload_bytes: usize, window: usize) {
+/// Checks that a session gets `window` messages of its backlog while other connections hold a percentage of the limit,
+/// and the rest afterwards.
+async fn check_window(held_percent: u64, payload_bytes: usize, window: usize, backlog: usize) {
     const LIMIT: u64 = 1 << 34;
     let payload = |number: usize| format!("{number:0payload_bytes$}");
     let directory = TempDir::new("memory");
@@ -175,11 +183,11 @@ async fn check_window_of_a_full_share(payload_bytes: usize, window: usize) {
     device.subscribe("jobs", with_qos(QoS::AtLeastOnce)).await;
     device.disconnect().await;
     let mut publisher = Client::new(&site, "publisher").await;
-    for number in 0..3 * window {
+    for number in 0..backlog {
         publisher.publish(message("jobs", &payload(number), QoS::AtLeastOnce)).await;
     }
     let mut others = Charge::new(site.node.memory());
-    others.set((LIMIT / 8) as usize);
+    others.set((LIMIT / 100 * held_percent) as usize);
 
     let mut device = Client::connect(&site, persistent("device")).await.0;
     for number in 0..window {
@@ -187,7 +195,7 @@ async fn check_window_of_a_full_share(payload_bytes: usize, window: usize) {
     }
     device.ping().await;
     drop(others);
-    for number in window..3 * window {
+    for number in window..backlog {
         assert_eq!(device.message().await.payload, payload(number));
     }
 }
