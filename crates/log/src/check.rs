@@ -5,7 +5,7 @@ use crate::segment::{self, MISSING, TRUNCATED, looks_truncated};
 use crate::state::State;
 use crate::window::Window;
 use crate::write_buffer::WRITE_BYTES;
-use crate::{Error, LogFiles, Position};
+use crate::{Entry, Error, LogFiles, Position};
 use crc32c::crc32c;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -96,6 +96,32 @@ impl LogFiles {
     /// [`Error::NewerFormat`], [`Error::Io`]; [`Error::Damaged`] only for a file that cannot belong to this log.
     pub fn check(&self) -> Result<Report, Error> {
         Survey::of(self).map(|survey| survey.report)
+    }
+
+    /// As [`LogFiles::check`], and passes on what the log would recover after a repair: its checkpoint, and then the
+    /// entries of each later write. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn check_and_read(
+        &self,
+        take_checkpoint: impl FnOnce(Vec<u8>),
+        mut take_entries: impl FnMut(Vec<Entry>),
+    ) -> Result<Report, Error> {
+        let survey = Survey::of(self)?;
+        let is_intact = survey.report.damage.is_empty();
+        let first = if is_intact { survey.segments.len().saturating_sub(1) } else { survey.base() };
+        let active = &survey.segments[first..];
+        let open = |segment: &Salvage| Window::open(&segment::path(&self.dir, segment.number));
+        if let Some(base) = active.first()
+            && let Some(range) = base.checkpoint.clone()
+        {
+            take_checkpoint(open(base)?.copy(range)?);
+        }
+        for segment in active {
+            for run in &segment.runs {
+                open(segment)?.read_writes(segment.seed, run.clone(), &mut take_entries)?;
+            }
+        }
+        Ok(survey.report)
     }
 }
 

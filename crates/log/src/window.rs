@@ -1,9 +1,11 @@
 //! Reads a segment that may be damaged, at any offset, with only a small part of it in memory.
 
-use crate::Error;
 use crate::format::{
     HeaderError, MARKER, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, WRITE_HEADER_BYTES, WriteHeader, count_entries,
+    take_entry,
 };
+use crate::{Entry, Error};
+use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -73,6 +75,16 @@ impl Window {
         Ok(offset - range.start)
     }
 
+    /// The bytes of a range, or fewer at the end of the file.
+    pub(crate) fn copy(&mut self, range: Range<usize>) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::with_capacity(range.len());
+        self.read_pieces(range, |piece| {
+            bytes.extend_from_slice(piece);
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+
     pub(crate) fn file_bytes(&self) -> Result<u64, Error> {
         Ok(self.file.metadata().map_err(Error::io("read", &self.path))?.len())
     }
@@ -108,6 +120,25 @@ impl Window {
             run.stamp = Stamp { stored: head.last, ..head.stamp };
         }
         Ok(run)
+    }
+
+    /// Passes the entries of each write in a run to `take`.
+    pub(crate) fn read_writes(
+        &mut self,
+        seed: u32,
+        run: Range<usize>,
+        mut take: impl FnMut(Vec<Entry>),
+    ) -> Result<(), Error> {
+        let mut offset = run.start;
+        while offset < run.end
+            && let Some(head) = self.head_at(seed, offset)?
+            && let Some(entries) = self.intact_entries(offset, &head)?
+        {
+            offset += WRITE_HEADER_BYTES + entries.len();
+            let mut entries = Bytes::copy_from_slice(entries);
+            take(std::iter::from_fn(|| take_entry(&mut entries, &head.stamp)).collect());
+        }
+        Ok(())
     }
 
     fn head_at(&mut self, seed: u32, offset: usize) -> Result<Option<WriteHeader>, Error> {

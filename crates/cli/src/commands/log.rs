@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
 pub(crate) enum LogCommand {
-    /// Read the whole log and report any damage. Exits with 1 if the log is damaged
+    /// Read the whole log and report any damage. Exits with 1 if the log is damaged, or needs a newer release
     Check {
         /// The data directory of a stopped broker, or a backup
         #[arg(long, value_name = "DIR")]

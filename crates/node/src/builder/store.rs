@@ -9,7 +9,7 @@ use crate::run_clock::RunClock;
 use crate::storage::data_dir::{DataDir, stored_incarnation};
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
-use crate::storage::{Storage, require_known_entries};
+use crate::storage::{Storage, require_known};
 
 /// The opened storage of a node that is starting.
 pub(super) enum Store {
@@ -30,7 +30,7 @@ impl Store {
         plan: &Plan,
     ) -> Result<Store, NodeError> {
         if let Some(replicated) = replicated {
-            require_known_entries(replicated.unknown_entry(), &replicated.dir)?;
+            require_known(replicated.unknown(), &replicated.dir)?;
             return Ok(Store::Replicated(replicated));
         }
         let Some(data_dir) = data_dir else { return Ok(Store::None) };

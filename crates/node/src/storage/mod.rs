@@ -44,6 +44,7 @@ use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use fetch::Fetch;
 use gaps::{Cause, PendingGap};
+use recovery::Unknown;
 use retention::Limits;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -159,7 +160,7 @@ impl Storage {
             None => (Ok(Usage::Bookkeeping), Default::default()),
         };
         let usage = usage.map_err(|error| start_error(error, path))?;
-        require_known_entries(recovered.unknown_entry(), path)?;
+        require_known(recovered.unknown(), path)?;
         if let Some(log) = &mut log {
             log.keep_summaries(summaries::settings(path));
         }
@@ -273,12 +274,16 @@ fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovery), 
     Ok((Some(log), recovered))
 }
 
-/// Refuses a log with an entry that this release does not know.
-pub(crate) fn require_known_entries(unknown: Option<Position>, data_dir: &Path) -> Result<(), NodeError> {
-    let Some(Position { incarnation, number }) = unknown else { return Ok(()) };
+/// Refuses a log with a part that this release does not know. That is no damage, so nothing may repair it.
+pub(crate) fn require_known(unknown: Option<Unknown>, data_dir: &Path) -> Result<(), NodeError> {
+    let part = match unknown {
+        None => return Ok(()),
+        Some(Unknown::Checkpoint) => "a section of the checkpoint".to_owned(),
+        Some(Unknown::Entry(Position { incarnation, number })) => format!("entry {incarnation}.{number}"),
+    };
     let reason = format!(
-        "entry {incarnation}.{number} of its log is unknown to this release. Start the newer release that wrote it, or \
-         restore a backup from before the upgrade"
+        "{part} of its log is unknown to this release. Start the newer release that wrote it, or restore a backup from \
+         before the upgrade"
     );
     Err(data_dir::failed("use", data_dir, std::io::Error::other(reason)))
 }

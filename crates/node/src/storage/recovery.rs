@@ -29,7 +29,24 @@ pub struct LaterEntries {
     /// Whether they have data of clients.
     has_data: bool,
     /// The first one that this release does not know.
-    pub(super) unknown: Option<Position>,
+    pub(super) unknown: Option<Unknown>,
+}
+
+/// A part of the stored state that this release does not know.
+#[derive(Clone, Copy)]
+pub(crate) enum Unknown {
+    Checkpoint,
+    Entry(Position),
+}
+
+impl Unknown {
+    /// Returns the first such part.
+    pub(super) fn find(recovered: &Recovered) -> Option<Unknown> {
+        if recovered.has_unknown_checkpoint() {
+            return Some(Unknown::Checkpoint);
+        }
+        recovered.unknown_entry().map(Unknown::Entry)
+    }
 }
 
 impl Recovery {
@@ -48,8 +65,8 @@ impl Recovery {
         !self.rest.has_data && self.first.is_bookkeeping()
     }
 
-    pub(super) fn unknown_entry(&self) -> Option<Position> {
-        self.first.unknown_entry().or(self.rest.unknown)
+    pub(super) fn unknown(&self) -> Option<Unknown> {
+        Unknown::find(&self.first).or(self.rest.unknown)
     }
 
     /// Passes everything to a new core. After an error, the core and its outputs must be discarded.
@@ -80,7 +97,7 @@ impl LaterEntries {
                 return Ok((first, later));
             }
             later.has_data |= !batch.is_bookkeeping();
-            later.unknown = later.unknown.or(batch.unknown_entry());
+            later.unknown = later.unknown.or_else(|| Unknown::find(&batch));
         }
     }
 }

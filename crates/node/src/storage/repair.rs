@@ -1,12 +1,15 @@
 //! Checks and repairs the log of a stopped broker.
 
 use super::gaps::{self, Cause, PendingGap};
-use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files, space, summaries};
+use super::recovery::Unknown;
+use super::{LOG_DIRECTORY, STATE_FILE, backup, space, summaries};
+use super::{copy_owner_to_all, entry_of, from_log, log_files, require_known};
 use crate::storage::data_dir::{LOCK, require_data_dir};
 use crate::{DataDir, NodeError};
-use enroute_broker::Position;
+use enroute_broker::{Position, Recovered};
 use enroute_log::Report;
 use serde::Serialize;
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 /// The result of [`check_log`] or [`repair_log`].
@@ -86,7 +89,8 @@ impl LogReport {
 ///
 /// # Errors
 /// [`NodeError::DataDirInUse`] while a broker runs there, [`NodeError::DataDir`] if the directory is not a data
-/// directory or cannot be read, [`NodeError::Damaged`] for an incomplete backup.
+/// directory, cannot be read or has a log that only a newer release can start from, [`NodeError::Damaged`] for an
+/// incomplete backup.
 pub fn check_log(data_dir: impl AsRef<Path>) -> Result<LogReport, NodeError> {
     let path = data_dir.as_ref();
     // A running broker has a lock file. A backup has none, and may be read-only.
@@ -126,7 +130,14 @@ pub(super) fn repair_unattended(data_dir: &Path) -> Result<(), NodeError> {
 fn check(data_dir: &Path) -> Result<LogReport, NodeError> {
     backup::refuse_incomplete(data_dir)?;
     require_data_dir(data_dir)?;
-    Ok(LogReport::new(log_files(data_dir).check()?, gaps::read(data_dir)?.len()))
+    let unknown = Cell::new(None);
+    let look_at = |part: Recovered| unknown.set(unknown.get().or_else(|| Unknown::find(&part)));
+    let report = log_files(data_dir).check_and_read(
+        |checkpoint| look_at(Recovered { checkpoint: checkpoint.into(), ..Recovered::default() }),
+        |entries| look_at(Recovered { entries: entries.into_iter().map(entry_of).collect(), ..Recovered::default() }),
+    )?;
+    require_known(unknown.get(), data_dir)?;
+    Ok(LogReport::new(report, gaps::read(data_dir)?.len()))
 }
 
 fn repair(data_dir: &Path) -> Result<LogReport, NodeError> {

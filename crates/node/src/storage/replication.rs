@@ -21,6 +21,7 @@ pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;
 use super::gaps::{self, PendingGap};
+use super::recovery::Unknown;
 use crate::Settings;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput};
 use crate::storage::{Recovery, StorageContext};
@@ -170,9 +171,9 @@ impl ReplicatedStorage {
         file.map_or_else(Vec::new, |content| gaps::parse(&String::from_utf8_lossy(content)))
     }
 
-    /// The first entry after the last checkpoint that this release does not know.
-    pub(crate) fn unknown_entry(&self) -> Option<Position> {
-        self.recovered.unknown_entry().or(self.later.unknown)
+    /// The first part of the last checkpoint, or of the entries after it, that this release does not know.
+    pub(crate) fn unknown(&self) -> Option<Unknown> {
+        Unknown::find(&self.recovered).or(self.later.unknown)
     }
 
     pub(crate) fn has_lost_tail(&self) -> bool {

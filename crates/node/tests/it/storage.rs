@@ -1,9 +1,9 @@
 //! The log of a node: restarts, restores, retention and producers.
 
 use crate::support::{client, directory, event, event_with_payload, filter, number, start, within};
-use enroute_node::{ClientError, Mode, Node, RejectionKind, Settings, backup, chain_digest, check_log};
+use enroute_node::{ClientError, Mode, Node, RejectionKind, Settings, backup, chain_digest, check_log, repair_log};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 async fn start_in(path: &Path) -> Node {
     start(Node::builder().data_dir(path)).await
@@ -67,6 +67,46 @@ async fn a_lowered_size_limit_applies_without_any_publication() {
     // Two full segments remain, besides the empty one of format 1 and the first one of format 2.
     assert!(report.is_intact() && report.was_closed && report.segments == 4, "{report:?}");
     assert!(path.join("log/00000003.log").exists() && !path.join("log/00000001.log").exists());
+}
+
+/// The files of a log, with their contents.
+fn segments_of(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut files = Vec::from_iter(fs::read_dir(path.join("log")).unwrap().map(|file| file.unwrap().path()));
+    files.sort();
+    files.into_iter().map(|file| (file.clone(), fs::read(file).unwrap())).collect()
+}
+
+#[tokio::test]
+async fn a_log_of_a_newer_release_is_refused_by_a_start_a_check_and_a_repair() {
+    // The checkpoint of a broker without any state, and then a section with the tag 200.
+    const EMPTY: [u8; 19] = [0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let newer = [&EMPTY[..], &[200, 1]].concat();
+    let cases = [(&newer[..], None, "a section of the checkpoint"), (&EMPTY[..], Some([0xff]), "entry 1.2")];
+    for (index, (checkpoint, entry, part)) in cases.into_iter().enumerate() {
+        let path = directory(&format!("newer-release-{index}"));
+        write_log(&path, 1, 1, 1);
+        let (mut log, _) =
+            enroute_log::Log::open(path.join("log"), enroute_log::Settings { segment_bytes: 0 }).unwrap();
+        log.begin_segment(checkpoint).unwrap();
+        if let Some(entry) = entry {
+            log.append(enroute_log::Position { life: 1, number: 2 }, &entry).unwrap();
+            log.commit(0, std::time::Duration::ZERO).unwrap();
+        }
+        drop(log);
+        for is_damaged in [false, true] {
+            if is_damaged {
+                fs::write(path.join("log/00000001.log"), "damage").unwrap();
+            }
+            let before = segments_of(&path);
+            let mut settings = Settings::default();
+            settings.unattended = true;
+            let refusal = Node::builder().data_dir(&path).settings(settings).start().await.unwrap_err().to_string();
+            assert!(refusal.contains(&format!("{part} of its log is unknown to this release")), "{refusal}");
+            assert_eq!(check_log(&path).unwrap_err().to_string(), refusal);
+            assert_eq!(repair_log(&path).unwrap_err().to_string(), refusal);
+            assert!(segments_of(&path) == before);
+        }
+    }
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 //! The **rare kinds** [`LogRecord::HistorySkipped`] and [`LogRecord::UnknownAges`] are exceptions, because most logs never
 //! need them. Earlier releases refuse only the logs that have them.
 
+use super::ledger::Ledger;
 use super::lineage::{Branch, Run};
 use super::retained::RetainedRecord;
 use crate::envelope::ArchiveEntry;
@@ -209,6 +210,13 @@ impl Recovered {
     /// broker would lack a part of its state.
     pub fn unknown_entry(&self) -> Option<Position> {
         self.entries.iter().find(|entry| read_entry(&entry.bytes).is_none()).map(|entry| entry.at)
+    }
+
+    /// Whether the checkpoint has a part that this release does not know, to which the same applies. This decodes the
+    /// whole checkpoint. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn has_unknown_checkpoint(&self) -> bool {
+        Ledger::from_checkpoint(&self.checkpoint).is_none()
     }
 }
 
