@@ -148,20 +148,15 @@ pub unsafe extern "C" fn enroute_connect_as(
         for address in others.split(',').filter(|address| !address.is_empty()) {
             builder = builder.or(parse_address(address).map_err(Failure::invalid)?);
         }
+        if let Some(line) = invitation {
+            builder = builder.invitation(line);
+        }
         if let Some(directory) = identity {
             let keypair = read_keypair(Path::new(directory)).map_err(Failure::invalid)?;
             let hint = "create one with enroute_identity() or `enroute key --data-dir DIR`";
             let missing = || Failure::invalid(format_args!("{directory} has no key")).hint(hint);
             builder = builder.keypair(keypair.ok_or_else(missing)?);
-            if invitation.is_none()
-                && let Some(line) =
-                    ::enroute_client::stored_invitation(Path::new(directory)).map_err(Failure::invalid)?
-            {
-                builder = builder.invitation(line);
-            }
-        }
-        if let Some(line) = invitation {
-            builder = builder.invitation(line);
+            builder = builder.default_invitation(Path::new(directory)).map_err(Failure::invalid)?;
         }
         let connecting =
             builder.reconnect(true).offline(offline).waiting_publications(MAX_OFFLINE_PUBLICATIONS).connect();

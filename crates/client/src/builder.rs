@@ -2,7 +2,7 @@
 
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
-use crate::identity::{stored_invitation, stored_keypair};
+use crate::identity::{INVITATION, stored_invitation, stored_keypair};
 use enroute_protocol::Home;
 use enroute_session::{
     Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, ReplicaAddresses, Settings,
@@ -118,10 +118,19 @@ impl Builder {
     ///
     /// # Errors
     /// The directory has no valid key, or a file cannot be read.
-    pub fn identity(mut self, directory: impl AsRef<Path>) -> io::Result<Builder> {
-        self.keypair = Some(stored_keypair(directory.as_ref())?);
+    pub fn identity(self, directory: impl AsRef<Path>) -> io::Result<Builder> {
+        self.keypair(stored_keypair(directory.as_ref())?).default_invitation(directory.as_ref())
+    }
+
+    /// Presents the invitation beside a key, unless another is given. This is internal to Enroute's crates.
+    ///
+    /// # Errors
+    /// The file exists, but cannot be read as text.
+    #[doc(hidden)]
+    pub fn default_invitation(mut self, directory: &Path) -> io::Result<Builder> {
         if self.settings.invitation.is_none() {
-            self.settings.invitation = stored_invitation(directory.as_ref())?;
+            self.settings.invitation = stored_invitation(directory)?;
+            self.settings.invitation_file = self.settings.invitation.is_some().then_some(INVITATION);
         }
         Ok(self)
     }
@@ -138,6 +147,7 @@ impl Builder {
     #[must_use]
     pub fn invitation(mut self, line: impl Into<String>) -> Builder {
         self.settings.invitation = Some(line.into());
+        self.settings.invitation_file = None;
         self
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 const KEY: &str = "identity.key";
-const INVITATION: &str = "identity.invitation";
+pub(crate) const INVITATION: &str = "identity.invitation";
 
 pub(crate) fn stored_keypair(directory: &Path) -> io::Result<Keypair> {
     let file = directory.join(KEY);

@@ -43,18 +43,14 @@ fn builder(options: ConnectOptions) -> Result<Builder, Failure> {
     for address in addresses {
         builder = builder.add_broker(address?);
     }
-    let mut invitation = options.invitation;
+    if let Some(line) = options.invitation {
+        builder = builder.invitation(line);
+    }
     if let Some(directory) = options.identity {
         let keypair = read_keypair(&directory).map_err(|error| Failure::new("invalid_identity", error))?;
         let missing = || Failure::new("invalid_identity", format_args!("there is no key in {}", directory.display()));
         builder = builder.keypair(keypair.ok_or_else(missing)?);
-        if invitation.is_none() {
-            invitation = enroute_client::stored_invitation(&directory)
-                .map_err(|error| Failure::new("invalid_identity", error))?;
-        }
-    }
-    if let Some(line) = invitation {
-        builder = builder.invitation(line);
+        builder = builder.default_invitation(&directory).map_err(|error| Failure::new("invalid_identity", error))?;
     }
     if let Some(path) = options.ca_file {
         builder = builder.ca_file(path);

@@ -185,7 +185,9 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         options.reconnect |= settings.offline;
-        (brokers.invitation, brokers.replicas) = (settings.invitation, settings.replicas);
+        brokers.invitation = settings.invitation;
+        brokers.invitation_file = settings.invitation_file;
+        brokers.replicas = settings.replicas;
         (brokers.liveness.interval, brokers.liveness.progress) = (settings.keep_alive, settings.progress);
         let (requests, notices) = (Arc::<RequestQueue>::default(), Arc::<Notices>::default());
         let inbox = Arc::new(Inbox::new(options.delivery_window));

@@ -34,6 +34,10 @@ pub struct Settings {
     pub waiting_publications: usize,
     /// The invitation that identifies this client's team to the broker. Default: none.
     pub invitation: Option<String>,
+    /// The file from which the invitation was taken by default, which a refusal names. Only this project's client sets
+    /// it, and it may change.
+    #[doc(hidden)]
+    pub invitation_file: Option<&'static str>,
     /// The heartbeat interval of both directions, which is limited to [`KEEP_ALIVE_RANGE`](crate::KEEP_ALIVE_RANGE).
     /// Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s if the session reconnects to a
     /// replicated broker.

@@ -192,3 +192,20 @@ async fn brokers_link_at_every_step_of_a_network_key_rotation() {
         behind.shutdown().await;
     }
 }
+
+#[tokio::test]
+async fn a_refusal_names_the_invitation_that_was_found_beside_the_key() {
+    let [network, other, hub, key] = keys();
+    let hub = start(member(&network, &hub)).await;
+    let foreign = invite(&other, &key, 365).sign(&other).unwrap();
+    let dir = directory("beside-the-key");
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(dir.join("identity.key"), key.to_protobuf_encoding().unwrap()).unwrap();
+    std::fs::write(dir.join("identity.invitation"), &foreign).unwrap();
+    let by_default = Builder::new(address(&hub)).identity(&dir).unwrap();
+    for (builder, names_file) in [(by_default.clone(), true), (by_default.invitation(foreign), false)] {
+        let refused = within("connect", builder.connect()).await.unwrap_err().to_string();
+        assert!(refused.contains(&format!("not to {}", id(&network))), "{refused}");
+        assert_eq!(refused.contains("identity.invitation"), names_file, "{refused}");
+    }
+}

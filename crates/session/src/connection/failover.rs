@@ -2,6 +2,7 @@
 
 use super::{Connection, Dialed, Liveness};
 use crate::{ClientError, Options};
+use enroute_wire::{HelloRefused, MAX_TEXT, RefusalCode};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -51,6 +52,7 @@ pub(crate) struct Failover<C> {
     pub(crate) liveness: Liveness,
     /// The invitation that the session presents.
     pub(crate) invitation: Option<String>,
+    pub(crate) invitation_file: Option<&'static str>,
     pub(crate) replicas: Option<ReplicaAddresses>,
     connect: C,
 }
@@ -64,7 +66,15 @@ where
     pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
         let count = count.max(1);
         let liveness = Liveness { needs_heartbeats, interval: None, progress: None };
-        Failover { count, current: count - 1, liveness, invitation: None, replicas: None, connect }
+        Failover {
+            count,
+            current: count - 1,
+            liveness,
+            invitation: None,
+            invitation_file: None,
+            replicas: None,
+            connect,
+        }
     }
 
     /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
@@ -99,6 +109,9 @@ where
                 Err(ClientError::Disconnected { reason }) if wait <= MAX_HANDSHAKE_DELAY => {
                     tracing::debug!(reason, "the hello was not answered");
                 }
+                Err(ClientError::HelloRefused(refused)) if let Some(file) = self.invitation_file => {
+                    return Err(ClientError::HelloRefused(naming_invitation_file(refused, file)));
+                }
                 result => return result,
             }
             tokio::time::sleep(random_part(wait)).await; // sleep: before trying again
@@ -106,6 +119,17 @@ where
             again = true;
         }
     }
+}
+
+/// The user may not know that an invitation was presented, and the broker might admit the client without it.
+fn naming_invitation_file(refused: HelloRefused, file: &str) -> HelloRefused {
+    if refused.code != RefusalCode::NotAllowed {
+        return refused;
+    }
+    let hint = format!("; replace or remove {file} beside the key");
+    let reason = refused.text.as_str();
+    let end = reason.floor_char_boundary(MAX_TEXT.saturating_sub(hint.len()));
+    HelloRefused::new(refused.code, format!("{}{hint}", &reason[..end]))
 }
 
 /// Combines the errors of all brokers. A specific refusal is more useful than the fact that other brokers are
