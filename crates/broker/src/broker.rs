@@ -266,6 +266,14 @@ impl Broker {
         self.streams.is_behind_with_matches(&self.net)
     }
 
+    /// The bytes of durable events after which the driver should hold their publishers back until the next commit. The
+    /// event that exceeds them is still accepted. A full disk has no such limit, because it refuses every event. Only
+    /// this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn room_for_publishers(&self) -> usize {
+        self.streams.room_for_publishers(&self.net)
+    }
+
     /// Whether durable consumers wait for a slice of their catch-up, which [`InputExt::Idle`] would begin. Only this
     /// project's drivers use it, and it may change.
     #[doc(hidden)]

@@ -152,7 +152,7 @@ impl EventLoop {
         self.do_idle_work();
         while !self.has_left() {
             let awaits_disk = self.awaits_disk();
-            let wake = self.wake_at().into_iter().chain(self.disk_deadline.filter(|_| awaits_disk)).min();
+            let wake = self.wake_at().into_iter().chain(awaits_disk.and(self.disk_deadline)).min();
             tokio::select! {
                 biased;
                 () = stopping.cancelled(), if self.leaves_until.is_none() => self.begin_leaving(&mut control, &mut traffic),

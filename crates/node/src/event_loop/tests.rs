@@ -2,11 +2,12 @@ use super::matching::Stage;
 use super::traffic::{DISK_TIMEOUT, EVENTS_PER_CLOCK_CHECK};
 use super::*;
 use crate::Settings;
-use crate::channels::event_loop::ClientRequest;
+use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
 use crate::config::NodeConfig;
 use crate::queues::outbox::Outbox;
 use enroute_broker::{
-    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SetCommand,
+    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SessionChange,
+    SessionCommand, SetCommand,
 };
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
@@ -34,7 +35,10 @@ fn event_loop(bound: usize) -> (EventLoop, Arc<ClientEntry>) {
 }
 
 fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (EventLoop, Arc<ClientEntry>) {
-    let core = Config::default();
+    event_loop_of(Config::default(), bound, policy, filter)
+}
+
+fn event_loop_of(core: Config, bound: usize, policy: SlowSubscriber, filter: &str) -> (EventLoop, Arc<ClientEntry>) {
     let keypair = libp2p::identity::Keypair::generate_ed25519();
     let (peer, limits) = (keypair.public().to_peer_id(), core.limits.clone());
     let local = Arc::new(LocalBroker::new(NodeConfig::default(), Settings::default(), limits, peer, None, 1, 1));
@@ -205,7 +209,7 @@ fn batches_pause_before_a_blocking_queue_drops_events() {
     let mut pauses = 0;
     while !event_loop.interrupted.is_empty() {
         event_loop.resume_next();
-        if poll_turn(&mut event_loop.interrupted, false, &mut std::task::Context::from_waker(&waker)).is_pending() {
+        if poll_turn(&mut event_loop.interrupted, None, &mut std::task::Context::from_waker(&waker)).is_pending() {
             subscriber.outbox.take().now_or_never().unwrap().unwrap();
             pauses += usize::from(woken.0.swap(false, Ordering::Relaxed));
         }
@@ -411,4 +415,122 @@ async fn a_publisher_waits_while_the_disk_is_behind_with_its_matches() {
         assert_eq!(event_loop.interrupted.len(), usize::from(is_waiting));
         tokio::time::advance(DISK_TIMEOUT).await;
     }
+}
+
+/// A broker with the room for durable events that the lowest `memory_limit` leaves, and a disk that commits on demand.
+struct SlowDisk {
+    event_loop: EventLoop,
+    subscriber: Arc<ClientEntry>,
+    appended: mpsc::UnboundedReceiver<LogRequest>,
+}
+
+impl SlowDisk {
+    const STREAM_BYTES: usize = 4 << 20;
+    const DURABLE: Purpose = Purpose::Event(Mode::Durable);
+
+    fn new() -> SlowDisk {
+        let core = Config { stream_bytes: SlowDisk::STREAM_BYTES, ..Config::default() };
+        let (mut event_loop, subscriber) = event_loop_of(core, 1_000, SlowSubscriber::Disconnect, "TRUE");
+        let (log, appended) = mpsc::unbounded_channel();
+        event_loop.log = Some(log);
+        event_loop.handle(Input::Recovered(Recovered::default()));
+        event_loop.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+        SlowDisk { event_loop, subscriber, appended }
+    }
+
+    /// A broker at which the publisher's batch of 8 MB waits.
+    fn behind() -> SlowDisk {
+        let mut broker = SlowDisk::new();
+        broker.publish(PUBLISHER, SlowDisk::DURABLE, 8, 1_000_000);
+        assert_eq!(broker.waiting_sources(), 1);
+        broker
+    }
+
+    fn publish(&mut self, client: ClientId, purpose: Purpose, count: usize, bytes: usize) {
+        let event = Event::builder().payload(vec![0; bytes]).build().unwrap();
+        let request = |n| ClientRequest::Publish { request: RequestId(n), purpose, event: event.clone() };
+        let requests = (1..=count as u64).map(request).collect();
+        self.event_loop.on_traffic(Traffic::Requests { client, requests, permit: new_permit() });
+    }
+
+    /// The number of sources that cannot finish their batches.
+    fn waiting_sources(&mut self) -> usize {
+        take_turns(&mut self.event_loop, 1_000);
+        self.event_loop.interrupted.len()
+    }
+
+    /// Commits all that has been appended, and returns its size.
+    fn commit(&mut self) -> usize {
+        let mut upto = Position::default();
+        let mut bytes = 0;
+        while let Ok(LogRequest::Append { at, entry }) = self.appended.try_recv() {
+            upto = at;
+            bytes += entry.len();
+        }
+        self.event_loop.on_control(ControlInput::Storage(Input::Stored { upto, is_full: false }));
+        bytes
+    }
+
+    fn delivered(&mut self) -> usize {
+        self.event_loop.flush_fan_out(false);
+        self.subscriber.outbox.counts().waiting
+    }
+}
+
+fn new_permit() -> OwnedSemaphorePermit {
+    Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_durable_publisher_waits_for_a_slow_disk_and_loses_nothing() {
+    for (count, bytes) in [(600, 20_000), (12, 1_000_000)] {
+        let mut broker = SlowDisk::new();
+        broker.publish(PUBLISHER, SlowDisk::DURABLE, count, bytes);
+        while broker.waiting_sources() > 0 {
+            // Each commit renews the timeout.
+            tokio::time::advance(DISK_TIMEOUT * 9 / 10).await;
+            assert_eq!(broker.waiting_sources(), 1);
+            let half = SlowDisk::STREAM_BYTES / 2;
+            assert!((half..half + 2 * bytes).contains(&broker.commit()));
+        }
+        broker.commit();
+        assert_eq!(broker.delivered(), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_events_that_need_the_disk_wait_for_it() {
+    let mut broker = SlowDisk::behind();
+    broker.publish(SUBSCRIBER, Purpose::default(), 20, 10);
+    assert_eq!((broker.waiting_sources(), broker.delivered()), (1, 20));
+
+    for (event, waiting) in [(None, 1), (Some(Event::builder().build().unwrap()), 2)] {
+        let mut change = SessionChange::default();
+        change.publish = event;
+        let command = CommandExt::Session { handle: 1, command: SessionCommand::Update(change).into() };
+        let request = ExtensionRequest { request: RequestId(2), command, readable: None, unless_set: None }.into();
+        broker.event_loop.on_traffic(Traffic::Extension { client: SUBSCRIBER, request, permit: new_permit() });
+        assert_eq!(broker.waiting_sources(), waiting);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_publisher_waits_for_a_disk_that_has_stalled_has_failed_or_is_full() {
+    let mut stalled = SlowDisk::behind();
+    tokio::time::advance(DISK_TIMEOUT).await;
+    assert_eq!(stalled.waiting_sources(), 0);
+    stalled.commit();
+    assert_eq!(stalled.delivered(), 4);
+
+    let mut failed = SlowDisk::behind();
+    failed.event_loop.on_control(ControlInput::Storage(Input::StorageFailed { reason: "no disk".into() }));
+    assert_eq!(failed.waiting_sources(), 0);
+
+    let mut nearly_full = SlowDisk::behind();
+    nearly_full.event_loop.on_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes: 0 }));
+    assert_eq!(nearly_full.waiting_sources(), 0);
+
+    let mut full = SlowDisk::behind();
+    full.event_loop.context.problems.is_disk_full.store(true, Ordering::Relaxed);
+    assert_eq!(full.waiting_sources(), 0);
 }

@@ -4,16 +4,19 @@
 //! A batch that fills a queue almost to the point of dropping events is interrupted too, and pauses until the queue has
 //! room. Many sources together have more events in flight than any queue can hold.
 //!
-//! Publishers also wait while the disk is behind with the matches of filter sets, which their windows do not limit.
+//! Publishers also wait for a disk that is behind. Their windows together can exceed the room for durable events, and do
+//! not limit the matches of filter sets at all.
 
 use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
 use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
 use crate::queues::batches::BatchSizer;
 use crate::security::access::foreign_set;
-use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt, Reply};
+use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt, Mode, Purpose, Reply, SessionCommand};
+use enroute_filter::Event;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::vec::IntoIter;
@@ -33,6 +36,15 @@ pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading the clock is cheap, but handling an event costs little more.
 pub(super) const EVENTS_PER_CLOCK_CHECK: u32 = 8;
 
+/// The publishers that have to wait for the disk.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Publishers {
+    /// Those of durable events, which have filled their room.
+    Durable,
+    /// All of them, because any event can add to the matches of filter sets.
+    All,
+}
+
 /// A source whose batch was interrupted.
 pub(super) struct InterruptedSource {
     source: Endpoint,
@@ -45,8 +57,8 @@ pub(super) struct InterruptedSource {
 }
 
 impl InterruptedSource {
-    fn is_runnable(&self, awaits_disk: bool) -> bool {
-        self.pause.is_none() && !(awaits_disk && self.waiting.front().is_some_and(Traffic::publishes))
+    fn is_runnable(&self, awaits_disk: Option<Publishers>) -> bool {
+        self.pause.is_none() && !self.waiting.front().is_some_and(|item| item.must_wait(awaits_disk))
     }
 
     /// Whether the source has disconnected. The core must learn that soon, so the remaining batches do not pause.
@@ -58,7 +70,7 @@ impl InterruptedSource {
 /// Returns the index of the first source that is not paused.
 pub(super) fn poll_turn(
     interrupted: &mut VecDeque<InterruptedSource>,
-    awaits_disk: bool,
+    awaits_disk: Option<Publishers>,
     context: &mut Context<'_>,
 ) -> Poll<usize> {
     let is_runnable = |it: &mut InterruptedSource| {
@@ -70,11 +82,15 @@ pub(super) fn poll_turn(
 }
 
 impl Traffic {
-    /// Whether this has events of a client.
-    fn publishes(&self) -> bool {
+    /// Whether this has an event of the publishers that wait for the disk.
+    fn must_wait(&self, awaits_disk: Option<Publishers>) -> bool {
+        let Some(publishers) = awaits_disk else { return false };
         match self {
-            Traffic::Requests { requests, .. } => requests.iter().any(|it| matches!(it, ClientRequest::Publish { .. })),
-            Traffic::Extension { request, .. } => matches!(request.command, CommandExt::PublishOnce(_)),
+            Traffic::Requests { requests, .. } => requests.iter().any(|request| match publishers {
+                Publishers::Durable => durable_event(request).is_some(),
+                Publishers::All => matches!(request, ClientRequest::Publish { .. }),
+            }),
+            Traffic::Extension { request, .. } => publishes(&request.command),
             Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => {
                 false
             }
@@ -92,11 +108,53 @@ impl Traffic {
     }
 }
 
+fn durable_event(request: &ClientRequest) -> Option<&Event> {
+    let ClientRequest::Publish { purpose, event, .. } = request else { return None };
+    match purpose {
+        Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => Some(event),
+        Purpose::Event(_) | Purpose::Request(_) | Purpose::Answer(_) => None,
+    }
+}
+
+/// Whether a command has an event to store, such as one with an idempotency key, a message of QoS 2 or a will.
+fn publishes(command: &CommandExt) -> bool {
+    let CommandExt::Session { command, .. } = command else { return matches!(command, CommandExt::PublishOnce(_)) };
+    match &**command {
+        SessionCommand::Open { options, .. } => options.change.publish.is_some(),
+        SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) => {
+            change.publish.is_some()
+        }
+        _ => false,
+    }
+}
+
 impl EventLoop {
-    /// Whether publishers have to wait for the disk.
-    pub(super) fn awaits_disk(&mut self) -> bool {
-        self.broker.is_behind_with_matches()
-            && Instant::now() < *self.disk_deadline.get_or_insert_with(|| Instant::now() + DISK_TIMEOUT)
+    /// The publishers that have to wait for the disk, if any.
+    pub(super) fn awaits_disk(&mut self) -> Option<Publishers> {
+        let publishers = if self.broker.is_behind_with_matches() {
+            Publishers::All
+        } else if self.broker.room_for_publishers() == 0 && !self.context.problems.is_disk_full.load(Ordering::Relaxed)
+        {
+            Publishers::Durable
+        } else {
+            return None;
+        };
+        let now = Instant::now();
+        (now < *self.disk_deadline.get_or_insert(now + DISK_TIMEOUT)).then_some(publishers)
+    }
+
+    /// The number of requests up to the durable event that fills the publishers' room.
+    fn requests_with_room(&self, requests: &[ClientRequest]) -> usize {
+        let mut room = self.broker.room_for_publishers();
+        // Publishers that get a turn without room wait no longer, and the core decides.
+        if room == 0 {
+            return requests.len();
+        }
+        let fills_room = |request| {
+            room = room.saturating_sub(durable_event(request).map_or(0, |event| event.as_bytes().len()));
+            room == 0
+        };
+        requests.iter().position(fills_room).map_or(requests.len(), |last| last + 1)
     }
 
     pub(super) fn on_traffic(&mut self, item: Traffic) {
@@ -183,7 +241,7 @@ impl EventLoop {
     pub(super) fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
         let started_at = Instant::now();
         self.nearly_full = None;
-        if self.awaits_disk() && item.publishes() {
+        if item.must_wait(self.awaits_disk()) {
             return Some(item);
         }
         match item {
@@ -261,8 +319,9 @@ impl EventLoop {
         if requests.as_slice().iter().any(|it| matches!(it, ClientRequest::Publish { .. })) {
             self.record_event_traffic();
         }
+        let length = self.requests_with_room(requests.as_slice());
         if requests.as_slice().iter().all(ClientRequest::is_quick) {
-            self.handle_events(requests.map(|request| request.into_input(client)), started_at);
+            self.handle_events(requests.take(length).map(|request| request.into_input(client)), started_at);
             return;
         }
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
@@ -270,12 +329,13 @@ impl EventLoop {
         if requests.len() >= Broker::PREFETCH_BATCH && !self.has_recent_events() && has_several_workers() {
             self.broker.defer_insertions();
         }
-        while requests.len() > 0 {
-            let coming =
-                requests.as_slice().iter().take(Broker::PREFETCH_BATCH).filter_map(ClientRequest::subscription);
+        let later = requests.len() - length;
+        while requests.len() > later {
+            let count = Broker::PREFETCH_BATCH.min(requests.len() - later);
+            let coming = requests.as_slice().iter().take(count).filter_map(ClientRequest::subscription);
             self.broker.prefetch_subscriptions(client, &coming.collect::<Vec<_>>());
             // Any other command may take milliseconds.
-            let some = requests.take(Broker::PREFETCH_BATCH).map(|request| request.into_input(client));
+            let some = requests.take(count).map(|request| request.into_input(client));
             if !self.handle_until::<1>(some, Some(started_at + TIME_SLICE)) {
                 break;
             }
@@ -331,11 +391,12 @@ impl EventLoop {
         true
     }
 
-    /// Returns false if `end` has passed or a queue is nearly full. Otherwise it wakes the writers if [`WAKE_INTERVAL`]
-    /// has passed since `woken`.
+    /// Returns false if `end` has passed, a queue is nearly full or all publishers have to wait. Otherwise it wakes the
+    /// writers if [`WAKE_INTERVAL`] has passed since `woken`.
     fn has_time(&mut self, end: Option<Instant>, woken: &mut Instant) -> bool {
         let time = Instant::now();
-        if end.is_some_and(|end| time >= end || self.nearly_full.is_some() || self.awaits_disk()) {
+        let is_over = |end| time >= end || self.nearly_full.is_some() || self.awaits_disk() == Some(Publishers::All);
+        if end.is_some_and(is_over) {
             return false;
         }
         self.fan_out.flush_if_due(time);

@@ -440,6 +440,8 @@ impl Writer {
         } else if !std::mem::replace(&mut self.is_disk_full, true) {
             self.context.problems.is_disk_full.store(true, Ordering::Relaxed);
             tracing::warn!(%error, "durable events are waiting for free disk space");
+            // Any input ends the wait of the publishers, who would otherwise learn of it only after a timeout.
+            self.send_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes: self.room }));
         }
     }
 

@@ -166,4 +166,8 @@ impl Streams {
     pub(crate) fn is_behind_with_matches(&self, net: &Network) -> bool {
         self.journal.is_behind_with_matches(&net.cx)
     }
+
+    pub(crate) fn room_for_publishers(&self, net: &Network) -> usize {
+        self.journal.room_for_publishers(&net.cx)
+    }
 }

@@ -69,6 +69,11 @@ impl OnCommit {
         if matches!(self, OnCommit::Deliver(.., matched, _) if !matched.is_empty()) { self.bytes() } else { 0 }
     }
 
+    /// The size, if this is for one of this broker's own durable events.
+    pub(super) fn published_bytes(&self) -> usize {
+        if matches!(self, OnCommit::Publish(..) | OnCommit::DeadLetter(..)) { self.bytes() } else { 0 }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) => event.as_bytes().len(),
@@ -121,6 +126,7 @@ impl Journal {
         self.stored = at;
         self.unstored_bytes -= action.bytes();
         self.unstored_match_bytes -= action.match_bytes();
+        self.unstored_published_bytes -= action.published_bytes();
         Some((at, action))
     }
 
@@ -152,7 +158,9 @@ impl Journal {
     /// Marks the log as failed, and returns the actions whose entries will never be stored.
     pub(crate) fn fail(&mut self, reason: &str) -> impl Iterator<Item = OnCommit> + use<> {
         self.failed = Some(reason.into());
-        (self.unstored_bytes, self.unstored_match_bytes) = (0, 0);
+        self.unstored_bytes = 0;
+        self.unstored_match_bytes = 0;
+        self.unstored_published_bytes = 0;
         std::mem::take(&mut self.unstored).into_iter().map(|(_, action)| action)
     }
 

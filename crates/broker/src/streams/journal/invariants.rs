@@ -12,7 +12,8 @@ impl Journal {
         let actions = || self.unstored.iter().map(|(_, action)| action);
         ensure!(
             self.unstored_bytes == actions().map(|it| it.bytes()).sum::<usize>()
-                && self.unstored_match_bytes == actions().map(|it| it.match_bytes()).sum::<usize>(),
+                && self.unstored_match_bytes == actions().map(|it| it.match_bytes()).sum::<usize>()
+                && self.unstored_published_bytes == actions().map(|it| it.published_bytes()).sum::<usize>(),
             "the size of the unstored entries is miscounted"
         );
         for (set, at) in self.ledger.notes.failed_names.messages() {

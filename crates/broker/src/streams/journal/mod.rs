@@ -128,6 +128,8 @@ pub(crate) struct Journal {
     unstored_bytes: usize,
     /// The part of it that the messages of sets take.
     unstored_match_bytes: usize,
+    /// The part of it that this broker's own durable events take.
+    unstored_published_bytes: usize,
     appended_bytes: u64,
     reads: reads::Reads,
     /// Whether this incarnation has appended an entry.
@@ -218,6 +220,7 @@ impl Journal {
         self.note_expiry(cx.uptime(), event, cx);
         self.unstored_bytes += action.bytes();
         self.unstored_match_bytes += action.match_bytes();
+        self.unstored_published_bytes += action.published_bytes();
         self.unstored.push_back((at, action));
         let entry = entry::to_bytes(record, event);
         self.appended_bytes += entry.len() as u64 + ENTRY_HEADER_BYTES;
@@ -322,12 +325,17 @@ impl Journal {
     pub(super) fn check_storage(&self, more: usize, cx: &Context) -> Result<(), Refusal> {
         self.check_log()?;
         let limit = cx.config.stream_bytes;
-        // Matches have room of their own, which fills only if the driver cannot hold their publishers back.
-        if self.unstored_bytes - self.unstored_match_bytes.min(limit.saturating_mul(2)) + more > limit {
+        if self.limited_bytes(cx) + more > limit {
             Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
         } else {
             Ok(())
         }
+    }
+
+    /// The unstored bytes that count towards that limit.
+    fn limited_bytes(&self, cx: &Context) -> usize {
+        // Matches have room of their own, which fills only if the driver cannot hold their publishers back.
+        self.unstored_bytes - self.unstored_match_bytes.min(cx.config.stream_bytes.saturating_mul(2))
     }
 
     /// The position of the last entry, stored or not.

@@ -6,7 +6,7 @@
 
 use super::Journal;
 use crate::context::Context;
-use crate::envelope::PositionKind;
+use crate::envelope::{PositionKind, max_event_bytes};
 use crate::output::Output;
 use crate::{Refusal, RejectionKind};
 
@@ -77,6 +77,19 @@ impl Journal {
     /// See [`Broker::is_behind_with_matches`](crate::Broker::is_behind_with_matches).
     pub(crate) fn is_behind_with_matches(&self, cx: &Context) -> bool {
         self.unstored_match_bytes > cx.config.stream_bytes / 8
+    }
+
+    /// See [`Broker::room_for_publishers`](crate::Broker::room_for_publishers).
+    pub(crate) fn room_for_publishers(&self, cx: &Context) -> usize {
+        if self.is_disk_full() || !self.fits(0) {
+            return usize::MAX;
+        }
+        let limit = cx.config.stream_bytes;
+        // The other half is for events whose publishers cannot be held back, and which would be dropped.
+        let own = (limit / 2).saturating_sub(self.unstored_published_bytes);
+        let shared = limit.saturating_sub(self.limited_bytes(cx) + max_event_bytes());
+        // Without an unstored entry, no commit would end the wait.
+        own.min(shared).max(self.unstored.is_empty().into())
     }
 
     /// Records the room that the driver has reported.
