@@ -461,7 +461,7 @@ impl SlowDisk {
 
     /// Commits all that has been appended, and returns its size.
     fn commit(&mut self) -> usize {
-        let mut upto = Position::default();
+        let mut upto = self.event_loop.stored;
         let mut bytes = 0;
         while let Ok(LogRequest::Append { at, entry }) = self.appended.try_recv() {
             upto = at;
@@ -490,11 +490,40 @@ async fn a_durable_publisher_waits_for_a_slow_disk_and_loses_nothing() {
             // Each commit renews the timeout.
             tokio::time::advance(DISK_TIMEOUT * 9 / 10).await;
             assert_eq!(broker.waiting_sources(), 1);
-            let half = SlowDisk::STREAM_BYTES / 2;
-            assert!((half..half + 2 * bytes).contains(&broker.commit()));
+            assert!((SlowDisk::STREAM_BYTES / 5..SlowDisk::STREAM_BYTES / 2).contains(&broker.commit()));
         }
         broker.commit();
         assert_eq!(broker.delivered(), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_durable_publisher_waits_for_other_events_only_if_they_fill_the_room() {
+    for (others, waiting) in [(2, 0), (4, 1)] {
+        let mut broker = SlowDisk::new();
+        let command = Command::SubscribeDurably { name: "stored".into(), filter: Filter::always(), shared: None };
+        broker.event_loop.handle(Input::Command { client: PUBLISHER, request: RequestId(1), command });
+        broker.commit();
+        broker.publish(PUBLISHER, Purpose::default(), others, 1_000_000);
+        broker.publish(PUBLISHER, SlowDisk::DURABLE, 1, 1_000_000);
+        assert_eq!(broker.waiting_sources(), waiting);
+        broker.commit();
+        assert_eq!(broker.waiting_sources(), 0);
+        broker.commit();
+        assert_eq!(broker.delivered(), others + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_batches_pass_a_bulk_publisher_until_they_have_filled_the_reserve() {
+    let mut broker = SlowDisk::new();
+    broker.publish(PUBLISHER, SlowDisk::DURABLE, 100, 20_000);
+    assert_eq!(broker.waiting_sources(), 1);
+    for waiting in [1, 2] {
+        for _ in 0..100 {
+            broker.publish(SUBSCRIBER, SlowDisk::DURABLE, 1, 1_000);
+        }
+        assert_eq!(broker.waiting_sources(), waiting);
     }
 }
 

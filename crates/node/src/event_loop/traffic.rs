@@ -33,13 +33,19 @@ const MATCHED_TIME_SLICE: Duration = Duration::from_millis(100);
 pub(super) const MAX_IDLE_WORK_DELAY: Duration = Duration::from_millis(2);
 /// If the disk commits nothing for this long, publishers continue, and the core refuses what it has no room for.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The last part of the room for durable events is kept for small batches. They would otherwise get only one turn for
+/// each batch of a bulk publisher, which is a few for each commit.
+const RESERVED_BYTES: usize = 128 << 10;
+const MAX_SMALL_BATCH_BYTES: usize = 16 << 10;
 /// Reading the clock is cheap, but handling an event costs little more.
 pub(super) const EVENTS_PER_CLOCK_CHECK: u32 = 8;
 
 /// The publishers that have to wait for the disk.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Publishers {
-    /// Those of durable events, which have filled their room.
+    /// Those of large batches of durable events, which have left only the reserve.
+    Bulk,
+    /// Those of any durable events, which have filled their room.
     Durable,
     /// All of them, because any event can add to the matches of filter sets.
     All,
@@ -84,16 +90,22 @@ pub(super) fn poll_turn(
 impl Traffic {
     /// Whether this has an event of the publishers that wait for the disk.
     fn must_wait(&self, awaits_disk: Option<Publishers>) -> bool {
-        let Some(publishers) = awaits_disk else { return false };
-        match self {
-            Traffic::Requests { requests, .. } => requests.iter().any(|request| match publishers {
-                Publishers::Durable => durable_event(request).is_some(),
-                Publishers::All => matches!(request, ClientRequest::Publish { .. }),
-            }),
-            Traffic::Extension { request, .. } => publishes(&request.command),
-            Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => {
-                false
+        match awaits_disk {
+            None => false,
+            Some(Publishers::Bulk) => self.durable_bytes() > MAX_SMALL_BATCH_BYTES,
+            Some(Publishers::All) if let Traffic::Requests { requests, .. } = self => {
+                requests.iter().any(|it| matches!(it, ClientRequest::Publish { .. }))
             }
+            Some(Publishers::Durable | Publishers::All) => self.durable_bytes() > 0,
+        }
+    }
+
+    /// The size of a client's durable events in this.
+    fn durable_bytes(&self) -> usize {
+        match self {
+            Traffic::Requests { requests, .. } => requests.iter().map(durable_bytes).sum(),
+            Traffic::Extension { request, .. } => event_to_store(&request.command).map_or(0, |it| it.as_bytes().len()),
+            Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => 0,
         }
     }
 
@@ -108,50 +120,54 @@ impl Traffic {
     }
 }
 
-fn durable_event(request: &ClientRequest) -> Option<&Event> {
-    let ClientRequest::Publish { purpose, event, .. } = request else { return None };
+fn durable_bytes(request: &ClientRequest) -> usize {
+    let ClientRequest::Publish { purpose, event, .. } = request else { return 0 };
     match purpose {
-        Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => Some(event),
-        Purpose::Event(_) | Purpose::Request(_) | Purpose::Answer(_) => None,
+        Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => event.as_bytes().len(),
+        Purpose::Event(_) | Purpose::Request(_) | Purpose::Answer(_) => 0,
     }
 }
 
-/// Whether a command has an event to store, such as one with an idempotency key, a message of QoS 2 or a will.
-fn publishes(command: &CommandExt) -> bool {
-    let CommandExt::Session { command, .. } = command else { return matches!(command, CommandExt::PublishOnce(_)) };
-    match &**command {
-        SessionCommand::Open { options, .. } => options.change.publish.is_some(),
-        SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) => {
-            change.publish.is_some()
-        }
-        _ => false,
+/// The event of a command, such as one with an idempotency key, a message of QoS 2 or a will.
+fn event_to_store(command: &CommandExt) -> Option<&Event> {
+    match command {
+        CommandExt::PublishOnce(keyed) => keyed.event.as_ref(),
+        CommandExt::Session { command, .. } => match &**command {
+            SessionCommand::Open { options, .. } => options.change.publish.as_ref(),
+            SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) => {
+                change.publish.as_ref()
+            }
+            _ => None,
+        },
+        _ => None,
     }
 }
 
 impl EventLoop {
     /// The publishers that have to wait for the disk, if any.
     pub(super) fn awaits_disk(&mut self) -> Option<Publishers> {
-        let publishers = if self.broker.is_behind_with_matches() {
-            Publishers::All
-        } else if self.broker.room_for_publishers() == 0 && !self.context.problems.is_disk_full.load(Ordering::Relaxed)
-        {
-            Publishers::Durable
-        } else {
-            return None;
+        let publishers = match self.broker.room_for_publishers() {
+            _ if self.broker.is_behind_with_matches() => Publishers::All,
+            room if room > RESERVED_BYTES => return None,
+            _ if self.context.problems.is_disk_full.load(Ordering::Relaxed) => return None,
+            0 => Publishers::Durable,
+            _ => Publishers::Bulk,
         };
         let now = Instant::now();
         (now < *self.disk_deadline.get_or_insert(now + DISK_TIMEOUT)).then_some(publishers)
     }
 
-    /// The number of requests up to the durable event that fills the publishers' room.
+    /// The number of a batch's requests up to the durable event that fills its room.
     fn requests_with_room(&self, requests: &[ClientRequest]) -> usize {
-        let mut room = self.broker.room_for_publishers();
-        // Publishers that get a turn without room wait no longer, and the core decides.
-        if room == 0 {
+        let bytes: usize = requests.iter().map(durable_bytes).sum();
+        let reserved = if bytes > MAX_SMALL_BATCH_BYTES { RESERVED_BYTES } else { 0 };
+        let mut room = self.broker.room_for_publishers().saturating_sub(reserved);
+        // A batch that gets a turn without room waits no longer, and the core decides.
+        if bytes <= room || room == 0 {
             return requests.len();
         }
         let fills_room = |request| {
-            room = room.saturating_sub(durable_event(request).map_or(0, |event| event.as_bytes().len()));
+            room = room.saturating_sub(durable_bytes(request));
             room == 0
         };
         requests.iter().position(fills_room).map_or(requests.len(), |last| last + 1)

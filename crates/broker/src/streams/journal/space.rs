@@ -87,9 +87,10 @@ impl Journal {
         let limit = cx.config.stream_bytes;
         // The other half is for events whose publishers cannot be held back, and which would be dropped.
         let own = (limit / 2).saturating_sub(self.unstored_published_bytes);
-        let shared = limit.saturating_sub(self.limited_bytes(cx) + max_event_bytes());
+        let shared = limit.saturating_sub(self.limited_bytes(cx));
+        let room = own.min(shared).saturating_sub(max_event_bytes());
         // Without an unstored entry, no commit would end the wait.
-        own.min(shared).max(self.unstored.is_empty().into())
+        if self.unstored.is_empty() { room.max(1) } else { room }
     }
 
     /// Records the room that the driver has reported.

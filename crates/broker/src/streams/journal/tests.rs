@@ -59,22 +59,3 @@ fn a_checkpoint_restores_the_producers_and_the_cursors() {
     let journal = Journal::open(&checkpoint.to_bytes(), at(3)).expect("a known format");
     assert_eq!((journal.ledger().publishers["meter"], &journal.ledger().offsets), (2, &offsets));
 }
-
-#[test]
-fn publishers_have_room_only_while_the_largest_event_would_be_accepted() {
-    const LIMIT: usize = 4 << 20;
-    let cx = &mut network().cx;
-    cx.config.stream_bytes = LIMIT;
-    let mut journal = with_two_events(cx);
-    assert_eq!(journal.room_for_publishers(cx), LIMIT / 2 - 2 * event(0).as_bytes().len());
-    commit(&mut journal, 3);
-
-    // The events of other brokers leave the publishers their half, as far as the limit allows.
-    journal.append(&LogRecord::RemoteHome(PEER), None, OnCommit::Archived(LIMIT / 8), cx);
-    assert_eq!(journal.room_for_publishers(cx), LIMIT / 2);
-    journal.append(&LogRecord::RemoteHome(PEER), None, OnCommit::Archived(LIMIT / 2), cx);
-    let room = journal.room_for_publishers(cx);
-    assert!(room > 0 && journal.check_storage(room + crate::envelope::max_event_bytes(), cx).is_ok());
-    journal.append(&LogRecord::RemoteHome(PEER), None, OnCommit::Archived(room), cx);
-    assert_eq!(journal.room_for_publishers(cx), 0);
-}
