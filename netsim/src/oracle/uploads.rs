@@ -151,7 +151,7 @@ impl World {
                     && proxies.iter().any(|it| it != host && !self.net.paths.joined(*it, *host, event.time, self.now))
             };
             for host in (0..self.hosts.len()).filter(is_absent) {
-                let owed: Vec<_> = self.owed(number, event).filter(|(home, _)| *home == host).collect();
+                let owed: Vec<_> = self.subscriptions_owed(number, event).filter(|(home, _)| *home == host).collect();
                 if owed.iter().all(|place| proxies.iter().any(|proxy| self.may_be_unknown(place, *proxy, event))) {
                     passed_over.insert(host);
                     has_missed_event |= owed.iter().any(|it| !self.log(host).has_committed_for(&event.event, &it.1));
@@ -249,7 +249,7 @@ impl World {
     }
 
     /// The stored subscriptions that are owed an event.
-    fn owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
+    fn subscriptions_owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
         self.oracle.durable.owed(number, event).chain(self.readers.owed(number, event))
     }
 
@@ -270,7 +270,7 @@ impl World {
 
     /// Describes an awaited subscription that is owed an event, and whose broker has not committed it.
     fn lacking_subscription(&self, number: usize, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
-        let (home, name) = self.owed(number, event).find(|place @ (home, name)| {
+        let (home, name) = self.subscriptions_owed(number, event).find(|place @ (home, name)| {
             !self.net.is_leaf(*home)
                 && is_permitted(&self.settings.bounds, [event.host, *home], &event.event)
                 && proxies
