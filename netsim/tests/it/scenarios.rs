@@ -109,6 +109,12 @@ fn the_stop_of_a_hub_is_no_gap_for_a_durable_subscription_that_has_all_its_event
     assert_eq!(names.map(count_gaps), [Some(2); 2]);
 }
 
+/// The oracle accepts no loss for a clean session, so this schedule does not check its reader.
+#[test]
+fn a_clean_session_gets_a_gap_for_a_message_that_a_held_one_has_overtaken() {
+    assert_eq!(count_gaps("source-leaves-during-a-retrieval-for-long.toml"), Some(1));
+}
+
 /// The oracle excuses the gap of a broker that is still catching up.
 #[test]
 fn a_source_that_stops_after_its_first_reliable_events_waits_for_their_readers() {

@@ -12,7 +12,7 @@ use crate::streams::journal::{Journal, before, expected_time, stated_time};
 use crate::streams::replay::{AsksLeaves, Relay, RelayState, ReplayOptions, ReplayRequest, Replays, Selection};
 use crate::streams::shared::{core_of, event_id};
 use crate::subscribers::Clients;
-use crate::{BrokerId, ClientId, EventId, Gap, Time};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
 use std::collections::BTreeSet;
@@ -287,7 +287,9 @@ impl Retrieval {
             let began = since.max(self.path.found_at);
             let waits_since = self.inbox.heard_at(source).clamp(began, began + RECOVERY_TIME);
             if now.since(waits_since) >= RECOVERY_TIME && now.since(active_at) >= STALL_TIME {
+                let last = self.inbox.last(source).unwrap_or_default();
                 self.give_up(source, clients, &mut net.cx);
+                self.await_skipped(source, last, now);
             }
             has_stalled |= self.inbox.is_holding(source)
                 && !relay.is_absent(source)
@@ -354,6 +356,16 @@ impl Retrieval {
             self.inbox.skip_to(event_id(source, last), cx.now);
         }
         self.join(source, clients, cx);
+    }
+
+    /// Keeps the replay open until a source has shown whether it has messages that were skipped after `last`.
+    fn await_skipped(&mut self, source: BrokerId, last: Position, now: Time) {
+        let first = Position { number: last.number.saturating_add(1), ..last };
+        let is_awaited =
+            self.findings.get(&source).is_some_and(|it| !self.inbox.has_passed(event_id(source, it.first)));
+        if !self.has_loss && !is_awaited && self.inbox.is_overtaken(event_id(source, first)) {
+            self.findings.insert(source, Finding { first, found_at: now, is_requested: false });
+        }
     }
 
     fn conclude(&mut self, clients: &mut Clients, journal: &Journal, cx: &mut Context) {
