@@ -15,6 +15,7 @@ use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::Event;
 use enroute_matcher::Owner;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The most memory of all copies. Under a memory limit, they get at most this fraction of the remote filters' share.
 const MAX_COPIED_BYTES: usize = 8 << 20;
@@ -23,8 +24,8 @@ const SHARE_DIVISOR: usize = 4;
 /// The knowledge about one unreachable broker.
 #[derive(Debug)]
 struct Absence {
-    /// The events for which its filters are known.
-    scope: ScopeView,
+    /// The events for which its filters are known. Equal scopes are shared.
+    scope: Arc<ScopeView>,
     /// The estimated memory of the copy of its filters, if they have been copied.
     copied_bytes: Option<usize>,
 }
@@ -40,10 +41,18 @@ pub(super) struct AbsentBrokers {
 }
 
 impl AbsentBrokers {
+    /// The brokers whose filters for an event are unknown. Each shared scope is tested once.
+    fn with_unknown_filters(&self, event: &Event) -> impl Iterator<Item = BrokerId> {
+        let mut results = BTreeMap::new();
+        let mut is_known =
+            move |scope: &Arc<ScopeView>| *results.entry(Arc::as_ptr(scope)).or_insert_with(|| scope.contains(event));
+        self.brokers.iter().filter(move |(_, it)| !is_known(&it.scope)).map(|(broker, _)| *broker)
+    }
+
     /// Notes that the remote filters of a broker no longer answer the scope from before its absence.
     pub(super) fn invalidate(&mut self, broker: BrokerId) {
         if let Some(absence) = self.brokers.get_mut(&broker).filter(|it| it.copied_bytes.is_none()) {
-            absence.scope = ScopeView::Nobody;
+            absence.scope = Arc::new(ScopeView::Nobody);
         }
     }
 }
@@ -58,6 +67,8 @@ impl Interests {
         } else {
             ScopeView::Nobody
         };
+        let equal = self.absent.brokers.values().map(|it| &it.scope).find(|it| ***it == scope);
+        let scope = equal.map_or_else(|| Arc::new(scope), Arc::clone);
         self.absent.brokers.insert(broker, Absence { scope, copied_bytes: None });
     }
 
@@ -122,7 +133,7 @@ impl Interests {
             copies.interested(event, &mut owners);
         }
         owners.extend_from_slice(self.interested(event));
-        let unknown = self.absent.brokers.iter().filter(|(_, it)| !it.scope.contains(event)).map(|(broker, _)| *broker);
+        let unknown = self.absent.with_unknown_filters(event);
         let all = owners.into_iter().map(|Owner(id)| BrokerId(id)).chain(unknown).chain(self.silent_for(event));
         all.filter(|broker| self.bounds.may_get(*broker, event)).collect()
     }

@@ -187,13 +187,7 @@ impl Broker {
                     local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net)
                 }
                 Envelope::Session(packet) => self.on_session_packet(Some(frame.id.origin), PeerKind::Core, packet),
-                Envelope::Lookup(message) => streams.durables.lookups.on_lookup(
-                    frame.id.origin,
-                    message,
-                    &streams.durables.sessions,
-                    &mut streams.journal,
-                    net,
-                ),
+                Envelope::Lookup(message) => streams.on_lookup(frame.id.origin, message, net),
                 Envelope::Reply(reply) => local.requests.on_reply(reply, net),
                 Envelope::Retained(message) => {
                     self.retained.on_core_message(frame.id.origin, message, streams, local, net)

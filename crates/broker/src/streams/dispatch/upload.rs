@@ -7,7 +7,7 @@
 //!    subscriptions would otherwise fetch deleted events after a crash, and report a false gap.
 
 use super::Streams;
-use crate::envelope::{AskStored, Origin, PositionKind, Signal, Stored, Stream, StreamMessage};
+use crate::envelope::{AskStored, LookupMessage, Origin, PositionKind, Signal, Stored, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::base;
 use crate::streams::journal::{Deferral, OnCommit, StoredAnswer};
@@ -112,8 +112,16 @@ impl Streams {
         self.sources.on_own_read(origin, OwnRead { from, to, event, is_gap: is_gap && from != to }, net);
     }
 
+    /// Handles a query, an announcement or an answer of another core broker.
+    pub(crate) fn on_lookup(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
+        if self.durables.lookups.announces_new_name(from, &message) {
+            self.sources.note_new_subscription(from);
+        }
+        self.durables.lookups.on_lookup(from, message, &self.durables.sessions, &mut self.journal, net);
+    }
+
     /// Handles a core broker that has become unreachable.
-    pub(crate) fn note_absence(&self, broker: BrokerId, net: &mut Network) {
+    pub(crate) fn note_absence(&mut self, broker: BrokerId, net: &mut Network) {
         self.sources.note_absence(broker, net);
     }
 

@@ -56,6 +56,10 @@ impl Homes {
         self.known.range((hash, BrokerId(0))..=(hash, BrokerId(u64::MAX))).map(|(_, broker)| *broker)
     }
 
+    pub(super) fn has(&self, name_hash: u64, broker: BrokerId) -> bool {
+        self.known.contains(&(name_hash, broker))
+    }
+
     pub(super) fn has_any(&self, broker: BrokerId) -> bool {
         self.known.iter().any(|(_, home)| *home == broker)
     }

@@ -185,6 +185,12 @@ impl Lookups {
         }
     }
 
+    /// Whether a message announces a subscription that its sender was not known to have.
+    pub(crate) fn announces_new_name(&self, from: BrokerId, message: &LookupMessage) -> bool {
+        let LookupMessage::Query { number, .. } = message else { return false };
+        Announcement::of(*number).is_some_and(|it| it.is_home && !self.homes.has(it.name_hash, from))
+    }
+
     /// Handles a query or an answer from another broker.
     pub(crate) fn on_lookup(
         &mut self,

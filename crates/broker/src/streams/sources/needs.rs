@@ -6,6 +6,8 @@
 //! 2. It may also need all events so far if it fetches one, because it may have a new filter or start in the past.
 //! 3. All brokers may need the events that the cursor has not read here: those before the proxy's start, those that the
 //!    leaf has sent through another proxy or has withheld, and those of a gap.
+//! 4. A broker that leaves during a replay may need all events after its last answer. A replay cannot reach a leaf that
+//!    is away, so a subscription that is created meanwhile counts as one.
 //!
 //! These positions only let the leaf delete. They never move a reader's cursor, so a broker that returns gets a gap for
 //! the deleted events. It may have created or widened a subscription meanwhile.
@@ -25,7 +27,16 @@ pub(super) struct Needs {
     /// The position up to which the events are accounted for.
     read: Position,
     /// A broker without an entry may need any event.
-    brokers: BTreeMap<BrokerId, Need>,
+    brokers: BTreeMap<BrokerId, Account>,
+}
+
+/// The knowledge about one broker.
+#[derive(Clone, Copy, Debug)]
+struct Account {
+    need: Need,
+    /// Its last answer.
+    stored: Option<Position>,
+    may_be_replaying: bool,
 }
 
 /// The events that one broker may need.
@@ -83,6 +94,13 @@ impl Need {
     }
 }
 
+impl Account {
+    fn new(mut need: Need, stored: Option<Position>) -> Account {
+        need.confirm(stored);
+        Account { need, stored, may_be_replaying: false }
+    }
+}
+
 impl Sources {
     /// Applies rules 1 and 3.
     pub(crate) fn on_own_read(&mut self, origin: Origin, read: OwnRead, net: &mut Network) {
@@ -110,7 +128,7 @@ impl Sources {
             None => needs.brokers.keys().copied().collect(),
         };
         for broker in brokers {
-            if let Some(need) = needs.brokers.get_mut(&broker) {
+            if let Some(Account { need, .. }) = needs.brokers.get_mut(&broker) {
                 need.add(Some(from).filter(Position::is_set), to);
                 // Its answer may have overtaken this broker's cursor.
                 need.confirm(self.streams[origin].readers.get(&broker).and_then(|reader| reader.stored));
@@ -121,13 +139,9 @@ impl Sources {
     /// Starts the account at a position. `earlier` is the need of a broker that has not answered.
     fn begin_needs(&mut self, origin: Origin, read: Position, earlier: Need, net: &Network) {
         let readers = &self.streams[origin].readers;
-        let need_of = |broker| {
-            let mut need = earlier;
-            need.confirm(readers.get(&broker).and_then(|reader| reader.stored));
-            (broker, need)
-        };
+        let account_of = |broker| (broker, Account::new(earlier, readers.get(&broker).and_then(|it| it.stored)));
         let others = net.router.topology().reachable().filter(|broker| *broker != net.cx.identity.id);
-        let brokers = others.chain(net.interest.remembered_absent()).map(need_of).collect();
+        let brokers = others.chain(net.interest.remembered_absent()).map(account_of).collect();
         self.needs.insert(origin.0, Needs { read, brokers });
     }
 
@@ -135,38 +149,74 @@ impl Sources {
     pub(super) fn track_needs_of(&mut self, broker: BrokerId, origin: Origin, net: &Network) {
         let is_other = broker != net.cx.identity.id && net.router.topology().route(broker).is_some();
         if let Some(needs) = self.needs_for(origin).filter(|_| is_other) {
-            needs.brokers.entry(broker).or_insert(Need::anything_up_to(needs.read));
+            needs.brokers.entry(broker).or_insert(Account::new(Need::anything_up_to(needs.read), None));
         }
     }
 
     /// Applies rule 2 to a response that is about to get the event at its position.
     pub(super) fn note_needed(&mut self, response: &Response, previous: Position) {
         if let Some(Needs { read, brokers }) = self.needs_for(response.origin)
-            && let Some(need) = brokers.get_mut(&response.to)
+            && let Some(Account { need, .. }) = brokers.get_mut(&response.to)
         {
             need.add(Some(previous).filter(Position::is_set), response.at.max(*read));
         }
     }
 
-    /// Handles a broker's answer that it has stored the events up to a position.
-    pub(super) fn confirm_needs(&mut self, broker: BrokerId, origin: Origin, stored: Option<Position>) {
-        if let Some(need) = self.needs_for(origin).and_then(|needs| needs.brokers.get_mut(&broker)) {
-            need.confirm(stored);
+    /// Notes for rule 4 whether the replay to which a response belongs is still behind.
+    pub(super) fn note_replay(&mut self, response: &Response, is_behind: bool) {
+        if let Some(account) = self.account_of(response.to, response.origin).filter(|_| response.filter.is_some()) {
+            account.may_be_replaying = is_behind;
+        }
+    }
+
+    /// Notes for rule 4 that a broker has created a subscription.
+    pub(crate) fn note_new_subscription(&mut self, home: BrokerId) {
+        let is_away = |leaf: &BrokerId| !self.serves((*leaf, Stream::Durable));
+        for leaf in Vec::from_iter(self.needs.keys().copied().filter(is_away)) {
+            if let Some(account) = self.account_of(home, (leaf, Stream::Durable)) {
+                account.may_be_replaying = true;
+            }
+        }
+    }
+
+    /// Handles a broker's answer that it has stored the events up to a position. The leaf has asked about `target`.
+    pub(super) fn confirm_needs(
+        &mut self,
+        broker: BrokerId,
+        origin: Origin,
+        stored: Option<Position>,
+        target: Position,
+    ) {
+        if let Some(account) = self.account_of(broker, origin) {
+            account.need.confirm(stored);
+            account.stored = stored;
+            account.may_be_replaying &= stored < Some(target);
         }
     }
 
     /// The position up to which an absent broker needs no event of a leaf, as far as this proxy knows.
     pub(super) fn unneeded_by(&self, broker: BrokerId, leaf: BrokerId) -> Option<Position> {
         let needs = self.needs.get(&leaf)?;
-        needs.brokers.get(&broker)?.unneeded_up_to(needs.read)
+        needs.brokers.get(&broker)?.need.unneeded_up_to(needs.read)
     }
 
     fn needs_for(&mut self, (leaf, stream): Origin) -> Option<&mut Needs> {
         self.needs.get_mut(&leaf).filter(|_| stream == Stream::Durable)
     }
 
-    /// Handles a core broker that has become unreachable. Only a hub has a use for its filters.
-    pub(crate) fn note_absence(&self, broker: BrokerId, net: &mut Network) {
+    fn account_of(&mut self, broker: BrokerId, origin: Origin) -> Option<&mut Account> {
+        self.needs_for(origin)?.brokers.get_mut(&broker)
+    }
+
+    /// Handles a core broker that has become unreachable.
+    pub(crate) fn note_absence(&mut self, broker: BrokerId, net: &mut Network) {
+        for Needs { read, brokers } in self.needs.values_mut() {
+            if let Some(account) = brokers.get_mut(&broker).filter(|it| it.may_be_replaying && it.stored < Some(*read))
+            {
+                account.need.add(account.stored, *read);
+            }
+        }
+        // Only a hub has a use for the filters.
         if !self.needs.is_empty() || !net.interest.leaves.is_empty() {
             net.interest.remember_absent(broker, &net.router, &net.cx);
         }

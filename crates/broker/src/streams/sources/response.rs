@@ -269,6 +269,7 @@ impl Sources {
         net: &mut Network,
     ) {
         response.fit_memory(&net.cx);
+        self.note_replay(&response, true);
         let since = (response.at.is_unset()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(outlets.journal, &net.cx);
@@ -531,6 +532,7 @@ impl Sources {
             return;
         }
         self.send_position(response, status, outlets, net);
+        self.note_replay(response, status != FetchStatus::CaughtUp);
         if response.filter.is_some() {
             return;
         }

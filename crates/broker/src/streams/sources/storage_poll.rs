@@ -89,7 +89,7 @@ impl Sources {
         let reader = source.readers.get_mut(&broker).filter(|reader| reader.prompt == offer);
         let Some((reader, before)) = reader.zip(source.poll) else { return };
         reader.stored = position;
-        self.confirm_needs(broker, origin, position);
+        self.confirm_needs(broker, origin, position, before.question.target);
         // Comparing all readers at each answer would take quadratic time.
         if broker != before.lowest.broker && position >= before.lowest.position {
             return;

@@ -83,6 +83,15 @@ impl Site {
         self.releases_within(10, upto)
     }
 
+    /// Creates a subscription that starts with the oldest event.
+    fn backfill(&mut self, home: BrokerId, filter: &str) {
+        let (start, options) = (StartPosition::Start, DurableOptions::default());
+        let command = DurableCommand::Create { filter: parse(filter), start, options };
+        let reply = self.world.call(home, 2, CommandExt::Durable { name: "past".into(), command });
+        assert!(matches!(reply, Err(Reply::InForce { .. } | Reply::Partial { .. })), "{reply:?}");
+        self.world.advance(SECOND);
+    }
+
     fn restart_hub(&mut self) {
         self.world.kill(self.hub);
         start_core(&mut self.world, "hub", Reads::Durably);
@@ -177,6 +186,90 @@ fn a_home_that_has_begun_to_fetch_with_a_new_filter_is_awaited() {
     site.world.kill(office);
     site.world.advance(HOUR);
     assert!(!site.gets_rid_of(-5..=-1));
+}
+
+#[test]
+fn a_backfill_that_has_not_reached_a_site_is_awaited() {
+    for is_asleep in [true, false] {
+        let mut site = Site::refusing();
+        let office = site.add_office(Stored::Subscription, UNRELATED);
+        site.world.publish_in(Mode::Durable, site.leaf, 2);
+        // The event leaves the hub's memory.
+        site.world.advance(HOUR);
+        match is_asleep {
+            true => site.restart_offline(),
+            false => site.world.mute(site.leaf, site.hub),
+        }
+        site.backfill(office, "x = 2");
+        site.world.cut(office, site.hub);
+        site.restart_offline();
+        site.connect();
+        assert!(!site.gets_rid_of(3..=5), "{is_asleep}");
+        site.world.link(office, site.hub);
+        site.world.advance(SETTLE_TIME);
+        site.world.await_command(office, 3, durable_subscription("past", "x = 2"));
+        site.world.advance(SETTLE_TIME);
+        assert_eq!(site.world.consumed(office, 3), [2], "{is_asleep}");
+    }
+}
+
+#[test]
+fn a_backfill_that_has_ended_without_an_event_is_not_awaited() {
+    let mut site = Site::refusing();
+    let office = site.add_office(Stored::Subscription, UNRELATED);
+    site.world.publish_in(Mode::Durable, site.leaf, 2);
+    site.backfill(office, UNRELATED);
+    site.world.kill(office);
+    assert!(site.gets_rid_of(3..=5));
+}
+
+#[test]
+fn a_new_subscription_does_not_hold_up_a_sleeping_site_whose_events_are_confirmed() {
+    let mut site = Site::refusing();
+    let office = site.add_office(Stored::Subscription, UNRELATED);
+    assert!(site.gets_rid_of(2..=5));
+    site.restart_offline();
+    site.world.await_command(office, 2, durable_subscription("new", UNRELATED));
+    site.world.advance(SECOND);
+    site.world.kill(office);
+    site.connect();
+    assert!(site.gets_rid_of(6..=9));
+}
+
+#[test]
+fn a_filter_from_a_cut_gets_a_gap_for_a_site_that_has_joined_meanwhile() {
+    let (mut site, office) = Site::without_office(Departure::Cut);
+    site.world.await_command(office, 2, durable_subscription("new", "x > 0"));
+    site.world.config_ext.retention = RetentionPolicy::Refuse;
+    site.leaf = site.world.start_leaf_with_log("second");
+    site.connect();
+    assert!(site.gets_rid_of(2..=5));
+    site.world.advance(HOUR);
+    site.world.link(office, site.hub);
+    site.world.advance(SETTLE_TIME);
+    let gaps = site.world.gaps(office, 2);
+    assert!(gaps.iter().any(|gap| !gap.is_unreachable() && gap.until.origin == site.leaf), "{gaps:?}");
+}
+
+#[test]
+fn a_subscription_at_a_leaf_of_a_stopped_home_gets_a_gap() {
+    let mut site = Site::refusing();
+    let office = site.add_office(Stored::Subscription, UNRELATED);
+    let branch = site.world.start_leaf_with_log("branch");
+    site.world.attach(branch, office);
+    site.world.await_command(branch, 1, durable_subscription("local", "x = 7"));
+    site.world.advance(SETTLE_TIME);
+    site.world.cut(branch, office);
+    site.world.advance(HOUR);
+    site.world.stop(office);
+    site.world.advance(HOUR);
+    assert!(site.gets_rid_of(7..=7));
+    site.world.advance(HOUR);
+    site.start_office();
+    site.world.attach(branch, office);
+    site.world.advance(SETTLE_TIME);
+    let gaps = site.world.gaps(branch, 1);
+    assert!(gaps.iter().any(|gap| !gap.is_unreachable() && gap.until.origin == site.leaf), "{gaps:?}");
 }
 
 #[test]
