@@ -67,8 +67,8 @@ fn a_burst_for_readers_with_different_filters_crosses_a_slow_link_once() {
         "{{ do = 'choose-links', split = 2 }}, {SETTLE}, {}, {SETTLE}, {burst}, {SETTLE}, {{ do = 'check-regions' }}",
         publish(0)
     );
-    let (_, [events, copies]) = run(&settings, &steps, seed(1));
-    assert_eq!(events, 1_800, "with {copies} copies");
+    let (_, events_and_copies) = run(&settings, &steps, seed(1));
+    assert_eq!(events_and_copies, [1_800; 2]);
 }
 
 #[test]

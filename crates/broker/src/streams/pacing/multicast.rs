@@ -10,7 +10,7 @@
 
 use super::{FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
 use crate::capabilities::Capability;
-use crate::envelope::{Origin, StreamMessage, max_event_bytes};
+use crate::envelope::{FetchResponse, Origin, StreamMessage, max_event_bytes};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position};
 use bytes::Bytes;
@@ -129,14 +129,15 @@ impl Pacer {
     }
 
     /// Takes a companion's next message if that is a new event up to a position, and rules 3 and 4 allow it. It also
-    /// takes a position or a leaf's delay, which would otherwise keep the events behind it from sharing frames.
+    /// takes an earlier position or a leaf's delay, which would otherwise keep the events behind it from sharing frames.
     fn take_live(&mut self, (to, origin): (BrokerId, Origin), upto: Position, net: &Network) -> Option<Waiting> {
         let is_in_convoy = self.convoys.has((to, origin.1), Flow::Stream(origin.0));
         let outbox = self.outbox_mut((to, origin.1))?;
         let queue = outbox.queues.get(&Flow::Stream(origin.0))?;
         let next = &queue.front()?.outgoing;
+        let is_in_the_way = |part: &FetchResponse| part.event.is_empty() && (part.at <= upto || part.delay().is_some());
         // A response continues when its queue has drained, which only the reader's own turn reports.
-        if queue.len() > 1 && matches!(&next.message, StreamMessage::FetchResponse(part) if part.event.is_empty()) {
+        if queue.len() > 1 && matches!(&next.message, StreamMessage::FetchResponse(part) if is_in_the_way(part)) {
             return outbox.pop_from(Flow::Stream(origin.0));
         }
         let at = Position::from(next.id);
