@@ -92,20 +92,27 @@ impl Traffic {
     fn must_wait(&self, awaits_disk: Option<Publishers>) -> bool {
         match awaits_disk {
             None => false,
-            Some(Publishers::Bulk) => self.durable_bytes() > MAX_SMALL_BATCH_BYTES,
+            Some(Publishers::Bulk) => self.exceeds_durable_bytes(MAX_SMALL_BATCH_BYTES),
             Some(Publishers::All) if let Traffic::Requests { requests, .. } = self => {
                 requests.iter().any(|it| matches!(it, ClientRequest::Publish { .. }))
             }
-            Some(Publishers::Durable | Publishers::All) => self.durable_bytes() > 0,
+            Some(Publishers::Durable | Publishers::All) => self.exceeds_durable_bytes(0),
         }
     }
 
-    /// The size of a client's durable events in this.
-    fn durable_bytes(&self) -> usize {
+    /// Whether a client's durable events in this exceed a size. Every iteration of the event loop asks that of every
+    /// waiting batch, so it stops at the first event that does.
+    fn exceeds_durable_bytes(&self, limit: usize) -> bool {
         match self {
-            Traffic::Requests { requests, .. } => requests.iter().map(durable_bytes).sum(),
-            Traffic::Extension { request, .. } => event_to_store(&request.command).map_or(0, |it| it.as_bytes().len()),
-            Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => 0,
+            Traffic::Requests { requests, .. } => {
+                requests.iter().map(durable_bytes).try_fold(limit, usize::checked_sub).is_none()
+            }
+            Traffic::Extension { request, .. } => {
+                event_to_store(&request.command).is_some_and(|it| it.as_bytes().len() > limit)
+            }
+            Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => {
+                false
+            }
         }
     }
 
