@@ -118,12 +118,15 @@ impl EventLoop {
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
             ControlInput::Storage(input) => {
                 // A full disk repeats its last position, which must not make publishers wait again.
-                if let Input::Stored { upto, .. } = input
-                    && std::mem::replace(&mut self.stored, upto) != upto
-                {
+                let is_commit = match input {
+                    Input::Stored { upto, .. } => std::mem::replace(&mut self.stored, upto) != upto,
+                    _ => false,
+                };
+                self.on_storage(input);
+                // Events that nothing holds back can keep the room full through any number of commits.
+                if is_commit && self.broker.room_for_publishers() > 0 {
                     self.disk_deadline = None;
                 }
-                self.on_storage(input);
             }
             ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::StoringPrefix(is_storing) => self.context.long_filters.set_storing_prefix(is_storing),

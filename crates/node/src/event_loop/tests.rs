@@ -515,6 +515,27 @@ async fn a_durable_publisher_waits_for_other_events_only_if_they_fill_the_room()
 }
 
 #[tokio::test(start_paused = true)]
+async fn commits_that_leave_no_room_do_not_prolong_the_wait() {
+    let mut broker = SlowDisk::new();
+    let command = Command::SubscribeDurably { name: "stored".into(), filter: Filter::always(), shared: None };
+    broker.event_loop.handle(Input::Command { client: PUBLISHER, request: RequestId(1), command });
+    broker.commit();
+    broker.publish(PUBLISHER, Purpose::default(), 1, 100);
+    broker.publish(PUBLISHER, Purpose::default(), 4, 1_000_000);
+    broker.publish(PUBLISHER, SlowDisk::DURABLE, 1, 100);
+    assert_eq!(broker.waiting_sources(), 1);
+
+    tokio::time::advance(DISK_TIMEOUT / 2).await;
+    let Ok(LogRequest::Append { at, .. }) = broker.appended.try_recv() else { panic!("nothing was appended") };
+    broker.event_loop.on_control(ControlInput::Storage(Input::Stored { upto: at, is_full: false }));
+    assert_eq!(broker.waiting_sources(), 1);
+    tokio::time::advance(DISK_TIMEOUT / 2).await;
+    assert_eq!(broker.waiting_sources(), 0);
+    broker.commit();
+    assert_eq!(broker.delivered(), 6);
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_batches_pass_a_bulk_publisher_until_they_have_filled_the_reserve() {
     let mut broker = SlowDisk::new();
     broker.publish(PUBLISHER, SlowDisk::DURABLE, 100, 20_000);

@@ -31,7 +31,7 @@ const MATCHED_TIME_SLICE: Duration = Duration::from_millis(100);
 /// Consumers that catch up get a slice whenever events have taken this long. Acknowledgements do not count, because each
 /// slice causes more of them.
 pub(super) const MAX_IDLE_WORK_DELAY: Duration = Duration::from_millis(2);
-/// If the disk commits nothing for this long, publishers continue, and the core refuses what it has no room for.
+/// If no commit leaves them room for this long, publishers continue, and the core refuses what it has no room for.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The last part of the room for durable events is kept for small batches. They would otherwise get only one turn for
 /// each batch of a bulk publisher, which is a few for each commit.

@@ -89,8 +89,8 @@ impl Journal {
         let own = (limit / 2).saturating_sub(self.unstored_published_bytes);
         let shared = limit.saturating_sub(self.limited_bytes(cx));
         let room = own.min(shared).saturating_sub(max_event_bytes());
-        // Without an unstored entry, no commit would end the wait.
-        if self.unstored.is_empty() { room.max(1) } else { room }
+        // Without an unstored entry, no commit would end the wait, so even a large batch must get a turn.
+        if self.unstored.is_empty() { room.max(max_event_bytes()) } else { room }
     }
 
     /// Records the room that the driver has reported.
