@@ -536,6 +536,25 @@ async fn commits_that_leave_no_room_do_not_prolong_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_neither_refuses_nor_overtakes_the_events_that_wait_for_the_disk() {
+    for has_ended in [false, true] {
+        let mut broker = SlowDisk::new();
+        broker.subscriber.outbox.take().now_or_never().expect("the subscription is confirmed").unwrap();
+        broker.publish(SUBSCRIBER, SlowDisk::DURABLE, 8, 1_000_000);
+        broker.publish(SUBSCRIBER, SlowDisk::DURABLE, 1, 100);
+        if has_ended {
+            broker.event_loop.on_traffic(Traffic::ClientEnded(SUBSCRIBER));
+        }
+        broker.event_loop.finish_all();
+        assert!(broker.event_loop.interrupted.is_empty());
+        assert_eq!(broker.event_loop.clients.contains_key(&SUBSCRIBER), !has_ended);
+        assert!(broker.subscriber.outbox.take().now_or_never().is_none(), "a request was answered");
+        assert_eq!(broker.commit() / 1_000_000, 1);
+        assert_eq!(broker.event_loop.broker.status().counters.published, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_batches_pass_a_bulk_publisher_until_they_have_filled_the_reserve() {
     let mut broker = SlowDisk::new();
     broker.publish(PUBLISHER, SlowDisk::DURABLE, 100, 20_000);

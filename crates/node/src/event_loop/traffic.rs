@@ -153,15 +153,19 @@ fn event_to_store(command: &CommandExt) -> Option<&Event> {
 impl EventLoop {
     /// The publishers that have to wait for the disk, if any.
     pub(super) fn awaits_disk(&mut self) -> Option<Publishers> {
-        let publishers = match self.broker.room_for_publishers() {
-            _ if self.broker.is_behind_with_matches() => Publishers::All,
-            room if room > RESERVED_BYTES => return None,
-            _ if self.context.problems.is_disk_full.load(Ordering::Relaxed) => return None,
-            0 => Publishers::Durable,
-            _ => Publishers::Bulk,
-        };
+        let publishers = if self.broker.is_behind_with_matches() { Publishers::All } else { self.lacks_room()? };
         let now = Instant::now();
         (now < *self.disk_deadline.get_or_insert(now + DISK_TIMEOUT)).then_some(publishers)
+    }
+
+    /// The publishers whose durable events have no room until a commit, if any.
+    fn lacks_room(&self) -> Option<Publishers> {
+        match self.broker.room_for_publishers() {
+            room if room > RESERVED_BYTES => None,
+            _ if self.context.problems.is_disk_full.load(Ordering::Relaxed) => None,
+            0 => Some(Publishers::Durable),
+            _ => Some(Publishers::Bulk),
+        }
     }
 
     /// The number of a batch's requests up to the durable event that fills its room.
@@ -239,12 +243,20 @@ impl EventLoop {
         }
     }
 
-    /// Handles all remaining batches, without pausing.
+    /// Handles all remaining batches, without pausing. A client's requests stay unanswered from the first durable event
+    /// that has no room, so that it can repeat them. A refusal would be final, and later events could still be stored.
     pub(super) fn finish_all(&mut self) {
         self.disk_deadline = Some(Instant::now());
-        while let Some(next) = self.interrupted.front_mut() {
-            next.pause = None;
-            self.resume_next();
+        while let Some(mut next) = self.interrupted.pop_front() {
+            if next.waiting.front().is_some_and(|item| item.must_wait(self.lacks_room())) {
+                tracing::warn!("the broker is stopping, so a client's requests that wait for the disk stay unanswered");
+                next.waiting.retain(|item| matches!(item, Traffic::ClientEnded(_)));
+            }
+            if !next.waiting.is_empty() {
+                next.pause = None;
+                self.interrupted.push_front(next);
+                self.resume_next();
+            }
         }
     }
 
