@@ -116,6 +116,8 @@ mod tests {
         for (resident, held_then, held_now, expected) in [
             (95, 10, 10, None),
             (65, 50, 50, None),
+            // Each recipient is charged for an event that they all share.
+            (25, 95, 95, None),
             (75, 15, 15, Some(SHRUNK_WINDOW_BYTES)),
             (30, 0, 45, Some(SHRUNK_WINDOW_BYTES)),
             (75, 50, 20, None),

@@ -177,3 +177,24 @@ impl Stream {
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, work).await.expect("it does not come")
 }
+
+/// Stops the clock of a single-threaded runtime until it is dropped, while sockets and the disk keep working.
+pub(crate) struct FrozenClock {
+    _release: std::sync::mpsc::Sender<()>,
+}
+
+impl FrozenClock {
+    pub(crate) fn new() -> FrozenClock {
+        tokio::time::pause();
+        let (release, released) = std::sync::mpsc::channel();
+        // A paused clock jumps to the next timer unless a blocking task runs. The timeout lets a test that hangs fail.
+        tokio::task::spawn_blocking(move || released.recv_timeout(std::time::Duration::from_secs(60)));
+        FrozenClock { _release: release }
+    }
+}
+
+impl Drop for FrozenClock {
+    fn drop(&mut self) {
+        tokio::time::resume();
+    }
+}

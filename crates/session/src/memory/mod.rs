@@ -48,8 +48,8 @@ pub struct Account {
     limit: Option<u64>,
     resident: AtomicU64,
     least_resident: AtomicU64,
-    /// The part of the last measurement that the connections did not hold.
-    unbuffered: AtomicU64,
+    /// The charges of the connections at the last measurement. They can exceed it, because recipients share events.
+    measured_buffered: AtomicUsize,
     has_grown: tokio::sync::Notify,
     buffered: AtomicUsize,
     live: AtomicUsize,
@@ -77,7 +77,7 @@ impl Account {
             limit,
             resident: Default::default(),
             least_resident: AtomicU64::new(u64::MAX),
-            unbuffered: AtomicU64::new(0),
+            measured_buffered: AtomicUsize::new(0),
             has_grown: Default::default(),
             buffered: Default::default(),
             live: Default::default(),
@@ -116,12 +116,14 @@ impl Account {
     /// `None` without a measurement. Only this project's gateway uses it, and it may change.
     #[doc(hidden)]
     pub fn estimated_resident(&self) -> Option<u64> {
-        (self.resident() > 0).then(|| self.unbuffered.load(Ordering::Relaxed) + self.buffered_bytes() as u64)
+        let resident = self.resident();
+        let buffered_then = self.measured_buffered.load(Ordering::Relaxed) as u64;
+        (resident > 0).then(|| (resident + self.buffered_bytes() as u64).saturating_sub(buffered_then))
     }
 
     /// Records a measurement of the resident memory.
     pub fn set_resident(&self, bytes: u64) {
-        self.unbuffered.store(bytes.saturating_sub(self.buffered_bytes() as u64), Ordering::Relaxed);
+        self.measured_buffered.store(self.buffered_bytes(), Ordering::Relaxed);
         self.least_resident.fetch_min(bytes, Ordering::Relaxed);
         if self.resident.swap(bytes, Ordering::Relaxed) < bytes {
             self.has_grown.notify_one();

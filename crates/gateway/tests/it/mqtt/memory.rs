@@ -1,7 +1,7 @@
 //! The broker's account of memory, and its behaviour at `memory_limit`.
 
 use super::client::{Client, id, message, persistent, will, with_qos};
-use crate::site::{Site, Stream, soon};
+use crate::site::{FrozenClock, Site, Stream, soon};
 use enroute_filter::Event;
 use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
 use enroute_session::MemoryUsage;
@@ -161,20 +161,18 @@ async fn the_events_of_stalled_clients_stay_in_the_account_and_arrive_later() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_backlog_stays_in_its_queue_only_while_unacknowledged_messages_make_memory_short() {
-    tokio::join!(
-        check_window(75, 50_000, 3, 9),
-        // Small messages fit into a shrunk window.
-        check_window(75, 10, 100, 100),
-        // The share is full, but memory is free.
-        check_window(25, 50_000, 9, 9),
-    );
+    check_window(75, 50_000, 3, 9).await;
+    // Small messages fit into a shrunk window.
+    check_window(75, 10, 100, 100).await;
+    // The share is full, but memory is free.
+    check_window(25, 50_000, 9, 9).await;
 }
 
-/// Checks that a session gets `window` messages of its backlog while other connections hold a percentage of the limit,
-/// and the rest afterwards.
-async fn check_window(held_percent: u64, payload_bytes: usize, window: usize, backlog: usize) {
+/// Checks that a session gets `window` messages of its backlog while a percentage of the limit is resident and other
+/// connections are charged for all of it, and the rest afterwards.
+async fn check_window(resident_percent: u64, payload_bytes: usize, window: usize, backlog: usize) {
     const LIMIT: u64 = 1 << 34;
     let payload = |number: usize| format!("{number:0payload_bytes$}");
     let directory = TempDir::new("memory");
@@ -186,8 +184,12 @@ async fn check_window(held_percent: u64, payload_bytes: usize, window: usize, ba
     for number in 0..backlog {
         publisher.publish(message("jobs", &payload(number), QoS::AtLeastOnce)).await;
     }
+    // The node takes no further measurement, apart from one that is due during the round trip.
+    let clock = FrozenClock::new();
+    publisher.ping().await;
     let mut others = Charge::new(site.node.memory());
-    others.set((LIMIT / 100 * held_percent) as usize);
+    others.set(LIMIT as usize);
+    site.node.memory().set_resident(LIMIT / 100 * resident_percent);
 
     let mut device = Client::connect(&site, persistent("device")).await.0;
     for number in 0..window {
@@ -195,6 +197,7 @@ async fn check_window(held_percent: u64, payload_bytes: usize, window: usize, ba
     }
     device.ping().await;
     drop(others);
+    drop(clock);
     for number in window..backlog {
         assert_eq!(device.message().await.payload, payload(number));
     }
