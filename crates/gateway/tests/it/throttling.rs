@@ -1,7 +1,7 @@
 //! `POST /v1/logs` under a rate.
 
 use crate::batches::counters;
-use crate::site::{HttpResponse, Site, soon, user};
+use crate::site::{FrozenClock, HttpResponse, Site, soon, user};
 use enroute_filter::Filter;
 use enroute_node::{AccessRules, Node};
 use serde_json::{Value, json};
@@ -29,13 +29,18 @@ async fn export(site: &Site, token: &str, numbers: impl Iterator<Item = i32>) ->
     site.call("POST /v1/logs", &format!("content-type: application/json\n{token}"), batch(numbers)).await
 }
 
-/// Sends a request as `ann`, and leaves without awaiting the response. Returns when the gateway has dropped it.
-async fn export_and_leave(site: &Site, body: &str) {
+/// Sends a request as `ann`, and leaves without awaiting the response.
+async fn export_and_leave(site: &Site, body: &str) -> TcpStream {
     let length = body.len();
     let head = format!("POST /v1/logs HTTP/1.1\r\n{ANN}\r\ncontent-type: application/json\r\ncontent-length: {length}");
     let mut stream = TcpStream::connect(site.gateway.address()).await.unwrap();
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
+    stream
+}
+
+/// Waits until the gateway has dropped such a request.
+async fn expect_no_response(mut stream: TcpStream) {
     let mut response = String::new();
     soon(stream.read_to_string(&mut response)).await.unwrap();
     assert_eq!(response, "");
@@ -69,11 +74,14 @@ async fn a_request_waits_out_a_short_debt_and_publishes_nothing_if_its_sender_ha
     let site = site().await;
     let client = site.node.client().await.unwrap();
     client.subscribe("all", Filter::parse("n >= 0").unwrap()).await.unwrap();
+    // The debt lasts until both senders have left.
+    let clock = FrozenClock::new();
     assert_eq!(export(&site, ANN, 0..2).await.status, 200);
     // The server reads a short body by itself, but a long one only when the request has waited.
-    for padding in [0, 300_000] {
-        export_and_leave(&site, &(batch(2..3) + &" ".repeat(padding))).await;
-    }
+    expect_no_response(export_and_leave(&site, &batch(2..3)).await).await;
+    let long = export_and_leave(&site, &(batch(2..3) + &" ".repeat(300_000))).await;
+    drop(clock);
+    expect_no_response(long).await;
     assert_eq!(export(&site, ANN, 2..3).await.status, 200);
     assert_eq!(export(&site, ANN, 3..4).await.status, 200);
     for n in 0..4 {
