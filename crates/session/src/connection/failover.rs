@@ -121,12 +121,12 @@ where
     }
 }
 
-/// The user may not know that an invitation was presented, and the broker might admit the client without it.
+/// The user may not know that an invitation was presented. The remedy depends on the broker's reason.
 fn naming_invitation_file(refused: HelloRefused, file: &str) -> HelloRefused {
     if refused.code != RefusalCode::NotAllowed {
         return refused;
     }
-    let hint = format!("; replace or remove {file} beside the key");
+    let hint = format!("; see {file} beside the key");
     let reason = refused.text.as_str();
     let end = reason.floor_char_boundary(MAX_TEXT.saturating_sub(hint.len()));
     HelloRefused::new(refused.code, format!("{}{hint}", &reason[..end]))
