@@ -384,6 +384,7 @@ impl Broker {
                 }
             }
             for broker in changes.unconfirmed {
+                net.interest.on_unconfirmed(broker, &mut net.router, &mut net.cx);
                 streams.resync_streams(broker, net);
             }
             for leaf in changes.cancelled_leases {

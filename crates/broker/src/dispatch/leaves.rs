@@ -32,12 +32,12 @@ impl Broker {
                     self.net.interest.await_propagation(requester, filter, &self.net.router, &mut self.net.cx);
                 }
             }
-            LeafMessage::Held { step, missing, .. } => {
-                if let Some((leaf, _)) = interest.leaves.incarnation_on(link).filter(|_| !missing.is_empty()) {
-                    interest.note_cancelled_lease(leaf);
+            LeafMessage::Held { step: 0, missing, .. } if !missing.is_empty() => {
+                if let Some((leaf, _)) = interest.leaves.incarnation_on(link) {
+                    interest.note_cancelled_lease(leaf, cx);
                 }
-                interest.on_leaf_ack(link, step, router, cx)
             }
+            LeafMessage::Held { step, .. } => interest.on_leaf_ack(link, step, router, cx),
             LeafMessage::Scope { version, scope } => interest.on_leaf_scope(link, version, &scope, router, cx)?,
             LeafMessage::Renew { number } => interest.on_renew(link, number, router, cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),

@@ -432,27 +432,42 @@ impl Interests {
         let overdue = self.leaves.quench.deferred_acks.iter().take_while(|it| it.since + MAX_ACK_DELAY <= cx.now);
         let overdue_version = overdue.last().map(|it| it.version);
         for link in self.leaves.attached() {
-            let Some(leaf) = self.leaves.by_link.get_mut(&link) else { continue };
-            let Some(quenched) = leaf.quenched.as_mut().filter(|it| it.sender.in_flight() > 0) else { continue };
+            let Some(leaf) = self.leaves.by_link.get(&link) else { continue };
+            let Some(quenched) = leaf.quenched.as_ref().filter(|it| it.sender.in_flight() > 0) else { continue };
             let deadline = quenched.owes_since + ack_timeout(link, cx) + cx.config.lease_margin;
             let is_overdue = overdue_version.is_some_and(|version| !quenched.sender.has_acked(version));
-            if (deadline <= cx.now || is_overdue) && cx.now < quenched.until {
-                quenched.until = cx.now;
-                quenched.granted = false;
-                let id = leaf.id;
-                self.note_cancelled_lease(id);
-                self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
-                self.on_lease_over(link, router, cx);
+            if deadline <= cx.now || is_overdue {
+                self.cancel_lease(link, router, cx);
             }
         }
         self.send_deferred_acks(router, cx);
     }
 
+    /// Handles a confirmation that has not waited for a broker. At a leaf, that cancels the lease of a lower one,
+    /// because the core broker serves the subscription and knows of no missing acknowledgement.
+    pub(crate) fn on_unconfirmed(&mut self, broker: BrokerId, router: &mut Router, cx: &mut Context) {
+        if let Some(link) = self.leaves.link_to(broker).filter(|_| self.uplink.is_some()) {
+            self.cancel_lease(link, router, cx);
+        }
+    }
+
+    fn cancel_lease(&mut self, link: LinkId, router: &mut Router, cx: &mut Context) {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        let Some(quenched) = leaf.quenched.as_mut().filter(|it| cx.now < it.until) else { return };
+        quenched.until = cx.now;
+        quenched.granted = false;
+        let id = leaf.id;
+        self.note_cancelled_lease(id, cx);
+        self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
+        self.on_lease_over(link, router, cx);
+    }
+
     /// Notes that a leaf, or one below it, relies on a cancelled lease until the revocation arrives. Its stream may skip
     /// wanted events meanwhile, which the core broker has to know.
-    pub(crate) fn note_cancelled_lease(&mut self, leaf: BrokerId) {
-        match &mut self.uplink {
-            Some(uplink) => uplink.cancelled_below = Some(leaf),
+    pub(crate) fn note_cancelled_lease(&mut self, leaf: BrokerId, cx: &mut Context) {
+        match self.uplink {
+            // Steps are counted from 1, so this acknowledges nothing.
+            Some(_) => self.send_up(LeafMessage::Held { step: 0, brokers: 0, missing: vec![leaf] }, cx),
             None => self.changes.cancelled_leases.push(leaf),
         }
     }

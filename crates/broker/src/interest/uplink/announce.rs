@@ -79,8 +79,7 @@ impl Interests {
     /// Acknowledges a step of the parent's interest, if it came over the current uplink.
     pub(crate) fn send_ack_up(&mut self, link: LinkId, step: u64, cx: &mut Context) {
         if self.is_uplink(link) {
-            let missing = self.uplink.iter_mut().filter_map(|uplink| uplink.cancelled_below.take()).collect();
-            self.send_up(LeafMessage::Held { step, brokers: 0, missing }, cx);
+            self.send_up(LeafMessage::Held { step, brokers: 0, missing: Vec::new() }, cx);
         }
     }
 

@@ -48,8 +48,6 @@ pub(crate) struct Uplink {
     brokers: u32,
     /// The brokers that had not acknowledged that step.
     missing: Vec<BrokerId>,
-    /// A leaf at or below which a lease has been cancelled. The next acknowledgement names it as missing.
-    pub(super) cancelled_below: Option<BrokerId>,
     lease: Lease,
     outgoing: OutgoingQueue,
     /// The events that it does not let this leaf publish stay at the site.
