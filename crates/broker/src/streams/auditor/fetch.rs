@@ -186,11 +186,14 @@ impl Auditor {
             fetch.margin = 2 * waited;
             return self.repeat_audit_fetch(number, base, net);
         }
+        let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
+        // A fetch from the resumed position would overlook a loss during the outage that precedes it.
+        let is_loss = part.status == FetchStatus::Gap && is_recent;
         if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
             return self.repeat_audit_fetch(number, base, net);
-        } else if let Some(at) = fetch.resumed_at.take_if(|at| *at < part.at)
+        } else if let Some(at) = fetch.resumed_at.take_if(|at| *at < part.at && !is_loss)
             && (fetch.origin.1 == Stream::Durable || is_same_run(at, part.at))
         {
             fetch.after = at;
@@ -205,11 +208,10 @@ impl Auditor {
             Some(narrow) => narrow.accepts(part.at, &event, part.age, net.cx.now),
             None => fetch.audit.filter.may_match(&event),
         });
-        let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);
         let lost = [gap.after, gap.until].map(Position::from);
         match part.status {
-            FetchStatus::Gap if is_recent && fetch.audit.concerns(fetch.origin.0, lost, base.journal, net) => {
+            FetchStatus::Gap if is_loss && fetch.audit.concerns(fetch.origin.0, lost, base.journal, net) => {
                 fetch.after = fetch.after.min(gap.after.into()).min(part.at);
                 fetch.lost_until = gap.until.into();
                 self.report_missed(number, None, base, net);

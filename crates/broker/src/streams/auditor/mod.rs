@@ -347,7 +347,8 @@ impl Auditor {
         if is_covered && !self.suspected.contains(&origin.0) {
             return;
         }
-        // A first fetch brings the recent events, unless an earlier run has stored a position.
+        // A first fetch brings the recent events, unless an earlier run has stored a position or has archived them.
+        let was_known = was_known || is_covered;
         let may_lack = |audit: &Audit| {
             (audit.start() <= net.cx.started_at || audit.earlier_outage.is_some())
                 && !audit.asked_early.contains(&origin)
