@@ -7,8 +7,9 @@
 //!    follow a confirmed acknowledgement. The messages of one publisher arrive in order.
 //! 4. Every acknowledged message that is published after a subscription was confirmed arrives, unless a log has lost it.
 //!
-//! A session is **diverged** from the creation of a second one, or the loss of a home's disk, until the network has
-//! converged again. Merges and restores may repeat and reorder messages, so only rule 4 holds meanwhile.
+//! A session is **diverged** from the creation of a second one, the loss of a home's disk, or a restore that goes back
+//! further than readers remember, until the network has converged again. Merges and restores may repeat and reorder
+//! messages, so only rule 4 holds meanwhile.
 
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::{Checked, require};

@@ -169,6 +169,13 @@ impl World {
             device.session.roll_back(host, since, self.oracle.history.moment());
         }
     }
+
+    /// Lets all sessions repeat messages until the network has converged.
+    pub(crate) fn let_sessions_diverge(&mut self) {
+        for device in self.mqtt.devices.values_mut() {
+            device.session.is_diverged = true;
+        }
+    }
 }
 
 /// Connections.

@@ -21,8 +21,13 @@ pub(crate) struct Backup {
     incarnation: u64,
     /// The oracle's moment of the copy.
     moment: u64,
+    /// The number of the broker's runs until then.
+    runs: usize,
     is_plain: bool,
 }
+
+/// A reader can find its place in a restored log among this many of the source's last runs.
+const REMEMBERED_RUNS: usize = 16;
 
 impl World {
     /// Copies the stored part of a broker's data directory.
@@ -35,7 +40,8 @@ impl World {
         if !is_plain {
             log.mark_lost_tail();
         }
-        machine.backups.insert(name, Backup { log, incarnation, moment, is_plain });
+        let runs = machine.used_incarnations.len();
+        machine.backups.insert(name, Backup { log, incarnation, moment, runs, is_plain });
     }
 
     /// Stops a broker and replaces its data directory with a copy.
@@ -62,6 +68,9 @@ impl World {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
         (machine.incarnation, machine.was_restored) = (backup.incarnation, true);
+        if machine.used_incarnations.len() > backup.runs + REMEMBERED_RUNS {
+            self.let_sessions_diverge();
+        }
         self.roll_back(host, backup.moment);
     }
 
