@@ -68,7 +68,7 @@ impl World {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
         (machine.incarnation, machine.was_restored) = (backup.incarnation, true);
-        if machine.used_incarnations.len() > backup.runs + REMEMBERED_RUNS {
+        if machine.used_incarnations.len() >= backup.runs + REMEMBERED_RUNS {
             self.let_sessions_diverge();
         }
         self.roll_back(host, backup.moment);
