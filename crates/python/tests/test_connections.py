@@ -66,7 +66,7 @@ def test_a_closed_network_admits_only_an_invited_identity(start_broker, tmp_path
     beside_key.write_text(invitation)
     enroute.connect(hub.address, identity=tmp_path / "meter").close()
     beside_key.write_text("The argument has precedence.")
-    with pytest.raises(PermissionError, match="identity.invitation"):
+    with pytest.raises(PermissionError, match=r"identity\.invitation"):
         enroute.connect(hub.address, identity=tmp_path / "meter")
     with enroute.connect(hub.address, identity=tmp_path / "meter", invitation=f"\ufeff{invitation}") as client:
         client.publish({"site": "north"})
