@@ -82,9 +82,12 @@ impl RevocationClient<'_> {
         self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await.map(drop)
     }
 
-    /// Without an advertisement, other brokers would send this one all of their filters.
+    /// Without a marked advertisement, other brokers would send this one all of their filters.
     async fn advertise(&self) -> Result<(), ClientError> {
-        let filter = || any_of([REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT].map(present));
+        let filter = || {
+            let events = any_of([REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT].map(present));
+            enroute_broker::attribute::internal_only(events)
+        };
         let advertise = || async { self.client.advertise("revocations", filter()).await.map(drop) };
         self.advertised.get_or_try_init(advertise).await.copied()
     }

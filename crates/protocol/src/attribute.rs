@@ -3,6 +3,8 @@
 //! These names are in stored events and on the wire, so they never change. The JSON reader's own markers are defined in
 //! `enroute-filter`, and the marks in announced filters, which no event has, in `enroute-broker`.
 
+use enroute_filter::{Conjunction, Constraint, Filter, Limits, Test};
+
 /// Starts the attributes that instruct brokers, or that Enroute sets.
 pub const ENROUTE_PREFIX: &str = "enroute.";
 /// The event's time to live, in seconds.
@@ -29,6 +31,16 @@ pub const READER: &str = "enroute.reader";
 pub const WHERE: &str = "enroute.where";
 /// In a permission, names a table whose rows are granted if they pass the other conditions.
 pub const ROWS: &str = "enroute.rows";
+
+/// No event has it. An advertisement that tests its absence has only events whose attributes all start with
+/// [`ENROUTE_PREFIX`].
+pub const INTERNAL_ONLY: &str = "enroute.internal_only";
+
+/// Marks the advertisement of one of Enroute's own clients with [`INTERNAL_ONLY`], so that it attracts no ordinary filter.
+pub fn internal_only(advertisement: Filter) -> Filter {
+    let mark = Conjunction::new([Constraint::new(INTERNAL_ONLY, Test::Absent)]);
+    mark.and_then(|mark| advertisement.and(&mark.into(), &Limits::default()).ok()).unwrap_or(advertisement)
+}
 
 /// Carries a revocation.
 pub const REVOCATION: &str = "enroute.revocation";

@@ -4,12 +4,16 @@
 //! reason, changes in quick succession are announced together. Until then, the view can be complete only for events
 //! within the announced scope. An advertisement leaves the scope immediately if its client withdraws it without having
 //! published.
+//!
+//! The advertisements of Enroute's own clients keep their [mark](is_internal) only beside another advertisement. A broker
+//! without one thus gets all filters in advance, and its first publisher need not wait for them. A leaf that keeps
+//! unwanted events would pay for that download, so it always announces the mark.
 
 use super::Interests;
 use super::deadlines::ResponseDeadlines;
 use super::uplink::Uplink;
 use crate::context::{Context, Timer};
-use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, Router, ScopeView};
+use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, Router, ScopeView, is_internal, without_internal_mark};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
 use enroute_filter::{Conjunction, Constraint, Event, Test};
@@ -91,27 +95,36 @@ impl OwnScope {
         &self.announced
     }
 
-    /// An advertised conjunction that matches an event.
+    /// The advertised conjunctions, without the internal ones.
+    fn ordinary_parts(&self) -> impl Iterator<Item = &Conjunction> {
+        self.forest.roots().filter(|root| !is_internal(root))
+    }
+
+    /// An advertised conjunction that matches an event. It is not internal, so it means the same as a plain filter.
     pub(crate) fn advertisement_of(&self, event: &Event) -> Option<&Conjunction> {
-        self.forest.roots().find(|root| root.matches(event))
+        self.forest.roots().find(|root| root.matches(event) && !is_internal(root))
     }
 
     /// The test that an event lacks some advertised attributes, as a dead letter does. It keeps out the remote filters
     /// that need one of those.
     fn absences_in(&self, event: &Event) -> Option<Conjunction> {
         let advertised: BTreeSet<_> =
-            self.forest.roots().flat_map(Conjunction::constraints).map(Constraint::attribute).collect();
+            self.ordinary_parts().flat_map(Conjunction::constraints).map(Constraint::attribute).collect();
         let absent = advertised.into_iter().filter(|name| event.get(name).is_none()).take(MAX_ABSENCES);
         let tests = Conjunction::new(absent.map(|name| Constraint::new(name.clone(), Test::Absent)))?;
         (!tests.constraints().is_empty() && tests.matches(event)).then_some(tests)
     }
 
-    fn current(&self) -> Scope {
+    fn current(&self, cx: &Context) -> Scope {
         // This is checked first, because collecting the roots walks the forest.
         if self.anything > 0 || self.forest.root_count() > MAX_SCOPE_FILTERS {
             return Scope::Anything;
         }
-        let roots: Vec<AnnouncedFilter> = self.forest.roots().map(AnnouncedFilter::of).collect();
+        let keeps_marks = cx.config_ext.keep_unwanted_local || self.ordinary_parts().next().is_some();
+        let roots: Vec<AnnouncedFilter> = match keeps_marks {
+            true => self.forest.roots().map(AnnouncedFilter::of).collect(),
+            false => self.forest.roots().map(|root| AnnouncedFilter::of(&without_internal_mark(root))).collect(),
+        };
         match Scope::Filters(roots) {
             Scope::Filters(roots) if roots.is_empty() => Scope::Nobody,
             scope if scope.bytes() > MAX_SCOPE_BYTES => Scope::Anything,
@@ -252,7 +265,7 @@ impl Interests {
 
     /// Announces the scope if it has changed. The first change goes out immediately, and those soon after it together.
     pub(crate) fn announce_scope(&mut self, router: &mut Router, cx: &mut Context) {
-        let present = self.scope.current();
+        let present = self.scope.current(cx);
         let changed = present != self.scope.announced;
         let due = self.scope.announced_at.map_or(cx.now, |at| at + cx.config.scope_pause);
         let pending = changed && due > cx.now;

@@ -1,9 +1,10 @@
 //! The known network: the link states and scopes of all brokers, and the resulting routes.
 
+use super::internal_parts::{part_contains, part_overlaps};
 use super::link_states::LinkStateDb;
 use super::paths::{Before, Route, Routes};
 use crate::{AnnouncedFilter, BrokerId, LinkState, RecordVersions, Scope, ScopeRecord, Time, Version};
-use enroute_covering::{covers, overlaps};
+use enroute_covering::covers;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::Order;
 use std::collections::btree_map::Entry;
@@ -68,7 +69,7 @@ impl ScopeView {
         match self {
             ScopeView::Nobody => false,
             ScopeView::Anything => true,
-            ScopeView::Filters(roots) => roots.iter().any(|root| root.matches(event)),
+            ScopeView::Filters(roots) => roots.iter().any(|root| part_contains(root, event)),
         }
     }
 
@@ -98,7 +99,7 @@ impl ScopeView {
         match self {
             ScopeView::Nobody => false,
             ScopeView::Anything => true,
-            ScopeView::Filters(filters) => filters.iter().any(|filter| overlaps(filter, conjunction)),
+            ScopeView::Filters(filters) => filters.iter().any(|filter| part_overlaps(filter, conjunction)),
         }
     }
 }
@@ -232,7 +233,7 @@ impl Topology {
     }
 
     /// The neighbours with which a broker has a link that both list, each with its cost.
-    pub(super) fn links_of(&self, broker: BrokerId) -> impl Iterator<Item = (BrokerId, u64)> {
+    pub(crate) fn links_of(&self, broker: BrokerId) -> impl Iterator<Item = (BrokerId, u64)> {
         let numbers = &self.link_states.numbers;
         let links = numbers.get(broker).map_or(&[][..], |number| self.link_states.links_of(number));
         links.iter().filter_map(|(number, length)| Some((numbers.id(*number)?, length.cost)))

@@ -17,6 +17,7 @@ use crate::context::{Context, Received, Receiver};
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::output::{Output, put};
+use crate::routing::part_contains;
 use crate::{ClientId, Delivery, EventId, MatchedSubscriptions, Problem, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
@@ -60,7 +61,8 @@ impl Client {
     }
 
     fn may_publish(&self, event: &Event) -> bool {
-        self.advertisements.is_empty() || self.advertisements.values().any(|(_, filter)| filter.matches(event))
+        let mut parts = self.advertisements.values().flat_map(|(_, filter)| filter.conjunctions());
+        self.advertisements.is_empty() || parts.any(|part| part_contains(part, event))
     }
 }
 

@@ -8,6 +8,7 @@ use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use crate::values;
 use clap::{ArgGroup, Args};
+use enroute_broker::attribute::internal_only;
 use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter, page_filter};
 use enroute_client::{Client, ClientError, Refusal};
 use std::time::Duration;
@@ -136,7 +137,7 @@ impl Run<'_> {
     async fn print(&mut self, client: &Client, source: Source, query: Query) -> Result<(), Failure> {
         if let Source::Named(name) = &source {
             // Without an advertisement, the network would tell this broker of every subscription.
-            client.advertise_nowait("asks", ask_filter(name)).await.context("cannot advertise")?;
+            client.advertise_nowait("asks", internal_only(ask_filter(name))).await.context("cannot advertise")?;
         }
         let live = client.live(source, query).await.map_err(|error| match (&error, &self.options.table) {
             (ClientError::Refused(Refusal::NotPermitted(_)), Some(name)) => {

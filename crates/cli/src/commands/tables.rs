@@ -8,6 +8,7 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
 use crate::values::{self, Position};
 use clap::{ArgGroup, Args};
+use enroute_broker::attribute::internal_only;
 use enroute_broker::software::Software;
 use enroute_client::Client;
 use enroute_client::live::{ServedTable, Storage, TableOptions, check_table_name, page_filter};
@@ -166,7 +167,7 @@ async fn serve(
     storage: Option<Storage>,
 ) -> Result<ServedTable, Failure> {
     // Without an advertisement, the network would tell this broker of every subscription.
-    client.advertise_nowait("pages", page_filter(name)).await.context("cannot advertise")?;
+    client.advertise_nowait("pages", internal_only(page_filter(name))).await.context("cannot advertise")?;
     let table = match storage {
         Some(storage) => client.serve_stored_table(name, options, storage).await,
         None => client.serve_table(name, options).await,

@@ -17,6 +17,7 @@ use axum::http::header::{ACCEPT, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use enroute_filter::{Filter, Limits};
+use enroute_protocol::attribute::internal_only;
 use enroute_protocol::{Refusal, Right, StartPosition, ask_filter};
 use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions, limiting_setting};
 use enroute_session::{Client, ClientError};
@@ -80,7 +81,7 @@ pub(crate) async fn live(
         && app.advertises()
     {
         // A reader publishes asks, for which the broker would otherwise fetch all filters.
-        drop(client.advertise_nowait("asks", ask_filter(name)).await?);
+        drop(client.advertise_nowait("asks", internal_only(ask_filter(name))).await?);
     }
     let format = StreamFormat::of(&headers);
     let table = parameters.single("table")?;

@@ -35,6 +35,8 @@ async fn http_publishes_only_advertised_events() {
     let _query = Stream::open(&site, "/v1/live?table=north", "").await;
     soon(table.next()).await.unwrap();
     assert_narrow_scope(&site).await;
+    let scope = table.status().await.unwrap().broker.scope;
+    assert!(scope.contains("enroute.ask = 'north' AND enroute.internal_only IS NULL"), "{scope}");
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@ use crate::support::{
 };
 use enroute_client::{Builder, Client, ClientError};
 use enroute_node::{
-    Event, Invitation, Invited, Keypair, Node, NodeBuilder, NodeError, PeerId, REVOCATION, Settings, revoke,
+    Event, Interested, Invitation, Invited, Keypair, Node, NodeBuilder, NodeError, NodeStatus, PeerId, REVOCATION,
+    Settings, revoke,
 };
 use std::path::Path;
 
@@ -131,6 +132,36 @@ async fn a_new_link_spreads_revocations_through_both_sides() {
     for node in [&a, &b, &c, &leaf] {
         has_revocations(node, 102).await;
     }
+}
+
+#[tokio::test]
+async fn advertisements_covering_and_quenching_prune_in_a_closed_network() {
+    let [network, oslo, bergen, site] = keys();
+    let oslo = start(member(&network, &oslo)).await;
+    let bergen = start(member(&network, &bergen).peer(address(&oslo))).await;
+    let site = start(member(&network, &site).leaf([address(&bergen)])).await;
+    can_reach(&oslo, &[&bergen]).await;
+    within("attached", site.joined(1)).await.unwrap();
+    // A broker that passes a revocation on has advertised them.
+    publish_revocation(&oslo, &network, PeerId::random()).await.unwrap();
+    has_revocations(&site, 1).await;
+    let readers = client(&oslo).await;
+    for n in 0..50 {
+        for text in [format!("city = 'Oslo' AND n = {n}"), format!("city = 'Bergen' AND n > {n}")] {
+            within("subscribe", readers.subscribe(&text, filter(&text))).await.unwrap();
+        }
+    }
+    let held = |status: &NodeStatus| status.broker.brokers.iter().map(|it| it.interest).sum::<u64>();
+    until(&bergen, "the filters in advance", |status| held(status) > 50).await;
+
+    let sensor = within("advertise", site.advertise(filter("city = 'Bergen'"))).await.unwrap();
+    until(&bergen, "pruned filters", |status| held(status) < 10 && status.broker.leaves[0].told < 10).await;
+    let reading = |n: i64| Event::builder().attribute("city", "Bergen").attribute("n", n).build().unwrap();
+    within("publish", sensor.publish(reading(1))).await.unwrap();
+    assert_eq!(take(&readers, 1).await, [1]);
+    assert_eq!(within("an answer", site.interested(&reading(0))).await, Interested::No);
+    publish_revocation(&oslo, &network, PeerId::random()).await.unwrap();
+    has_revocations(&site, 2).await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use crate::connection::request_queue::session_ended;
 use crate::consumer::Consumer;
 use crate::{Client, ClientError};
 use enroute_filter::{Event, EventError, Filter};
+use enroute_protocol::attribute::internal_only;
 use enroute_protocol::{Command, Refusal};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -87,7 +88,7 @@ impl Sender {
         // A client's first advertisement would forbid its other events, so this adds one only if it has some.
         if result == Err(ClientError::Refused(Refusal::NotAdvertised)) {
             self.is_advertised.store(true, Ordering::Relaxed);
-            result = match self.client.advertise(&self.name, self.outgoing.clone()).await {
+            result = match self.client.advertise(&self.name, internal_only(self.outgoing.clone())).await {
                 Ok(_) => self.client.publish(event).await,
                 Err(ClientError::Disconnected { .. }) => return Ok(()),
                 Err(error) => return Err(error),

@@ -2,7 +2,7 @@
 
 use crate::envelope::{MAX_RUN_SCOPE_BYTES, Missed, Origin, PositionKind, RunScope, Stream};
 use crate::interest::Network;
-use crate::routing::ScopeView;
+use crate::routing::{ScopeView, is_internal};
 use crate::streams::base::Base;
 use crate::{BrokerId, Position};
 use enroute_filter::{Filter, Limits};
@@ -37,7 +37,9 @@ fn of_retained_events(origin: Origin, first: Position, base: &Base, net: &Networ
     let leaves = &net.interest.leaves;
     let is_direct = base.sources.serves(origin) && leaves.link_to(origin.0) == leaves.link_to_source(origin.0);
     let ScopeView::Filters(parts) = leaves.scope_of_source(origin.0).filter(|_| is_direct)? else { return None };
-    let (filter, until) = (Filter::any_of(parts.iter().cloned(), &Limits::default()).ok()?, base.sources.head(origin));
+    // Enroute's own clients publish no reliable events.
+    let filter = Filter::any_of(parts.iter().filter(|it| !is_internal(it)).cloned(), &Limits::default()).ok()?;
+    let until = base.sources.head(origin);
     let run = first.incarnation;
     (until.incarnation == run && filter.to_bytes().len() <= MAX_RUN_SCOPE_BYTES).then_some(RunScope {
         first_run: run,

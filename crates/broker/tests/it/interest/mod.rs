@@ -4,6 +4,7 @@ mod cleanup;
 mod deadlines;
 mod expressions;
 mod full_sync;
+mod internal;
 mod merging;
 mod restrictions;
 mod scopes;

@@ -1,0 +1,87 @@
+//! The advertisements of Enroute's own clients.
+
+use crate::support::{SETTLE_TIME, World, parse};
+use enroute_broker::attribute::{REVOCATION, REVOCATION_LIST, internal_only};
+use enroute_broker::*;
+use enroute_filter::Event;
+
+const INTERNAL: u64 = 7;
+const ALERTS: u64 = 20;
+
+fn advertise_revocations(world: &mut World, broker: BrokerId) {
+    let filter = internal_only(parse("enroute.revocation IS NOT NULL OR enroute.revocations IS NOT NULL"));
+    world.command(broker, INTERNAL, Command::Advertise { name: "revocations".into(), filter });
+    world.advance(SETTLE_TIME);
+}
+
+/// Two brokers. The second has alerts for Oslo, and subscribes to revocations.
+fn network() -> (World, [BrokerId; 2]) {
+    let mut world = World::new();
+    let line = world.line(2);
+    for n in 0..ALERTS {
+        world.subscribe(line[1], 2, &n.to_string(), &format!("city = 'Oslo' AND item = {n}"));
+    }
+    world.subscribe(line[1], INTERNAL, "revocations", "enroute.revocation IS NOT NULL");
+    advertise_revocations(&mut world, line[0]);
+    (world, [line[0], line[1]])
+}
+
+fn held(world: &mut World, broker: BrokerId) -> u64 {
+    world.advance(SETTLE_TIME);
+    world.status(broker).brokers.iter().map(|it| it.interest).sum()
+}
+
+fn revocation_for_oslo() -> Event {
+    Event::builder().attribute(REVOCATION, "").attribute("city", "Oslo").attribute("item", 1).build().expect("an event")
+}
+
+#[test]
+fn only_beside_another_advertisement_do_they_keep_filters_away() {
+    let (mut world, [bergen, _]) = network();
+    assert_eq!(held(&mut world, bergen), ALERTS + 1);
+    world.advertise(bergen, "city = 'Bergen'");
+    assert_eq!(held(&mut world, bergen), 1);
+    world.command(bergen, 1, Command::Unadvertise { name: "city = 'Bergen'".into() });
+    assert_eq!(held(&mut world, bergen), ALERTS + 1);
+}
+
+#[test]
+fn revocations_and_their_group_still_get_their_events() {
+    let (mut world, [bergen, oslo]) = network();
+    world.advertise(bergen, "city = 'Bergen' AND enroute.revocation IS NULL AND enroute.revocations IS NULL");
+    let (filter, sharing) = (parse("enroute.revocations IS NOT NULL"), MemberOptions::default());
+    world.await_command(oslo, 8, Command::Join { name: REVOCATION_LIST.into(), filter, sharing });
+    world.advance(SETTLE_TIME);
+    for attribute in [REVOCATION, REVOCATION_LIST] {
+        world.await_publish(bergen, INTERNAL, Event::builder().attribute(attribute, "").build().expect("an event"));
+    }
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.deliveries(oslo, INTERNAL).len(), 1);
+    assert_eq!(world.inboxes[&(oslo, ClientId(8))].durable.len(), 1);
+}
+
+#[test]
+fn a_revocation_with_an_ordinary_attribute_is_outside_them() {
+    let (mut world, [bergen, oslo]) = network();
+    world.advertise(bergen, "city = 'Bergen'");
+    world.advance(SETTLE_TIME);
+    let now = world.now;
+    assert!(!world.broker(bergen).trace(&revocation_for_oslo(), now).complete);
+    assert_eq!(world.await_publish(bergen, INTERNAL, revocation_for_oslo()), Reply::Refused(Refusal::NotAdvertised));
+    world.await_publish(bergen, 3, revocation_for_oslo());
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.deliveries(oslo, 2).len(), 1);
+}
+
+#[test]
+fn a_leaf_that_keeps_unwanted_events_downloads_no_ordinary_filter_in_advance() {
+    for (keep_unwanted_local, expected) in [(false, ALERTS + 1), (true, 1)] {
+        let (mut world, [hub, _]) = network();
+        world.config_ext.keep_unwanted_local = keep_unwanted_local;
+        let leaf = world.start_leaf_with_log("site");
+        world.attach(leaf, hub);
+        advertise_revocations(&mut world, leaf);
+        assert_eq!(world.status(hub).leaves[0].told, expected);
+        assert_eq!(held(&mut world, hub), ALERTS + 1);
+    }
+}
