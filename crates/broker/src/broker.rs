@@ -196,10 +196,11 @@ impl Broker {
         self.net.cx.ids.last_event += u64::from(count);
     }
 
-    /// Checks the invariants of the streams, and describes the first violation. The time grows with their state. Only
-    /// netsim and tests use it, and it may change.
+    /// Checks the invariants of the streams and of quenching, and describes the first violation. The time grows with their
+    /// state. Only netsim and tests use it, and it may change.
     #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), String> {
+        self.net.interest.leaves.check_invariants()?;
         self.streams.check_invariants(&self.net)
     }
 

@@ -118,7 +118,7 @@ impl Broker {
         if let Publisher::Leaf(from) = publisher
             && here.total() + sent.copies == 0
         {
-            net.interest.leaves.note_unwanted(from.link, event.as_bytes().len(), &mut net.cx);
+            net.interest.note_unwanted(from.link, event.as_bytes().len(), &mut net.cx);
         }
         if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
             self.net.cx.send_receipt((client, request), id, sent.copies - sent.unroutable, complete);

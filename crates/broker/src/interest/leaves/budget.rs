@@ -46,6 +46,10 @@ impl Budget {
         }
     }
 
+    pub(super) fn left(&self) -> usize {
+        self.left
+    }
+
     /// The number of leading filters that the rest of the allowance could pay for.
     pub(super) fn room_for<'a>(&self, filters: impl Iterator<Item = &'a AnnouncedFilter>) -> usize {
         filters.scan(self.left, |left, filter| left.checked_sub(filter.0.len()).map(|rest| *left = rest)).count()
@@ -63,9 +67,14 @@ impl Budget {
         self.wasted > self.review_at
     }
 
+    /// The size beyond which a review need not measure a full sync. The work for all reviews then follows the waste.
+    pub(super) fn review_limit(&self) -> usize {
+        self.wasted.saturating_mul(2)
+    }
+
     /// Whether a full sync of this size has become the cheaper choice. If so, it is paid for, with as much for changes.
     pub(super) fn review(&mut self, full_sync: usize) -> bool {
-        self.review_at = full_sync + ALLOWANCE;
+        self.review_at = full_sync.saturating_add(ALLOWANCE);
         let is_cheaper = self.wasted > self.review_at;
         if is_cheaper {
             self.left = 2 * full_sync + ALLOWANCE;

@@ -6,6 +6,7 @@ mod inbound;
 mod matcher;
 mod quench;
 mod source_links;
+mod wanted;
 
 pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
@@ -129,7 +130,7 @@ impl Leaves {
 
     /// Whether any leaf is quenched.
     pub(crate) fn are_quenched(&self) -> bool {
-        self.quench.is_active()
+        self.quench.is_active
     }
 
     /// Pauses the response deadline of a leaf that has left.

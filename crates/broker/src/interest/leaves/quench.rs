@@ -9,13 +9,13 @@
 //! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.
 
 use super::budget::{Budget, step_size};
+use super::wanted::{Wanted, WantedFilter, of_others};
 use super::{Leaf, Leaves};
 use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
-use crate::envelope::{LeaseRequest, has_group_marker, without_marker};
+use crate::envelope::LeaseRequest;
 use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::sync::difference::Difference;
-use crate::interest::sync::receiver::FilterSet;
 use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
 use crate::interest::{Interests, Source};
@@ -23,8 +23,7 @@ use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Config, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The longest lease that a leaf can ask for.
@@ -54,7 +53,7 @@ fn ack_timeout(link: LinkId, cx: &Context) -> Duration {
 pub(super) struct Quenched {
     pub(super) sender: InterestSender,
     /// Whether the leaf was sent a match-all filter, because the real filters exceed its table or its budget.
-    is_match_all: bool,
+    pub(super) is_match_all: bool,
     /// The number and arrival time of the pending lease request.
     lease_request: Option<(u64, Time)>,
     /// Whether a lease was granted and has not been revoked.
@@ -74,33 +73,6 @@ impl Quenched {
     pub(super) fn has_acked(&self, version: u64, now: Time) -> bool {
         self.until <= now || self.sender.has_acked(version)
     }
-}
-
-/// A filter that at least one source wants.
-#[derive(Debug)]
-struct WantedFilter {
-    conjunction: Arc<Conjunction>,
-    /// The number of those sources. All clients count as one, and each leaf and remote broker as another.
-    sources: usize,
-}
-
-impl WantedFilter {
-    /// Whether a source other than the leaf with these filters wants it.
-    fn is_of_others(&self, filter: &AnnouncedFilter, own: &FilterSet) -> bool {
-        self.sources > usize::from(own.contains(filter))
-    }
-}
-
-/// The filters in a leaf's scope that any other source wants.
-fn of_others<'a>(
-    wanted: &'a BTreeMap<AnnouncedFilter, WantedFilter>,
-    own: &FilterSet,
-    scope: &ScopeView,
-) -> impl Iterator<Item = &'a AnnouncedFilter> {
-    let is_needed = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
-        wanted.is_of_others(filter, own) && scope.overlaps(&wanted.conjunction)
-    };
-    wanted.iter().filter(is_needed).map(|(filter, _)| filter)
 }
 
 /// An acknowledgement that waits until the quenched leaves have the acknowledged filters.
@@ -134,8 +106,10 @@ struct WaitingAck {
 /// The state that all quenched leaves share.
 #[derive(Debug, Default)]
 pub(super) struct Quench {
-    /// The filters of all sources. It is `None` while no leaf is quenched.
-    wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
+    /// Whether any leaf is quenched.
+    pub(super) is_active: bool,
+    /// The filters of all sources. It is `None` while no leaf gets real filters.
+    pub(super) wanted: Option<Wanted>,
     /// The quenched leaves, except for those that have acknowledged a match-all filter. Only these are concerned with a
     /// change of the filters, and a large metered fleet has few of them.
     pub(super) following: BTreeSet<(BrokerId, LinkId)>,
@@ -144,12 +118,6 @@ pub(super) struct Quench {
     deferred_acks: VecDeque<WaitingAck>,
     /// Limits how long a leaf that does not acknowledge its steps is still granted leases.
     pub(super) response_deadlines: ResponseDeadlines,
-}
-
-impl Quench {
-    pub(super) fn is_active(&self) -> bool {
-        self.wanted.is_some()
-    }
 }
 
 impl Leaves {
@@ -182,39 +150,14 @@ impl Leaves {
         self.by_link.values().all(|leaf| leaf.quenched.is_none() || leaf.budget.is_some())
     }
 
-    /// Counts a leaf's event that nobody wants, and returns to the real filters if those have become cheaper.
-    pub(crate) fn note_unwanted(&mut self, link: LinkId, bytes: usize, cx: &mut Context) {
-        if let (Some(leaf), Some(wanted)) = (self.by_link.get_mut(&link), &self.quench.wanted)
-            && let (Some(quenched), Some(budget)) = (&mut leaf.quenched, &mut leaf.budget)
-            && quenched.is_match_all
-            && budget.waste(bytes)
-            && budget.review(step_size(of_others(wanted, &leaf.filters, &leaf.scope)))
-        {
-            quenched.sender.resync();
-            self.send_steps(link, cx);
-        }
-    }
-
-    /// Records whether a leaf accepts a match-all filter, and replaces one that it no longer accepts.
-    fn set_budget(&mut self, link: LinkId, is_accepted: bool, cx: &mut Context) {
-        let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.budget.is_some() != is_accepted) else {
-            return;
-        };
-        leaf.budget = is_accepted.then(Budget::default);
-        if let Some(quenched) = leaf.quenched.as_mut().filter(|it| it.is_match_all && !is_accepted) {
-            quenched.sender.resync();
-            self.send_steps(link, cx);
-        }
-    }
-
     /// See [`Quench::following`].
     pub(super) fn following(&self) -> impl Iterator<Item = &Leaf> {
         self.quench.following.iter().filter_map(|(_, link)| self.by_link.get(link))
     }
 
     /// Sends steps to a quenched leaf until none is left or the window is full.
-    fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
-        let Quench { wanted: Some(wanted), following, response_deadlines, .. } = &mut self.quench else { return };
+    pub(super) fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
+        let Quench { wanted, following, response_deadlines, .. } = &mut self.quench;
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let scope = &leaf.scope;
         let own = &leaf.filters;
@@ -234,11 +177,13 @@ impl Leaves {
         let number = sender.next_number();
         // A leaf acknowledges only complete steps, so the answer to its scope must be a single one.
         let step = sender.next_step(number, sender.is_changing_scope(), || {
+            let match_all = || vec![AnnouncedFilter::of(&Conjunction::always())];
+            let Some(wanted) = wanted else { return match_all() };
             let limit =
                 budget.as_ref().map_or(table, |budget| table.min(budget.room_for(of_others(wanted, own, scope))));
             let wanted: Vec<_> = of_others(wanted, own, scope).take(limit.saturating_add(1)).cloned().collect();
             *is_match_all = wanted.len() > table || budget.as_mut().is_some_and(|it| !it.spend(step_size(&wanted)));
-            if *is_match_all { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
+            if *is_match_all { match_all() } else { wanted }
         });
         if *is_match_all && step.is_none() && sender.all_sent() && sender.in_flight() == 0 {
             following.remove(&(leaf.id, link));
@@ -252,6 +197,9 @@ impl Leaves {
         sender.sent(number, step.since);
         response_deadlines.wait_for(leaf.id, cx.now, cx.now + ack_timeout(link, cx));
         let scope_version = sender.scope_version;
+        if *is_match_all {
+            self.drop_unused_copy();
+        }
         for part in step.parts {
             self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)), cx);
         }
@@ -291,53 +239,26 @@ impl Interests {
             difference.queue(sender, leaf.scope_version, version);
         } else {
             let quenched = leaf.quenched.get_or_insert_default();
-            quenched.is_match_all = false;
             quenched.sender.on_capabilities(leaf.stated);
             quenched.sender.request_full_sync(leaf.scope_version);
+            self.prepare_full_sync(link);
         }
-        if !self.leaves.quench.is_active() {
-            self.collect_wanted();
-        }
+        self.leaves.quench.is_active = true;
         self.leaves.send_steps(link, cx);
     }
 
     /// Cleans up after a leaf has stopped being quenched.
     pub(super) fn on_quenching_ended(&mut self, router: &mut Router, cx: &mut Context) {
-        if self.leaves.by_link.values().all(|leaf| leaf.quenched.is_none()) {
-            self.leaves.quench.wanted = None;
-        }
+        self.leaves.quench.is_active = self.leaves.by_link.values().any(|leaf| leaf.quenched.is_some());
+        self.leaves.drop_unused_copy();
         self.send_deferred_acks(router, cx);
-    }
-
-    /// Collects the filters of all sources.
-    fn collect_wanted(&mut self) {
-        let mut wanted: BTreeMap<AnnouncedFilter, WantedFilter> = BTreeMap::new();
-        let mut add = |conjunction: &Conjunction| {
-            let new = || WantedFilter { conjunction: Arc::new(conjunction.clone()), sources: 0 };
-            wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
-        };
-        for conjunction in self.local.clients().unsorted_roots().chain(self.member_filters()) {
-            add(conjunction);
-        }
-        for filter in self.leaves.filters().filter(|filter| !has_group_marker(filter)) {
-            add(&filter.or_always());
-        }
-        for filter in self.remote.filters() {
-            add(&without_marker(&filter));
-        }
-        self.leaves.quench.wanted = Some(wanted);
     }
 
     /// Starts a full sync with all quenched leaves, after the remote interest has been cleared.
     pub(crate) fn resync_leaves(&mut self, cx: &mut Context) {
-        if self.leaves.quench.is_active() {
-            self.collect_wanted();
-            for Quenched { sender, .. } in self.leaves.by_link.values_mut().filter_map(|leaf| leaf.quenched.as_mut()) {
-                sender.resync();
-            }
-            for link in self.leaves.attached() {
-                self.leaves.send_steps(link, cx);
-            }
+        self.leaves.quench.wanted = None;
+        for link in self.leaves.links() {
+            self.resync_leaf(link, cx);
         }
     }
 
@@ -472,9 +393,20 @@ impl Interests {
         }
     }
 
+    /// Records whether a leaf accepts a match-all filter, and replaces one that it no longer accepts.
+    fn set_budget(&mut self, link: LinkId, is_accepted: bool, cx: &mut Context) {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link).filter(|leaf| leaf.budget.is_some() != is_accepted) else {
+            return;
+        };
+        leaf.budget = is_accepted.then(Budget::default);
+        if !is_accepted && leaf.quenched.as_ref().is_some_and(|it| it.is_match_all) {
+            self.resync_leaf(link, cx);
+        }
+    }
+
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
         let accepts_match_all = LeaseRequest::of(number).accepts_match_all;
-        self.leaves.set_budget(link, accepts_match_all, cx);
+        self.set_budget(link, accepts_match_all, cx);
         if !accepts_match_all {
             self.require_real_filters(cx);
         }
