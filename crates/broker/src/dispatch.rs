@@ -71,6 +71,7 @@ impl Broker {
                 self.sessions.set_restricted(broker, PeerKind::Core, bound.is_some());
                 self.net.interest.on_bound(broker, bound, &mut self.net.router);
                 self.retained.on_bound(broker, &mut self.net);
+                self.streams.on_links_changed(&mut self.net);
                 if self.net.interest.is_restricted(broker) {
                     self.streams.update_followed(broker, &mut self.net);
                 }
@@ -182,6 +183,7 @@ impl Broker {
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
             | Timer::SendRoster(..)
+            | Timer::ReviewForest
             | Timer::ReportBacklog
             | Timer::AskStored
             | Timer::PromptFollower(_)
@@ -354,6 +356,7 @@ impl Broker {
             if let Some(change) = self.net.router.update_routes(&mut self.net.cx) {
                 self.on_routes_changed(&change);
             }
+            self.streams.on_links_changed(&mut self.net);
             self.end_start_if_ready();
         }
         self.net.router.reroute_control(&mut self.net.cx);
@@ -603,6 +606,9 @@ impl Broker {
         for &broker in change.vanished.iter().chain(&change.moved) {
             self.streams.on_route_changed(broker, &mut self.net);
             self.streams.state_if_needed(broker, &mut self.net);
+        }
+        if !change.vanished.is_empty() || !change.appeared.is_empty() {
+            self.streams.on_reachability_changed(&mut self.net);
         }
         self.streams.journal.note_vanished_hubs(&change.vanished, &self.net.cx);
         for &broker in &change.vanished {

@@ -5,13 +5,15 @@
 //! 3. All routes between two regions use the same link, if one exists.
 //! 4. The events between the last two `settle` steps have entered each region about once. Each reader fetches the first
 //!    events of a stream by itself, so a scenario begins its streams earlier.
+//! 5. The archives have sent each of those events into each region about once. A link within a region has carried at
+//!    most one copy for each other hub of that region, and one for each other region.
 
 use crate::World;
 use crate::oracle::history::number_of;
 use crate::oracle::paths::parts;
 use crate::world::network::mesh::MeshPlan;
-use enroute_broker::{EventFrame, event_of};
-use enroute_filter::Limits;
+use enroute_broker::{EventFrame, archived_events_of, event_of};
+use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,20 +31,39 @@ pub(crate) struct RegionCopies {
     current: BTreeMap<(usize, Arc<str>), u64>,
     /// The needed and the actual copies of the period before that.
     last: [u64; 2],
+    /// The copies between archives, in the same two periods.
+    archived: ArchiveCopies,
+    last_archived: ArchiveCopies,
+}
+
+/// The copies of publications in the pages of archives.
+#[derive(Debug, Default)]
+struct ArchiveCopies {
+    publications: BTreeSet<usize>,
+    /// Their number on each link, by its ends in the direction of travel.
+    on_links: BTreeMap<[usize; 2], u64>,
 }
 
 impl RegionCopies {
     pub(super) fn end_period(&mut self) {
         let copies = std::mem::take(&mut self.current);
         self.last = [copies.len() as u64, copies.values().sum()];
+        self.last_archived = std::mem::take(&mut self.archived);
     }
 }
 
 impl World {
     pub(crate) fn count_region_copy(&mut self, hop: [usize; 2], frame: &EventFrame) {
-        let Some(mesh) = self.net.mesh.as_ref().filter(|mesh| self.oracle.calm && mesh.plan.are_apart(hop)) else {
+        let Some(mesh) = self.net.mesh.as_ref().filter(|_| self.oracle.calm) else { return };
+        let archived = &mut self.oracle.region_copies.archived;
+        let events = archived_events_of(&frame.event).into_iter().map(|it| Event::from_bytes(it, &Limits::default()));
+        for number in events.filter_map(|event| number_of(&event.ok()?)) {
+            archived.publications.insert(number);
+            *archived.on_links.entry(hop).or_default() += 1;
+        }
+        if !mesh.plan.are_apart(hop) {
             return;
-        };
+        }
         let number = event_of(&frame.event, &Limits::default()).and_then(|event| number_of(&event));
         if let Some((number, region)) = number.zip(mesh.plan.region(hop[1])) {
             *self.oracle.region_copies.current.entry((number, region.into())).or_default() += 1;
@@ -65,6 +86,39 @@ impl World {
         *self.oracle.history.exercised.entry("copies that entered a region").or_default() += copies;
         if copies as f64 > MAX_COPIES * needed as f64 {
             self.complain(format!("{copies} copies have entered regions that needed {needed}"));
+        }
+        self.check_archive_copies();
+    }
+
+    /// Checks rule 5.
+    fn check_archive_copies(&mut self) {
+        let ArchiveCopies { publications, on_links } = std::mem::take(&mut self.oracle.region_copies.last_archived);
+        let Some(plan) = self.net.mesh.as_ref().map(|mesh| &mesh.plan).filter(|_| !publications.is_empty()) else {
+            return;
+        };
+        let events = publications.len();
+        let regions = BTreeSet::from_iter(plan.placements.values().map(|it| &it.region)).len();
+        let mut entered: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut complaints = Vec::new();
+        for (&hop, &copies) in &on_links {
+            if let Some(region) = plan.region(hop[1]).filter(|_| plan.are_apart(hop)) {
+                *entered.entry(region).or_default() += copies;
+            }
+            let region = plan.region(hop[0]).filter(|region| plan.region(hop[1]) == Some(region));
+            let members = plan.placements.keys().filter(|host| plan.region(**host) == region).count();
+            let destinations = (members + regions).saturating_sub(2);
+            if region.is_some() && copies as f64 > MAX_COPIES * (destinations * events) as f64 {
+                let [from, to] = hop.map(|host| &self.hosts[host].name);
+                complaints
+                    .push(format!("the archives have sent {copies} copies of {events} events from {from} to {to}"));
+            }
+        }
+        for (region, copies) in entered.into_iter().filter(|(_, it)| *it as f64 > MAX_COPIES * events as f64) {
+            complaints.push(format!("the archives have sent {copies} copies of {events} events into region {region}"));
+        }
+        *self.oracle.history.exercised.entry("archived events whose copies were counted").or_default() += events as u64;
+        for complaint in complaints {
+            self.complain(complaint);
         }
     }
 

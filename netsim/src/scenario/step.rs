@@ -763,7 +763,7 @@ pub enum StepExt {
         count: u16,
     },
     /// Checks that the links do not change for a while, that one link carries the traffic between two regions, and that
-    /// the events between the last two `settle` steps have entered each region about once.
+    /// the events between the last two `settle` steps have entered each region about once, and once more for the archives.
     #[non_exhaustive]
     CheckRegions {
         /// The idle time, in milliseconds. Default: 0.

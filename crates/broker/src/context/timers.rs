@@ -87,11 +87,13 @@ pub(crate) enum Timer {
     RecordContacts,
     /// A neighbour gets the changes of the roster.
     SendRoster(BrokerId),
+    /// The roster's quiet links may have changed.
+    ReviewForest,
     /// This leaf reports its backlog to its hub.
     ReportBacklog,
     /// This leaf asks again how far its durable events are stored.
     AskStored,
-    /// A hub that follows the archive is asked for its position.
+    /// A hub that follows the archive is asked for its position, or gets the positions that were put off.
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.
     SettleArchive,

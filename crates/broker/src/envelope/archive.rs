@@ -2,7 +2,7 @@
 //! content is in bincode. The log stores entries too, so their encoding never changes.
 
 use super::reserved::BOOKMARK_BIT;
-use super::{Age, LostRange};
+use super::{Age, LostRange, content};
 use crate::{BrokerId, EventId, Position};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -56,17 +56,66 @@ pub(crate) struct Page {
     pub(crate) entries: Vec<(ArchiveEntry, Bytes)>,
     pub(crate) until: Position,
     pub(crate) is_end: bool,
+    /// It follows the page, where releases before 0.1.7 ignore it. Those send none.
+    #[serde(skip)]
+    pub(crate) progress: Option<Progress>,
+}
+
+/// How far the sender of a page has copied the other archives.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The positions that its archive has passed at the end of the page, unless the follower knows them.
+    pub(crate) positions: Vec<(BrokerId, Position)>,
+    /// Whether a backlog is on its way to the sender.
+    pub(crate) is_catching_up: bool,
+}
+
+impl Page {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = content::encode(self);
+        bytes.extend(self.progress.iter().flat_map(content::encode));
+        bytes
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Option<Page> {
+        let (page, rest) = content::decode_first(bytes)?;
+        Some(Page { progress: content::decode(rest), ..page })
+    }
 }
 
 /// See the [module documentation](self). A round identifies the last page that a hub has sent to its follower.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ArchiveMessage {
     /// A hub asks for its follower's position.
-    Prompt { round: Position },
+    Prompt {
+        round: Position,
+        /// From a hub outside the tree: it sends a page only if the answer precedes this position. It follows the
+        /// message, where releases before 0.1.7 ignore it.
+        #[serde(skip)]
+        due: Option<Position>,
+    },
     /// The follower has the entries up to a position, and wants the next page.
     Fetch { round: Position, after: Position, run: Position },
     /// A part of an encoded [`Page`], which need not fit into one frame.
     Chunk { round: Position, offset: usize, is_last: bool, bytes: Bytes },
+}
+
+impl ArchiveMessage {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = content::encode(self);
+        if let ArchiveMessage::Prompt { due: Some(due), .. } = self {
+            bytes.extend(content::encode(due));
+        }
+        bytes
+    }
+
+    pub(super) fn read(bytes: &[u8]) -> Option<ArchiveMessage> {
+        let (mut message, rest) = content::decode_first(bytes)?;
+        if let ArchiveMessage::Prompt { due, .. } = &mut message {
+            *due = content::decode(rest);
+        }
+        Some(message)
+    }
 }
 
 /// The source that the bookmarks of a hub name. Applied to that source, it returns the hub.

@@ -29,7 +29,7 @@ mod trail;
 mod unknown_ages;
 
 pub(crate) use archive::{
-    ArchiveEntry, ArchiveMessage, EntryKind, Page, bookmark_source, from_bookmark, is_bookmark, to_bookmark,
+    ArchiveEntry, ArchiveMessage, EntryKind, Page, Progress, bookmark_source, from_bookmark, is_bookmark, to_bookmark,
 };
 pub(crate) use feed::{FeedGap, FeedItem, FeedKind};
 pub use group::group_event_of;
@@ -145,6 +145,16 @@ pub fn without_event(body: &Bytes) -> Option<Bytes> {
 pub fn response_without_event(body: &Bytes) -> Option<Bytes> {
     let is_response = matches!(StreamMessage::read(body)?.message, StreamMessage::ReplayResponse(_));
     without_event(body).filter(|_| is_response)
+}
+
+/// The events in a page of an archive, if the body has all of that page. Only the simulator uses it, and it may change.
+#[doc(hidden)]
+pub fn archived_events_of(body: &Bytes) -> Vec<Bytes> {
+    let message = StreamMessage::read(body).map(|it| it.message);
+    let Some(StreamMessage::Signal(Signal::Archive(message))) = message else { return Vec::new() };
+    let ArchiveMessage::Chunk { offset: 0, is_last: true, bytes, .. } = *message else { return Vec::new() };
+    let entries = Page::read(&bytes).into_iter().flat_map(|page| page.entries);
+    entries.map(|(_, event)| event).filter(|event| !event.is_empty()).collect()
 }
 
 fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {

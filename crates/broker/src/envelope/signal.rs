@@ -31,7 +31,7 @@
 use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
-use super::{ArchiveMessage, AskStored, Stored, content};
+use super::{ArchiveMessage, AskStored, Stored};
 use super::{EventRange, RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventId, Gap, Position};
@@ -323,7 +323,7 @@ impl Signal {
             ASK_STORED => Signal::AskStored(AskStored::read(&mut numbers)?),
             STORED => Signal::Stored(Box::new(Stored::read(numbers)?)),
             ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
-            ARCHIVE => Signal::Archive(content::decode(&numbers.rest)?),
+            ARCHIVE => Signal::Archive(Box::new(ArchiveMessage::read(&numbers.rest)?)),
             STANDBY => Signal::Standby(Some(numbers.number()?).filter(|number| *number != UNASKED)),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),

@@ -45,9 +45,9 @@ mod shared;
 pub(super) use fields::Numbers;
 pub(crate) use shared::{SharedResponse, predecessor_of};
 
+use super::ArchiveMessage;
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
-use super::{ArchiveMessage, content};
 use super::{LostRange, RunScope, Signal, for_request};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
@@ -517,7 +517,7 @@ impl StreamMessage {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
                     Signal::Stored(answer) => answer.rest(),
                     Signal::Roster(message) => message.to_bytes(),
-                    Signal::Archive(message) => content::encode(message),
+                    Signal::Archive(message) => message.to_bytes(),
                     Signal::Recheck(request) => FeedStart::write_all(&request.starts),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),

@@ -2,7 +2,7 @@
 
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
-use super::schedule::{archive_schedule, mqtt_schedule, schedule, set_schedule};
+use super::schedule::{archive_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
 use super::slow_links::slow_link_schedule;
 use crate::{Scenario, ScenarioError};
 use std::fmt;
@@ -26,11 +26,21 @@ pub enum ScheduleKind {
     Archives,
     /// Many readers behind a limited link, which recover from a fault while publishing continues.
     Recovery,
+    /// Four to eight hubs with archives, in regions.
+    Hubs,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 7] =
-        [Self::Ordinary, Self::General, Self::SlowLinks, Self::Mqtt, Self::Sets, Self::Archives, Self::Recovery];
+    const ALL: [Self; 8] = [
+        Self::Ordinary,
+        Self::General,
+        Self::SlowLinks,
+        Self::Mqtt,
+        Self::Sets,
+        Self::Archives,
+        Self::Recovery,
+        Self::Hubs,
+    ];
 
     /// The kinds that a seed runs by default, in order.
     pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = ScheduleKind> {
@@ -38,6 +48,7 @@ impl ScheduleKind {
             Self::Mqtt => seed % 2 == 1,
             Self::Sets => seed % 4 == 2,
             Self::Recovery => seed.is_multiple_of(16),
+            Self::Hubs => seed % 16 == 8,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -51,6 +62,7 @@ impl ScheduleKind {
             Self::Sets => set_schedule(seed, brokers),
             Self::Archives => archive_schedule(seed, brokers),
             Self::Recovery => Ok(recovery_schedule(seed)),
+            Self::Hubs => hub_schedule(seed),
         }
     }
 
@@ -63,6 +75,7 @@ impl ScheduleKind {
             Self::Sets => "sets",
             Self::Archives => "archives",
             Self::Recovery => "recovery",
+            Self::Hubs => "hubs",
         }
     }
 }

@@ -4,6 +4,7 @@ mod absences;
 mod durable;
 mod failovers;
 mod groups;
+mod hubs;
 mod kind;
 mod mqtt;
 mod operations;

@@ -5,6 +5,7 @@
 
 use super::absences::Absences;
 use super::failovers::Failovers;
+use super::hubs::Regions;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
 use super::uploads::Uploads;
@@ -62,6 +63,13 @@ pub(super) fn archive_schedule(seed: u64, brokers: usize) -> Result<Scenario, Sc
     Ok(Scenario { name: format!("archives with seed {seed}"), ..scenario })
 }
 
+/// Generates a schedule with archives for [hubs in regions](super::hubs).
+pub(super) fn hub_schedule(seed: u64) -> Result<Scenario, ScenarioError> {
+    let regions = Regions::draw(seed);
+    let scenario = generate(seed, regions.brokers(), Theme::Hubs)?;
+    Ok(regions.place(scenario))
+}
+
 /// Generates a smaller schedule that edits filter sets while durable events flow.
 pub(super) fn set_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
     let scenario = generate(seed, brokers.min(MAX_SET_BROKERS), Theme::Sets)?;
@@ -73,6 +81,7 @@ enum Theme {
     Plain,
     Mqtt,
     Archives,
+    Hubs,
     Sets,
 }
 
@@ -83,20 +92,25 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
     let links = link_settings(&mut random);
     let leaves = if random.random_bool(0.5) { random.random_range(0..=max_leaves) } else { 0 };
     let leaves = if theme == Theme::Archives { random.random_range(brokers / 2..=brokers * 3 / 4) } else { leaves };
-    let (topology, mut leaf_plans) = network(brokers, leaves, &mut random)?;
+    let regions = (theme == Theme::Hubs).then(|| Regions::draw(seed));
+    let leaves = regions.as_ref().map_or(leaves, |regions| regions.leaves);
+    let (mut topology, mut leaf_plans) = network(brokers, leaves, &mut random)?;
+    if let Some(regions) = regions {
+        topology.links = regions.links(&topology.names, &mut random);
+    }
     if theme != Theme::Plain {
         connect_to_core(&mut leaf_plans, &topology.names);
     }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
-    if matches!(theme, Theme::Plain | Theme::Archives) {
+    if matches!(theme, Theme::Plain | Theme::Archives | Theme::Hubs) {
         draft.uploads = Uploads::draw(seed, &leaf_plans, &clients, theme == Theme::Plain);
     }
     let steps = match theme {
         Theme::Plain => draft.steps(),
         Theme::Mqtt => draft.steps_with_mqtt(seed, &leaf_plans),
         Theme::Sets => draft.steps_with_sets(),
-        Theme::Archives => draft.steps_with_archives(seed),
+        Theme::Archives | Theme::Hubs => draft.steps_with_archives(seed),
     };
     let publish_on_answers = draft.random.random_bool(0.5);
     let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];

@@ -1,9 +1,11 @@
 //! Copies the archives of the other hubs, which [serve](super::serve) them page by page.
 
+use super::turns::SILENCE;
 use super::{Archive, Hub};
-use crate::context::{Context, Timer};
+use crate::context::Context;
 use crate::envelope::{
-    Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, Signal, Stream, StreamMessage, content, is_same_run,
+    Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, PositionKind, Signal, Stream, StreamMessage, content,
+    is_same_run,
 };
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
@@ -15,12 +17,15 @@ use std::time::Duration;
 
 /// The position in another archive is stored at most this often.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
+/// A page that takes longer than this to arrive counts as a backlog.
+const SLOW_PAGE: Duration = Duration::from_secs(1);
 
 /// The page that is arriving.
 #[derive(Debug, Default)]
 struct PartialPage {
     round: Position,
     bytes: Vec<u8>,
+    began: Time,
 }
 
 /// This hub's state as the follower of another.
@@ -28,13 +33,61 @@ struct PartialPage {
 pub(super) struct Following {
     partial: PartialPage,
     pub(super) has_caught_up: bool,
-    /// Whether the last page has left entries for another.
+    /// Whether the other hub has a backlog for this one.
     pub(super) has_more: bool,
+    /// The position that its last comparison has named.
+    pub(super) due: Position,
+    /// Whether its last page has said that it is catching up, and whether that page had no progress at all.
+    pub(super) is_catching_up: bool,
+    pub(super) is_earlier_release: bool,
+    /// The round of a page or a prompt that waits for its [turn](super::turns), and the end of that turn.
+    pub(super) unanswered: Option<Position>,
+    pub(super) turn_until: Time,
     /// The last missing range that the other hub has reported.
     lost: Option<(Position, Age)>,
     /// The ends that the other archive has had, each after the entry of this one that completes its copy.
-    ends: VecDeque<[Position; 2]>,
-    next_store: Time,
+    pub(super) ends: VecDeque<[Position; 2]>,
+    pub(super) next_store: Time,
+}
+
+impl Following {
+    /// Adds a chunk to the page that is arriving, and returns whether it belongs there.
+    fn add_chunk(&mut self, round: Position, offset: usize, bytes: &[u8], now: Time) -> bool {
+        if offset == 0 {
+            self.partial = PartialPage { round, bytes: Vec::new(), began: now };
+        }
+        let is_next = self.partial.round == round && self.partial.bytes.len() == offset && offset <= content::MAX_CLAIM;
+        if is_next {
+            self.partial.bytes.extend_from_slice(bytes);
+        }
+        is_next
+    }
+
+    fn is_slow(&self, now: Time) -> bool {
+        now.since(self.partial.began) > SLOW_PAGE
+    }
+
+    /// Extends the other hub's turn while a backlog is arriving.
+    fn await_rest(&mut self, silence: Duration, now: Time) {
+        self.has_more |= self.is_slow(now);
+        if self.has_more {
+            self.turn_until = now + silence;
+        }
+    }
+
+    fn await_turn(&mut self, round: Position) {
+        self.unanswered = Some(round);
+        self.turn_until = Time::default();
+    }
+
+    /// Moves the position in the other hub's archive.
+    pub(super) fn advance(&mut self, hub: BrokerId, at: Position, journal: &mut Journal, cx: &mut Context) {
+        if cx.now >= self.next_store {
+            self.next_store = cx.now + STORE_INTERVAL;
+            journal.append(&LogRecord::Followed { hub, at: Some(at) }, None, OnCommit::Nothing, cx);
+        }
+        journal.note_followed(hub, at);
+    }
 }
 
 /// Sends a message of the serving side after the earlier ones.
@@ -48,11 +101,11 @@ pub(super) fn send_to_follower(to: BrokerId, message: StreamMessage, pacer: &mut
     pacer.send_in_order(Outgoing { to, origin, flow: Flow::Archive, id, message }, net);
 }
 
-fn signal(message: ArchiveMessage) -> StreamMessage {
+pub(super) fn signal(message: ArchiveMessage) -> StreamMessage {
     StreamMessage::Signal(Signal::Archive(Box::new(message)))
 }
 
-fn position_in(hub: BrokerId, journal: &Journal) -> Position {
+pub(super) fn position_in(hub: BrokerId, journal: &Journal) -> Position {
     journal.archive().followed.get(&hub).map_or_else(Position::default, |it| it.at)
 }
 
@@ -63,13 +116,13 @@ impl Archive {
     }
 
     /// Begins or ends the exchange with another hub.
-    pub(crate) fn set_followed(&mut self, id: BrokerId, is_followed: bool, cx: &mut Context) {
-        if !is_followed {
-            self.hubs.remove(&id);
-        } else {
-            self.hubs.entry(id).or_default().follower.idle_at = None;
-            cx.timers.set(Timer::PromptFollower(id), Some(cx.now));
+    pub(crate) fn set_followed(&mut self, id: BrokerId, is_followed: bool, net: &mut Network) {
+        if is_followed {
+            self.hubs.entry(id).or_default().follower.prompt_now(id, &mut net.cx);
+        } else if self.hubs.remove(&id).is_none() {
+            return;
         }
+        self.update_tree(net);
     }
 
     /// The positions in the other archives that a reader at the end of this one has passed.
@@ -87,51 +140,91 @@ impl Archive {
         journal: &mut Journal,
         net: &mut Network,
     ) {
+        let last = self.last();
         let Some(hub) = self.hubs.get_mut(&from) else { return };
         let (ArchiveMessage::Fetch { run, .. }
-        | ArchiveMessage::Prompt { round: run }
+        | ArchiveMessage::Prompt { round: run, .. }
         | ArchiveMessage::Chunk { round: run, .. }) = message;
-        if hub.follower.note_run(run, journal.archive().entries.last) {
-            net.cx.timers.set(Timer::PromptFollower(from), Some(net.cx.now));
+        if hub.follower.note_run(run, last, journal.archive().entries.last) {
+            hub.follower.prompt_now(from, &mut net.cx);
+            // It may have another region now.
+            self.update_tree(net);
         }
-        let run = net.cx.own_position(net.cx.ids.base);
-        let round = match message {
+        match message {
             ArchiveMessage::Fetch { round, after, .. } => {
                 return self.on_fetch(from, round, after, pacer, journal, net);
             }
-            ArchiveMessage::Prompt { round } => round,
+            ArchiveMessage::Prompt { round, due } => self.on_prompt(from, round, due, journal),
             ArchiveMessage::Chunk { round, offset, is_last, bytes } => {
-                let partial = &mut hub.following.partial;
-                if offset == 0 {
-                    *partial = PartialPage { round, bytes: Vec::new() };
+                let following = &mut self.hubs.entry(from).or_default().following;
+                if following.add_chunk(round, offset, &bytes, net.cx.now) {
+                    match is_last {
+                        true => self.on_page(from, round, journal, net),
+                        false => following.await_rest(net.retry_delay(from, SILENCE), net.cx.now),
+                    }
                 }
-                if (partial.round, partial.bytes.len()) != (round, offset) || offset > content::MAX_CLAIM {
-                    return;
-                }
-                partial.bytes.extend_from_slice(&bytes);
-                let page = is_last.then(|| content::decode::<Page>(&std::mem::take(&mut partial.bytes))).flatten();
-                let Some(page) = page.filter(|it| it.after == position_in(from, journal) && is_same_run(it.run, run))
-                else {
-                    return;
-                };
-                self.copy_page(from, page, journal, &mut net.cx);
-                round
             }
-        };
-        // Without room, the next prompt is the time to try again.
-        if !journal.is_disk_behind(&net.cx) {
-            let fetch = ArchiveMessage::Fetch { round, after: position_in(from, journal), run };
-            pacer.send_message(from, net.cx.own_stream(Stream::Durable), &signal(fetch), net);
+        }
+        self.answer_servers(pacer, journal, net);
+        self.wake_followers(pacer, journal, net);
+    }
+
+    fn on_prompt(&mut self, hub: BrokerId, round: Position, due: Option<Position>, journal: &Journal) {
+        let following = &mut self.hubs.entry(hub).or_default().following;
+        following.await_turn(round);
+        let Some(due) = due else { return };
+        following.due = due;
+        let known = position_in(hub, journal);
+        following.has_more = known < due;
+        // A higher position in another run may be one that a restore has abandoned.
+        if due.is_set() && due <= known && is_same_run(due, known) {
+            self.note_end(hub, due, journal);
         }
     }
 
-    fn copy_page(&mut self, hub: BrokerId, page: Page, journal: &mut Journal, cx: &mut Context) {
-        let mut following = std::mem::take(&mut self.hubs.entry(hub).or_default().following);
-        if page.is_rewound {
-            following = Following::default();
-            journal.append(&LogRecord::Followed { hub, at: None }, None, OnCommit::Nothing, cx);
+    /// Copies the page whose last chunk has arrived, if it continues this hub's position.
+    fn on_page(&mut self, hub: BrokerId, round: Position, journal: &mut Journal, net: &mut Network) {
+        let following = &mut self.hubs.entry(hub).or_default().following;
+        let Some(mut page) = Page::read(&std::mem::take(&mut following.partial.bytes)) else { return };
+        let known = position_in(hub, journal);
+        // The page of a third hub may have moved the position meanwhile.
+        let continues = page.after == known || page.after < known && !page.is_rewound;
+        if !continues || !is_same_run(page.run, net.cx.own_position(net.cx.ids.base)) {
+            return;
         }
+        let was_earlier_release = following.is_earlier_release;
+        if page.is_rewound {
+            *following = Following { partial: std::mem::take(&mut following.partial), ..Following::default() };
+            journal.append(&LogRecord::Followed { hub, at: None }, None, OnCommit::Nothing, &mut net.cx);
+        }
+        let progress = page.progress.take();
+        following.await_turn(round);
+        if page.is_end && following.is_slow(net.cx.now) && self.unsettled_since.is_none() {
+            // The entries of that time are the next backlog.
+            following.turn_until = net.cx.now + net.retry_delay(hub, SILENCE);
+        }
+        following.has_more = !page.is_end;
+        following.is_earlier_release = progress.is_none();
+        following.is_catching_up = progress.as_ref().is_some_and(|it| it.is_catching_up);
+        if let Some(since) = self.unsettled_since.as_mut().filter(|_| following.has_more || following.is_catching_up) {
+            *since = net.cx.now;
+        }
+        if following.is_earlier_release != was_earlier_release {
+            self.update_tree(net);
+        }
+
+        let end = Some(page.until).filter(|_| page.is_end);
+        self.copy_entries(hub, page, journal, &mut net.cx);
+        if let Some(end) = end {
+            self.note_end(hub, end, journal);
+            self.adopt_positions(hub, progress.map(|it| it.positions).unwrap_or_default(), journal, net);
+        }
+    }
+
+    fn copy_entries(&mut self, hub: BrokerId, page: Page, journal: &mut Journal, cx: &mut Context) {
+        let following = &mut self.hubs.entry(hub).or_default().following;
         following.lost = page.lost.or(following.lost);
+        let lost = following.lost;
         for (entry, event) in page.entries {
             let heads = &journal.archive().heads;
             if entry.source == cx.identity.id || heads.len() >= cx.config.brokers && !heads.contains_key(&entry.source)
@@ -139,7 +232,7 @@ impl Archive {
                 continue;
             }
             // The archive drops this entry unless the other hub has lost entries that this one lacks.
-            let (via, age) = following.lost.map_or((entry.via, entry.age), |(at, age)| (Some((hub, at)), age));
+            let (via, age) = lost.map_or((entry.via, entry.age), |(at, age)| (Some((hub, at)), age));
             self.append(
                 ArchiveEntry { at: entry.previous, kind: EntryKind::Missing, age, via, ..entry },
                 None,
@@ -148,21 +241,8 @@ impl Archive {
             );
             self.append(entry, Event::from_bytes(event, &cx.config.limits).ok(), journal, cx);
         }
-        if page.until != page.after && cx.now >= following.next_store {
-            following.next_store = cx.now + STORE_INTERVAL;
-            journal.append(&LogRecord::Followed { hub, at: Some(page.until) }, None, OnCommit::Nothing, cx);
+        if position_in(hub, journal) < page.until {
+            self.hubs.entry(hub).or_default().following.advance(hub, page.until, journal, cx);
         }
-        journal.note_followed(hub, page.until);
-        following.has_more = !page.is_end;
-        if page.is_end {
-            following.has_caught_up = true;
-            following.ends.push_back([journal.archive().entries.last, page.until]);
-            while following.ends.get(1).is_some_and(|[own, _]| *own <= self.last()) {
-                following.ends.pop_front();
-            }
-        } else if let Some(since) = &mut self.unsettled_since {
-            *since = cx.now;
-        }
-        self.hubs.entry(hub).or_default().following = following;
     }
 }

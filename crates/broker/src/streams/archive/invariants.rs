@@ -6,6 +6,8 @@ use crate::streams::invariants::{Checked, ensure};
 impl Archive {
     pub(crate) fn check_invariants(&self) -> Checked {
         ensure!(self.covered.is_disjoint(&self.direct), "a source is both covered and direct");
+        ensure!(self.neighbours.is_subset(&self.reachable), "a neighbour in the archive's tree is unreachable");
+        ensure!(self.reachable.iter().all(|id| self.follows(*id)), "a hub in the archive's tree is not followed");
         let entries = self.tail.items.iter().chain(&self.unstored).map(|item| item.at);
         ensure!([self.tail.after].into_iter().chain(entries).is_sorted(), "the archive's entries are out of order");
         let bytes: usize = self.tail.items.iter().map(Item::bytes).sum();

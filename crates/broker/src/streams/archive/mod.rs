@@ -1,7 +1,8 @@
 //! The archive: a hub's copy of the durable streams of all leaves, in its own log.
 //!
 //! 1. Leaves remain the sources. A hub fetches from its own leaves after its **head** for each, and [follows](follow)
-//!    the other archiving hubs. An entry at or below the head is dropped, so each stream is stored once and in order.
+//!    the other archiving hubs, whose entries arrive along a [tree]. An entry at or below the head is dropped, so each
+//!    stream is stored once and in order.
 //! 2. A source is **covered** if its events reach the archive. All others are **direct**: core brokers, leaves that
 //!    keep unwanted events, leaves below a hub without an archive, and leaves whose positions no longer ascend.
 //! 3. Readers see only stored entries. A position in the log therefore stands for a position in every stream.
@@ -13,8 +14,13 @@
 mod follow;
 mod health;
 mod invariants;
+mod progress;
 mod serve;
 mod stand_in;
+mod tree;
+mod turns;
+
+pub(super) use serve::COMPARISON_INTERVAL;
 
 use super::journal::{Entry, Journal, LogRecord, OnCommit};
 use crate::context::{Context, Timer};
@@ -52,6 +58,11 @@ pub(crate) struct Archive {
     stored_heads: BTreeMap<BrokerId, Position>,
     tail: Tail,
     hubs: BTreeMap<BrokerId, Hub>,
+    /// The reachable ones of those, and the ones of these that get each new entry at once.
+    reachable: BTreeSet<BrokerId>,
+    neighbours: BTreeSet<BrokerId>,
+    /// The last entry for whose arrival at the other hubs this one is responsible.
+    to_compare: Position,
     /// The number of pages sent.
     rounds: u64,
     growth: Growth,
@@ -83,6 +94,9 @@ struct Tail {
     complete_since: Time,
     items: VecDeque<Item>,
     bytes: usize,
+    /// The hub from which the last entry was copied, and the position after which all have come from there.
+    copied_from: Option<BrokerId>,
+    copied_after: Position,
 }
 
 impl Item {
@@ -133,24 +147,27 @@ impl Archive {
     }
 
     /// Whether archived events may be on their way to this hub's own subscriptions.
-    pub(super) fn is_catching_up(&self, net: &Network) -> bool {
-        let is_copying =
-            |(id, hub): (&BrokerId, &Hub)| hub.following.has_more && net.router.topology().route(*id).is_some();
-        !self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying)
+    pub(super) fn is_catching_up(&self) -> bool {
+        let has_more = |id: &BrokerId| self.hubs[id].following.has_more || self.is_neighbour_catching_up(*id);
+        !self.is_settled() || self.stand_in.is_busy() || self.reachable.iter().any(has_more)
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.
     pub(super) fn try_settle(&mut self, net: &mut Network) -> bool {
         let Some(waited) = self.unsettled_since.map(|since| net.cx.now.since(since)) else { return true };
-        let is_behind =
-            |(id, hub): (&BrokerId, &Hub)| !hub.following.has_caught_up && net.router.topology().route(*id).is_some();
+        let is_behind = self.reachable.iter().any(|id| !self.hubs[id].following.has_caught_up);
         let may_discover = self.was_empty && self.hubs.is_empty() && waited < DISCOVERY_TIME;
-        if waited < SETTLE_TIMEOUT && (net.router.is_starting() || may_discover || self.hubs.iter().any(is_behind)) {
+        if waited < SETTLE_TIMEOUT && (net.router.is_starting() || may_discover || is_behind) {
             net.cx.timers.set(Timer::SettleArchive, Some(net.cx.now + SETTLE_INTERVAL));
             return false;
         }
         self.unsettled_since = None;
         true
+    }
+
+    /// Whether the entries of a hub arrive without passing a third one.
+    pub(super) fn is_neighbour(&self, hub: BrokerId) -> bool {
+        self.neighbours.contains(&hub)
     }
 
     pub(super) fn covers(&self, source: BrokerId) -> bool {
@@ -255,6 +272,14 @@ impl Archive {
             true => self.stored_heads.remove(&source),
             false => self.stored_heads.insert(source, at),
         };
+        let copied_from = item.entry.via.map(|(hub, _)| hub);
+        if copied_from.is_none() {
+            self.to_compare = item.at;
+        }
+        if copied_from != self.tail.copied_from {
+            self.tail.copied_from = copied_from;
+            self.tail.copied_after = self.last();
+        }
         let tail = &mut self.tail;
         tail.bytes += item.bytes();
         tail.items.push_back(item);

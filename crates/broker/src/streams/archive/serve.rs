@@ -2,13 +2,19 @@
 //!
 //! A follower answers each page, and each prompt, with its position. Only the first answer to a round counts, and a
 //! prompt stays behind the page, so a slow path carries no page twice. A follower that has everything gets no prompts.
+//!
+//! Only the neighbours in the [tree](super::tree) get new entries at once. Each other follower gets a **comparison**: a
+//! prompt that names an entry of ten seconds ago. It gets pages only if it has not reached that entry, so a stalled hub
+//! is bypassed. A hub compares the entries of its own leaves, and all entries when a hub has come or gone.
 
 use super::follow::{send_in_order, send_to_follower};
+use super::progress::Told;
+use super::turns::SILENCE;
 use super::{Archive, Item};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
-use crate::context::Timer;
-use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, Stream, content, is_same_run};
+use crate::context::{Context, Timer};
+use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::pacing::{Flow, Pacer};
@@ -16,8 +22,10 @@ use crate::streams::shared::{event_id, unknown_age_mark};
 use crate::streams::statements::state_to_peer;
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
+use std::time::Duration;
 
 const CHUNK_BYTES: usize = 16 << 10;
+pub(crate) const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This hub's record of another one that follows it.
 #[derive(Debug, Default)]
@@ -25,14 +33,28 @@ pub(super) struct Follower {
     /// The number of the last page, or 0 before the first.
     round: u64,
     /// The follower's position, while it waits for new entries.
-    pub(super) idle_at: Option<Position>,
-    /// Whether the last page has told it that it has everything.
-    has_end: bool,
+    idle_at: Option<Position>,
+    /// The last page, and its end.
+    last_page: LastPage,
+    until: Position,
+    /// The position that a comparison names.
+    due: Position,
+    pub(super) told: Told,
     read: Option<PageRead>,
     /// A position in its current run, and the last entry of this archive that may have come from an earlier run.
     run: Position,
     copies_after: Position,
     retry: Backoff,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastPage {
+    #[default]
+    None,
+    /// It has left entries for another.
+    Partial,
+    /// It has told the follower that it has everything.
+    End,
 }
 
 /// A pending read from the log, which fills a page.
@@ -45,29 +67,72 @@ struct PageRead {
 }
 
 impl Follower {
-    /// Starts afresh if the follower has restarted, and returns whether it has.
-    pub(super) fn note_run(&mut self, run: Position, last: Position) -> bool {
-        let is_new = !is_same_run(std::mem::replace(&mut self.run, run), run);
+    /// Starts afresh if the follower has restarted, and returns whether it has. `stored` and `appended` are the last
+    /// entries of this archive.
+    pub(super) fn note_run(&mut self, run: Position, stored: Position, appended: Position) -> bool {
+        let earlier = std::mem::replace(&mut self.run, run);
+        let is_new = !is_same_run(earlier, run);
         if is_new {
-            *self = Follower { run, copies_after: last, round: self.round, ..Follower::default() };
+            // A hub that has restarted must not settle without this archive, even if its neighbours are stalled.
+            let due = if earlier.is_set() { stored } else { self.due };
+            *self = Follower { run, copies_after: appended, round: self.round, due, ..Follower::default() };
         }
         is_new
+    }
+
+    pub(super) fn prompt_now(&mut self, id: BrokerId, cx: &mut Context) {
+        self.idle_at = None;
+        cx.timers.set(Timer::PromptFollower(id), Some(cx.now));
+    }
+
+    /// Schedules a comparison, unless the follower is known to have reached a position. The tree has time to bring it
+    /// there meanwhile.
+    pub(super) fn compare_later(&mut self, id: BrokerId, position: Position, cx: &mut Context) {
+        let at = cx.now + COMPARISON_INTERVAL;
+        match self.idle_at {
+            Some(known) if known < position => {
+                self.idle_at = None;
+                self.due = position;
+                cx.timers.set(Timer::PromptFollower(id), Some(at));
+            }
+            Some(_) => {}
+            // The prompts have ended if it was unreachable.
+            None => _ = cx.timers.start(Timer::PromptFollower(id), at),
+        }
     }
 
     fn round(&self, net: &Network) -> Position {
         net.cx.own_position(net.cx.ids.base + self.round)
     }
 
-    fn await_answer(&mut self, id: BrokerId, net: &mut Network) {
-        let due = net.cx.now + net.retry_delay(id, self.retry.advance());
+    fn await_answer(&mut self, id: BrokerId, at_least: Duration, net: &mut Network) {
+        let due = net.cx.now + net.retry_delay(id, self.retry.advance().max(at_least));
         net.cx.timers.set(Timer::PromptFollower(id), Some(due));
     }
 }
 
+/// The start of the page for a follower's position, without entries.
+fn page_after(after: Position, journal: &Journal, cx: &Context) -> Page {
+    let start = journal.place_of(after, cx).unwrap_or_default();
+    let is_lost = journal.positions(cx).next_loss(after).is_some_and(|loss| loss.after < after);
+    Page { after, is_rewound: start != after || is_lost, until: start, ..Page::default() }
+}
+
 impl Archive {
-    pub(crate) fn prompt_follower(&mut self, id: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-        let hub = self.hubs.get_mut(&id).filter(|_| net.router.topology().route(id).is_some());
-        let Some(follower) = hub.map(|hub| &mut hub.follower).filter(|it| it.idle_at.is_none()) else { return };
+    /// Prompts a follower that owes an answer, or sends an idle one the progress that was put off.
+    pub(crate) fn on_follower_due(
+        &mut self,
+        id: BrokerId,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let Some(hub) = self.hubs.get_mut(&id).filter(|_| self.reachable.contains(&id)) else { return };
+        let follower = &mut hub.follower;
+        if follower.idle_at.is_some() {
+            return self.wake_follower(id, pacer, journal, net);
+        }
+        let due = Some(follower.due.max(follower.until)).filter(|_| !self.neighbours.contains(&id));
         if follower.read.is_none()
             && !pacer.outbox((id, Stream::Durable)).is_some_and(|it| it.has_queued(Flow::Archive))
         {
@@ -76,9 +141,24 @@ impl Archive {
             if !net.cx.unknown_ages.is_empty() && !net.supports(id, Capability::UnknownAges) {
                 state_to_peer(id, pacer, net);
             }
-            send_in_order(id, ArchiveMessage::Prompt { round: follower.round(net) }, pacer, net);
+            follower.told = Told::default();
+            send_in_order(id, ArchiveMessage::Prompt { round: follower.round(net), due }, pacer, net);
         }
-        follower.await_answer(id, net);
+        let is_comparison = due.is_some() && follower.last_page != LastPage::Partial;
+        follower.await_answer(id, if is_comparison { COMPARISON_INTERVAL } else { Duration::ZERO }, net);
+    }
+
+    /// Prompts a neighbour that owes an answer, because the path to it may have lost a message.
+    pub(crate) fn prompt_neighbour(
+        &mut self,
+        id: BrokerId,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if self.neighbours.contains(&id) {
+            self.on_follower_due(id, pacer, journal, net);
+        }
     }
 
     pub(super) fn on_fetch(
@@ -90,25 +170,53 @@ impl Archive {
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        let last = self.last();
         let follower = self.hubs.get_mut(&id).map(|hub| &mut hub.follower);
         let Some(follower) = follower.filter(|it| it.round(net) == round && it.read.is_none()) else { return };
         follower.retry = Backoff::INITIAL;
 
-        if after == last && follower.has_end {
+        let is_served = match follower.last_page {
+            LastPage::Partial => false,
+            _ if self.neighbours.contains(&id) => follower.last_page == LastPage::End && follower.until <= after,
+            LastPage::None | LastPage::End => follower.due.max(follower.until) <= after,
+        };
+        if is_served && (after == follower.until || !page_after(after, journal, &net.cx).is_rewound) {
             follower.idle_at = Some(after);
+            self.wake_follower(id, pacer, journal, net);
         } else {
             self.begin_page(id, after, pacer, journal, net);
         }
     }
 
-    /// Sends the newly stored entries to the followers that wait for them.
+    /// Sends the newly stored entries to the neighbours that wait for them, and schedules the comparisons.
     pub(crate) fn wake_followers(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        let idle =
-            self.hubs.iter().filter_map(|(id, hub)| Some((*id, hub.follower.idle_at.filter(|at| *at != self.last())?)));
-        for (id, after) in idle.collect::<Vec<_>>() {
-            self.begin_page(id, after, pacer, journal, net);
+        let idle = self.hubs.iter().filter(|(_, hub)| hub.follower.idle_at.is_some());
+        for id in Vec::from_iter(idle.map(|(id, _)| *id)) {
+            self.wake_follower(id, pacer, journal, net);
         }
+    }
+
+    fn wake_follower(&mut self, id: BrokerId, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if !self.neighbours.contains(&id) {
+            let hub = self.hubs.get_mut(&id).filter(|_| self.reachable.contains(&id));
+            return hub.into_iter().for_each(|hub| hub.follower.compare_later(id, self.to_compare, &mut net.cx));
+        }
+        let Follower { idle_at: Some(after), ref told, .. } = self.hubs[&id].follower else { return };
+        let has_grown = after != self.last();
+        if has_grown && !self.has_only_copies_from(id, after) {
+            self.begin_page(id, after, pacer, journal, net);
+        } else if net.cx.now < told.next {
+            net.cx.timers.hasten(Timer::PromptFollower(id), told.next);
+        } else if has_grown || self.has_progress_for(id, journal, net) {
+            self.begin_page(id, after, pacer, journal, net);
+        } else if told.is_catching_up == Some(true) {
+            // No input shows that the backlog has stopped arriving.
+            net.cx.timers.hasten(Timer::PromptFollower(id), net.cx.now + SILENCE);
+        }
+    }
+
+    /// Whether all entries after a position have come from a follower's current run.
+    fn has_only_copies_from(&self, id: BrokerId, after: Position) -> bool {
+        self.tail.copied_from == Some(id) && self.tail.copied_after.max(self.hubs[&id].follower.copies_after) <= after
     }
 
     fn begin_page(
@@ -119,13 +227,16 @@ impl Archive {
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        let (last, start) = (self.last(), journal.place_of(after, &net.cx).unwrap_or_default());
-        let is_lost = journal.positions(&net.cx).next_loss(after).is_some_and(|loss| loss.after < after);
-        let page = Page { after, is_rewound: start != after || is_lost, until: start, ..Page::default() };
-        let items: Option<Vec<Item>> = self.in_memory(start).map(|items| items.cloned().collect());
+        let last = self.last();
+        let page = page_after(after, journal, &net.cx);
+        let start = page.until;
+        let items: Option<Vec<Item>> = match self.has_only_copies_from(id, start) {
+            true => Some(Vec::new()),
+            false => self.in_memory(start).map(|items| items.cloned().collect()),
+        };
         let follower = &mut self.hubs.entry(id).or_default().follower;
         follower.idle_at = None;
-        follower.await_answer(id, net);
+        follower.await_answer(id, Duration::ZERO, net);
         match items {
             Some(items) => self.send_page(id, Page { until: last, ..page }, items, pacer, journal, net),
             None => {
@@ -177,9 +288,12 @@ impl Archive {
         net: &mut Network,
     ) {
         page.is_end = page.until == self.last();
+        page.progress = Some(self.tell_progress(id, page.is_end, journal, net));
         self.rounds = self.rounds % (1 << 30) + 1;
         let follower = &mut self.hubs.entry(id).or_default().follower;
-        (follower.round, follower.has_end) = (self.rounds, page.is_end);
+        follower.round = self.rounds;
+        follower.last_page = if page.is_end { LastPage::End } else { LastPage::Partial };
+        follower.until = page.until;
         page.run = follower.run;
         let is_its_own =
             |item: &Item| item.entry.via.is_some_and(|(hub, _)| hub == id) && follower.copies_after < item.at;
@@ -196,7 +310,7 @@ impl Archive {
             let event = item.event.map_or_else(Bytes::new, |event| event.as_bytes().clone());
             page.entries.push((ArchiveEntry { kind, age, via, ..item.entry }, event));
         }
-        let (round, all) = (follower.round(net), Bytes::from(content::encode(&page)));
+        let (round, all) = (follower.round(net), Bytes::from(page.to_bytes()));
         for offset in (0..all.len()).step_by(CHUNK_BYTES) {
             let end = all.len().min(offset + CHUNK_BYTES);
             let chunk =

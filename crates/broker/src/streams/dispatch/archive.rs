@@ -33,12 +33,16 @@ impl Streams {
         self.set_followed(hub, has_archive && !self.journal.is_retired(hub), net);
     }
 
+    pub(crate) fn on_reachability_changed(&mut self, net: &mut Network) {
+        self.replays.archive.update_tree(net);
+    }
+
     fn set_followed(&mut self, hub: BrokerId, has_archive: bool, net: &mut Network) {
         let archive = &mut self.replays.archive;
         let is_followed =
             has_archive && archive.is_active() && hub != net.cx.identity.id && !net.interest.is_restricted(hub);
         let has_changed = is_followed != archive.follows(hub);
-        archive.set_followed(hub, is_followed, &mut net.cx);
+        archive.set_followed(hub, is_followed, net);
         if has_changed {
             for (leaf, _) in
                 self.readers.streams_served_by(hub).into_iter().filter(|it| it.0 != hub && it.1 == Stream::Durable)

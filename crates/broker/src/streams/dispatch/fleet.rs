@@ -92,6 +92,11 @@ impl Streams {
         self.roster.exchange.on_link_up(neighbour, &self.journal, &mut net.cx);
     }
 
+    /// Notes that the links between core brokers, or the rights of one, may have changed.
+    pub(crate) fn on_links_changed(&mut self, net: &mut Network) {
+        self.roster.exchange.on_forest_changed(&mut net.cx);
+    }
+
     pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
         if !net.cx.config.leaf {
             self.readers.note_leaf(&mut self.journal, &mut net.cx);

@@ -141,10 +141,13 @@ impl Streams {
             Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
+            Timer::ReviewForest => self.roster.exchange.review_forest(&self.journal, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::AskStored => self.sources.on_question_due(&mut self.pacer, &mut self.journal, net),
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
-            Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
+            Timer::PromptFollower(hub) => {
+                self.replays.archive.on_follower_due(hub, &mut self.pacer, &mut self.journal, net)
+            }
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
             Timer::ReviewPartition => self.auditor.on_review_due(&self.replays.archive, &base!(owned self), net),
             Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),

@@ -230,7 +230,7 @@ impl Streams {
         }
         self.review_partition_soon(&mut net.cx);
         self.readers.expect_prompt(proxy, &self.journal, net);
-        self.replays.archive.prompt_follower(proxy, &mut self.pacer, net);
+        self.replays.archive.prompt_neighbour(proxy, &mut self.pacer, &mut self.journal, net);
         self.replays.check_waiting_replays(base!(self), net);
     }
 

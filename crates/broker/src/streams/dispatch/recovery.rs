@@ -43,7 +43,7 @@ impl Streams {
             match supply {
                 Supply::Delayed => {}
                 // The archive may be about to bring the last events of a retired leaf.
-                Supply::Lost if self.replays.archive.is_catching_up(net) => {}
+                Supply::Lost if self.replays.archive.is_catching_up() => {}
                 Supply::Lost if net.cx.timers.is_running(Timer::ReportRetired(origin.0)) => {}
                 Supply::Lost => self.end_in_loss(waiter, origin, delay, local, net),
                 Supply::Complete => self.end_delay(waiter, origin, net),

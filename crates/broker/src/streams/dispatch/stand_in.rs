@@ -10,7 +10,7 @@ use crate::context::Timer;
 use crate::envelope::{ArchiveEntry, EntryKind, Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::archive::Item;
+use crate::streams::archive::{COMPARISON_INTERVAL, Item};
 use crate::streams::base::base;
 use crate::streams::journal::ReadResult;
 use crate::streams::readers::Skipped;
@@ -128,16 +128,19 @@ impl Streams {
     /// Schedules the report on a leaf that has just been retired, if the archive may still bring its events.
     pub(super) fn postpone_retirement(&mut self, leaf: BrokerId, net: &mut Network) -> bool {
         let (archive, head) = (&self.replays.archive, self.journal.archive().head(leaf).at);
-        let is_elsewhere =
-            self.journal.roster_record(leaf).is_some_and(|it| it.entry.is_leaf() && archive.follows(it.entry.hub))
-                && self.journal.goodbye_of(leaf).is_some_and(|it| head < it.heads[Stream::Durable as usize]);
+        let hub = self.journal.roster_record(leaf).filter(|it| it.entry.is_leaf()).map(|it| it.entry.hub);
+        let is_elsewhere = hub.is_some_and(|hub| archive.follows(hub))
+            && self.journal.goodbye_of(leaf).is_some_and(|it| head < it.heads[Stream::Durable as usize]);
+        // A stalled hub on the way delays the events until the next but one comparison.
+        let is_relayed = |hub| !archive.is_neighbour(hub) && net.router.topology().route(hub).is_some();
+        let bypass = if is_elsewhere && hub.is_some_and(is_relayed) { 2 * COMPARISON_INTERVAL } else { Duration::ZERO };
         let is_postponed =
             (self.check_stand_in(leaf, net) || is_elsewhere) && !self.readers.has_drained(leaf, &self.journal, &net.cx);
         if is_postponed {
             // With a stored cursor, the next run reports the leaf if this one ends first.
             self.readers.expect_source(leaf, net);
             self.readers.store_cursors_of(leaf, &mut self.journal, &mut net.cx);
-            net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));
+            net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + bypass + COPY_TIME));
         }
         is_postponed
     }
@@ -145,7 +148,7 @@ impl Streams {
     /// Gives an unreachable source up, but not while the archive may be about to bring its events.
     pub(super) fn on_unreachable_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
         let archive = &self.replays.archive;
-        if origin.1 == Stream::Durable && archive.is_catching_up(net) && archive.covers(origin.0) {
+        if origin.1 == Stream::Durable && archive.is_catching_up() && archive.covers(origin.0) {
             return net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + COPY_TIME));
         }
         self.check_stand_in(origin.0, net);
@@ -164,7 +167,7 @@ impl Streams {
     }
 
     pub(super) fn on_retirement_due(&mut self, leaf: BrokerId, local: &Recipients, net: &mut Network) {
-        if self.replays.archive.is_catching_up(net) {
+        if self.replays.archive.is_catching_up() {
             net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));
         } else if self.journal.is_retired(leaf) {
             self.report_retired(leaf, true, local, net);

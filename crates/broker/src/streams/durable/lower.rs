@@ -25,7 +25,7 @@ impl Lower<'_> {
     /// Whether a backlog of durable events is known to be on its way.
     pub(super) fn is_catching_up(&self, net: &Network) -> bool {
         self.leaf_streams.is_catching_up(self.readers, self.sources, self.pacer, net)
-            || self.replays.archive.is_catching_up(net)
+            || self.replays.archive.is_catching_up()
     }
 
     /// This broker's offset in the durable stream of each source.

@@ -508,7 +508,7 @@ impl Replays {
             Target::Local(receiver) => {
                 // The archive may be about to bring the last events of a retired leaf.
                 let is_lost =
-                    receiver.client().is_some() && journal.is_retired(source) && !self.archive.is_catching_up(net);
+                    receiver.client().is_some() && journal.is_retired(source) && !self.archive.is_catching_up();
                 report(gap, if is_lost { Cause::Loss } else { cause }, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}

@@ -2,7 +2,12 @@
 //!
 //! A new neighbour gets all entries. It first gets a statement of capabilities, which only a broker with a roster
 //! acknowledges. Nothing is sent while the roster is empty.
+//!
+//! A change about a leaf travels only on a [forest](super::forest). A quiet link holds its changes until it joins the
+//! forest, so the brokers need not agree on that at any moment. The entries about core brokers use all links, because
+//! they decide the members.
 
+use super::forest::{is_member, quiet_neighbours};
 use super::{is_kept, send, signal};
 use crate::capabilities::{Capabilities, Capability};
 use crate::common::Backoff;
@@ -29,6 +34,8 @@ pub(super) const UNNUMBERED: u64 = 0;
 pub(crate) struct Exchange {
     neighbours: BTreeMap<BrokerId, Neighbour>,
     last_batch: u64,
+    /// The neighbours behind quiet links, unless the forest has to be computed again.
+    quiet: Option<BTreeSet<BrokerId>>,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +44,8 @@ struct Neighbour {
     statements: u32,
     /// The brokers whose entries it may lack, apart from those in flight.
     unsent: BTreeSet<BrokerId>,
+    /// Further such brokers, whose entries wait while the link is quiet.
+    held: BTreeSet<BrokerId>,
     /// The unacknowledged batch.
     in_flight: Batch,
     retry: Backoff,
@@ -85,12 +94,39 @@ impl Exchange {
         }
     }
 
-    pub(super) fn queue(&mut self, broker: BrokerId, except: Option<BrokerId>, net: &mut Network) {
+    pub(super) fn queue(&mut self, broker: BrokerId, except: Option<BrokerId>, journal: &Journal, net: &mut Network) {
+        let is_core = journal.roster_record(broker).is_some_and(|it| !it.entry.is_leaf());
+        if is_core {
+            self.on_forest_changed(&mut net.cx);
+        }
         let linked: BTreeSet<BrokerId> = net.router.neighbours().collect();
         self.neighbours.retain(|id, _| linked.contains(id));
         for id in linked.into_iter().filter(|id| Some(*id) != except) {
             let neighbour = self.neighbours.entry(id).or_default();
-            neighbour.unsent.insert(broker);
+            if !is_core && self.quiet.get_or_insert_with(|| quiet_neighbours(journal, net)).contains(&id) {
+                neighbour.held.insert(broker);
+            } else {
+                neighbour.unsent.insert(broker);
+                neighbour.schedule(id, &mut net.cx);
+            }
+        }
+    }
+
+    /// Notes that a link or a member may have come or gone.
+    pub(crate) fn on_forest_changed(&mut self, cx: &mut Context) {
+        if self.quiet.take().is_some() {
+            cx.timers.start(Timer::ReviewForest, cx.now + BATCH_DELAY);
+        }
+    }
+
+    /// Sends the changes that were held for the links which have joined the forest.
+    pub(crate) fn review_forest(&mut self, journal: &Journal, net: &mut Network) {
+        let quiet = self.quiet.get_or_insert_with(|| quiet_neighbours(journal, net));
+        for (&id, neighbour) in self.neighbours.iter_mut().filter(|(id, _)| !quiet.contains(id)) {
+            neighbour.unsent.append(&mut neighbour.held);
+            if is_member(id, journal, net) {
+                neighbour.statements = 0;
+            }
             neighbour.schedule(id, &mut net.cx);
         }
     }
@@ -99,6 +135,7 @@ impl Exchange {
     pub(super) fn note_known(&mut self, by: BrokerId, broker: BrokerId) {
         if let Some(neighbour) = self.neighbours.get_mut(&by) {
             neighbour.unsent.remove(&broker);
+            neighbour.held.remove(&broker);
         }
     }
 
@@ -111,8 +148,8 @@ impl Exchange {
 
     pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
         let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.number == batch) else { return };
-        *neighbour =
-            Neighbour { has_roster: true, unsent: std::mem::take(&mut neighbour.unsent), ..Default::default() };
+        let Neighbour { unsent, held, .. } = std::mem::take(neighbour);
+        *neighbour = Neighbour { has_roster: true, unsent, held, ..Default::default() };
         cx.timers.set(Timer::SendRoster(from), None);
         neighbour.schedule(from, cx);
     }
@@ -133,7 +170,8 @@ impl Exchange {
             let profiles = profiles_for(to, &neighbour.in_flight.brokers, journal, net);
             send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries, profiles }, pacer, net);
         } else {
-            neighbour.statements += 1;
+            // The forest may have no other link to a member.
+            neighbour.statements += u32::from(!is_member(to, journal, net));
             state_to_peer(to, pacer, net);
         }
         neighbour.retry_at = net.cx.now + net.retry_delay(to, neighbour.retry.advance());

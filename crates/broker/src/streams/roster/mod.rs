@@ -14,6 +14,7 @@
 mod backlog;
 mod bounds;
 mod exchange;
+mod forest;
 mod invariants;
 mod listing;
 mod profiles;
@@ -163,7 +164,7 @@ impl Roster {
         self.remember_bound(id, journal);
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
-            self.exchange.queue(id, from, net);
+            self.exchange.queue(id, from, journal, net);
         }
     }
 

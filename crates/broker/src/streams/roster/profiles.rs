@@ -226,7 +226,7 @@ impl Roster {
         if journal.profile(leaf) != Some(&profile) {
             self.remember_bound(leaf, journal);
             if journal.put_profile(leaf, profile, &mut net.cx) {
-                self.exchange.queue(leaf, knower, net);
+                self.exchange.queue(leaf, knower, journal, net);
             }
         }
     }

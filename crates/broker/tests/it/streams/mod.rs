@@ -15,6 +15,7 @@ mod fleet;
 mod gaps;
 mod handover;
 mod hub_restarts;
+mod hubs;
 mod keys;
 mod lag;
 mod leaf_outages;

@@ -123,6 +123,8 @@ pub(crate) struct World {
     pub(crate) in_use: BTreeSet<BrokerId>,
     /// Every event copy that crossed a link: from, to, event.
     pub(crate) crossings: Vec<(BrokerId, BrokerId, EventId)>,
+    /// The events in the pages of archives that have crossed each link, by its ends in the direction of travel.
+    pub(crate) archived_copies: BTreeMap<[BrokerId; 2], usize>,
     /// The bytes in the bodies of the event frames that each broker has sent and received.
     pub(crate) frame_bytes: BTreeMap<BrokerId, usize>,
     /// One line per output while a transcript is recorded.
@@ -591,6 +593,7 @@ impl World {
         let mut bytes = 40;
         if let InFlight::Event(frame) = &mut what {
             self.crossings.push((from, to, frame.id));
+            *self.archived_copies.entry([from, to]).or_default() += archived_events_of(&frame.event).len();
             for end in [from, to] {
                 *self.frame_bytes.entry(end).or_default() += frame.event.len();
             }

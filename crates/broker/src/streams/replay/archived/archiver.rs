@@ -25,7 +25,9 @@ impl Replays {
     }
 
     pub(crate) fn on_settle_due(&mut self, base: &mut Base, net: &mut Network) {
-        if self.archive.try_settle(net) {
+        let is_settled = self.archive.try_settle(net);
+        self.archive.answer_servers(base.pacer, base.journal, net);
+        if is_settled {
             for key in self.replays.keys().cloned().collect::<Vec<_>>() {
                 self.resume_replay(&key, base, net);
             }

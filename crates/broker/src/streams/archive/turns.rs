@@ -1,0 +1,66 @@
+//! Decides when a follower answers a server that has a backlog for it, so that it does not get that backlog from many.
+//!
+//! 1. It copies from one hub at a time until it is settled. The last page of that hub moves it in the other archives.
+//! 2. Later, only the hubs outside the tree wait for their turn. Those of other regions also wait while a neighbour in
+//!    this region is catching up, because their pages would compete with that for the link between the regions.
+//! 3. A server that stays silent loses its turn.
+
+use super::Archive;
+use super::follow::{position_in, signal};
+use crate::BrokerId;
+use crate::envelope::{ArchiveMessage, Stream};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use std::time::Duration;
+
+/// The least time after which a silent server loses its turn.
+pub(super) const SILENCE: Duration = Duration::from_secs(5);
+
+impl Archive {
+    /// Whether a backlog of a hub is arriving.
+    pub(super) fn is_copying_from(&self, hub: BrokerId, net: &Network) -> bool {
+        net.cx.now < self.hubs[&hub].following.turn_until && self.reachable.contains(&hub)
+    }
+
+    /// Whether a hub is a neighbour, and has said that it is catching up.
+    pub(super) fn is_neighbour_catching_up(&self, hub: BrokerId) -> bool {
+        self.hubs[&hub].following.is_catching_up && self.neighbours.contains(&hub)
+    }
+
+    fn must_wait(&self, server: BrokerId, net: &Network) -> bool {
+        let is_neighbour = self.neighbours.contains(&server);
+        if is_neighbour && self.is_settled() {
+            return false;
+        }
+        let is_apart = |hub| net.router.placement(hub, &net.cx).is_apart_from(&net.cx.config_ext.placement);
+        let may_compete = self.is_settled() && is_apart(server);
+        self.hubs.keys().copied().filter(|hub| *hub != server).any(|hub| {
+            self.is_copying_from(hub, net) || may_compete && self.is_neighbour_catching_up(hub) && !is_apart(hub)
+        })
+    }
+
+    /// Answers the pages and prompts that need not wait.
+    pub(crate) fn answer_servers(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let unanswered = self.hubs.iter().filter_map(|(id, hub)| Some((*id, hub.following.unanswered?)));
+        for (server, round) in Vec::from_iter(unanswered) {
+            let following = &self.hubs[&server].following;
+            let expects_backlog = following.has_more || !following.has_caught_up && !self.is_settled();
+            if expects_backlog && self.must_wait(server, net) {
+                continue;
+            }
+            let following = &mut self.hubs.entry(server).or_default().following;
+            following.unanswered = None;
+            // Without room, the next prompt is the time to try again.
+            if journal.is_disk_behind(&net.cx) {
+                continue;
+            }
+            if expects_backlog {
+                following.turn_until = net.cx.now + net.retry_delay(server, SILENCE);
+            }
+            let run = net.cx.own_position(net.cx.ids.base);
+            let fetch = ArchiveMessage::Fetch { round, after: position_in(server, journal), run };
+            pacer.send_message(server, net.cx.own_stream(Stream::Durable), &signal(fetch), net);
+        }
+    }
+}
