@@ -4,8 +4,8 @@
 //! three mechanisms repair its list:
 //!
 //! 1. On every new link, each side compares digests with its neighbour, and sends its list if they differ.
-//! 2. After joining, and then hourly, a broker asks one member of a group for its list. Brokers without the first
-//!    mechanism take part in this one.
+//! 2. After joining, and then hourly, a broker asks one member of a group for its list, unless that has the same
+//!    digest. Brokers without the first mechanism take part in this one.
 //! 3. A revoked broker gets no link, so the refusal of its handshake contains its own revocation.
 //!
 //! A broker that learns of a revocation in these ways publishes it, for the brokers that were cut off with it. The
@@ -106,7 +106,8 @@ impl RevocationClient<'_> {
         self.context.core.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
-            let request = Event::builder().attribute(REVOCATION_LIST, true).build().map_err(|error| failed(&error))?;
+            let request = Event::builder().attribute(REVOCATION_LIST, true).attribute(REVOCATION_DIGEST, self.digest());
+            let request = request.build().map_err(|error| failed(&error))?;
             if let Ok(reply) = self.client.request(request, REQUEST_TIMEOUT).await {
                 self.apply(&reply, true).await;
             }
@@ -119,11 +120,20 @@ impl RevocationClient<'_> {
             let next_request = Instant::now() + if is_quiet { QUIET_POLL_INTERVAL } else { POLL_INTERVAL };
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
                 let request = request.ok_or_else(|| failed(&"the group has ended"))?;
-                let lines = self.context.admission.revocations();
-                let list = to_text(&lines[..lines.len().min(LINES_PER_REPLY)]);
+                let list = self.list_for(&request.event);
                 self.reply(&request, Event::builder().payload(list.into_bytes())).await;
             }
         }
+    }
+
+    /// The reply to an hourly request. Releases up to 0.1.6 send no digest, and ignore one.
+    fn list_for(&self, request: &Event) -> String {
+        let digest = request.get(REVOCATION_DIGEST).and_then(|digest| digest.as_str());
+        if digest.is_some_and(|digest| digest == self.digest()) {
+            return String::new();
+        }
+        let lines = self.context.admission.revocations();
+        to_text(&lines[..lines.len().min(LINES_PER_REPLY)])
     }
 
     async fn serve_links(&self) -> Result<(), ClientError> {

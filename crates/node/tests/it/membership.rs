@@ -8,6 +8,7 @@ use enroute_node::{
     Event, Invitation, Invited, Keypair, Node, NodeBuilder, NodeError, PeerId, REVOCATION, Settings, revoke,
 };
 use std::path::Path;
+use std::time::Duration;
 
 fn id(key: &Keypair) -> PeerId {
     key.public().to_peer_id()
@@ -131,6 +132,57 @@ async fn a_new_link_spreads_revocations_through_both_sides() {
     for node in [&a, &b, &c, &leaf] {
         has_revocations(node, 102).await;
     }
+}
+
+/// Asks for the list as a broker does, and counts the revocations in the reply.
+async fn download(client: &Client, digest: Option<&str>) -> usize {
+    let mut request = Event::builder().attribute("enroute.revocations", true);
+    if let Some(digest) = digest {
+        request = request.attribute("enroute.revocations_digest", digest);
+    }
+    let request = request.build().unwrap();
+    // A broker answers only once it has finished its own request.
+    let reply = within("the list", async {
+        loop {
+            if let Ok(reply) = client.request(request.clone(), Duration::from_secs(10)).await {
+                return reply;
+            }
+        }
+    });
+    std::str::from_utf8(&reply.await.payload()).unwrap().lines().count()
+}
+
+#[tokio::test]
+async fn a_site_that_has_all_revocations_downloads_none() {
+    let [network, hub, other, site] = keys();
+    let hub = start(member(&network, &hub)).await;
+    let dir = directory("has-all-revocations");
+    let site = || member(&network, &site).leaf([address(&hub)]).data_dir(&dir);
+    let first_run = start(site()).await;
+    publish_revocation(&hub, &network, PeerId::random()).await.unwrap();
+    for node in [&hub, &first_run] {
+        has_revocations(node, 1).await;
+    }
+    first_run.shutdown().await;
+    // A hub answers only after it has met another core broker.
+    let other = start(member(&network, &other).peer(address(&hub))).await;
+    within("joined", hub.joined(1)).await.unwrap();
+    other.shutdown().await;
+    let asker = client(&hub).await;
+    assert_eq!(download(&asker, None).await, 1, "a request of release 0.1.6 has no digest");
+
+    let observer = client(&hub).await;
+    let requests = filter("enroute.revocations IS NOT NULL");
+    within("subscribe", observer.subscribe("requests", requests)).await.unwrap();
+    let second_run = start(site()).await;
+    let request = within("the site's request", observer.next()).await.unwrap().event;
+    second_run.shutdown().await;
+    let digest = request.get("enroute.revocations_digest").and_then(|digest| digest.as_str());
+    assert_eq!(download(&asker, digest).await, 0);
+
+    publish_revocation(&hub, &network, PeerId::random()).await.unwrap();
+    has_revocations(&hub, 2).await;
+    assert_eq!(download(&asker, digest).await, 2);
 }
 
 #[tokio::test]
