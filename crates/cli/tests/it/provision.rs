@@ -66,6 +66,10 @@ impl Office {
         fs::read_to_string(self.0.join(file)).unwrap().trim().to_owned()
     }
 
+    fn settings(&self, directory: &str) -> toml::Table {
+        self.read(&format!("{directory}/enroute.toml")).parse().unwrap()
+    }
+
     /// Starts a directory from another working directory.
     fn start(&self, directory: &str) -> Started {
         let config = self.0.path(&format!("{directory}/enroute.toml"));
@@ -216,6 +220,13 @@ fn a_refused_command_changes_nothing() {
         ("fleet init hub:7440 HUB:7440 --network-key other --output elsewhere", "two hubs"),
         ("fleet init hub:7440 --network-key other --output empty", "cannot create"),
         ("fleet init a:1 b:2 --host hubs --network-key other --output elsewhere", "same port"),
+        ("fleet init a:1 --region eu=b:1 --network-key other --output elsewhere", "a:1 has no region"),
+        ("fleet init a:1 b:1 --region eu --network-key other --output elsewhere", "a region with its hubs"),
+        ("fleet init --region eu=a:1,b --network-key other --output elsewhere", "in \"b\""),
+        ("fleet init --region =a:1 --network-key other --output elsewhere", "1 to 63"),
+        ("fleet init --region eu=a:1 --region us=A:1 --network-key other --output elsewhere", "two hubs"),
+        ("fleet add-hub hub:1 --region eu/west", "1 to 63"),
+        ("fleet add new --region eu", "no regions"),
         ("fleet add-hub hub:1 --host hubs", "same port"),
         ("fleet add-hub hub:1 --host hubs:1", "without a port"),
         ("fleet add-hub hub:1 --output empty", "cannot create"),
@@ -238,6 +249,74 @@ fn a_refused_command_changes_nothing() {
         assert!(refused.code != Some(0) && refused.stderr.contains(cause), "{line}: {refused:?}");
         assert!(office.snapshot() == before, "{line}");
     }
+}
+
+#[test]
+fn a_fleet_with_regions_starts_without_its_first_hub() {
+    let [a, b, c, d] = [(); 4].map(|()| format!("127.0.0.1:{}", reserve_port().unwrap()));
+    let office = Office::with_hubs(&format!("--region eu={a},{b} --region us={c}"));
+    office.run(&format!("fleet add-hub {d} --region us")).succeeds();
+    office.run("fleet add van --region eu").succeeds();
+    let [_b, _c, d, _van] = ["hubs/hub-2", "hubs/hub-3", "hubs/hub-4", "sites/van"].map(|it| office.start(it));
+    office.wait_until_online(&d, 4);
+    let status = office.run_as("operator", &d, "status --json").succeeds().json();
+    let regions = status["extension"]["regions"].as_array().unwrap().iter();
+    let sizes: Vec<_> =
+        regions.map(|it| (it["name"].as_str().unwrap(), it["brokers"].as_array().unwrap().len())).collect();
+    assert_eq!(sizes, [("eu", 1), ("us", 2)]);
+}
+
+#[test]
+fn regions_decide_the_peers_of_a_hub_and_the_hubs_of_a_site() {
+    let office = Office::with_hubs("--host hubs --region us.east=a:1,b:1 --region EU=c:1, --region eu=D:1");
+    let notes = office.run("fleet add-hub e:1 --region Eu").succeeds().stderr;
+    assert!(notes.contains("the region 'eu' dial only c:1, d:1."), "{notes}");
+    let notes = office.run("fleet add-hub f:1 --region ue").succeeds().stderr;
+    assert!(notes.contains("only hub of the region 'ue'") && notes.contains("eu, ue, us.east"), "{notes}");
+    for (hub, region, peers) in
+        [(1, "us.east", vec!["b:1", "d:1"]), (4, "eu", vec!["c:1", "a:1"]), (5, "eu", vec!["d:1", "c:1", "b:1"])]
+    {
+        let settings = office.settings(&format!("hubs/hub-{hub}"));
+        assert_eq!(settings["region"], region.into());
+        assert_eq!(settings["peers"], peers.into());
+    }
+    assert_eq!(office.run("config check hubs/hub-1/enroute.toml").succeeds().stderr, "");
+    assert!(office.run("fleet add near --region EU").succeeds().stderr.contains("instead of hubs:1"));
+    assert!(!office.run("fleet add any").succeeds().stderr.contains("warning"));
+    assert_eq!(office.settings("sites/near")["leaf"], vec!["c:1", "d:1", "e:1"].into());
+    assert_eq!(office.settings("sites/any")["leaf"], vec!["hubs:1"].into());
+
+    let before = office.snapshot();
+    for line in ["fleet add new --region us", "fleet add-hub g:1"] {
+        let refused = office.run(line);
+        assert!(refused.code == Some(2) && refused.stderr.contains("eu, ue, us.east"), "{line}: {refused:?}");
+    }
+    assert!(office.snapshot() == before);
+
+    let file = "enroute-network/fleet.toml";
+    let original = office.read(file);
+    office.0.write(file, &original.replacen(", \"f:1\"", "", 1));
+    office.run("fleet add new --region eu").fails("only the region 'ue' lists f:1");
+    office.0.write(file, &original.replace("[\"f:1\"]", "[\"A:1\"]"));
+    office.run("fleet add new --region eu").fails("twice");
+    office.0.write(file, &original.replace(", \"f:1\"", "").replace("\"f:1\"", "").replace("eu =", "EU ="));
+    assert!(office.run("fleet add new --region ue").stderr.contains("are: eu, us.east"));
+}
+
+#[test]
+fn only_the_option_gives_a_fleet_regions() {
+    let office = Office::with_hubs("a:1 b:1 c:1 d:1");
+    office.run("fleet add-hub e:1").succeeds();
+    let fleet: toml::Table = office.read("enroute-network/fleet.toml").parse().unwrap();
+    assert_eq!(fleet.keys().collect::<Vec<_>>(), ["hubs"]);
+    let hub = office.settings("hubs/hub-5");
+    assert_eq!(hub["peers"], vec!["a:1", "b:1", "c:1", "d:1"].into());
+    assert!(!hub.contains_key("region"));
+
+    office.run("fleet add-hub f:1 --region eu").succeeds();
+    assert_eq!(office.settings("hubs/hub-6")["peers"], vec!["e:1", "d:1"].into());
+    assert!(office.run("fleet add any").succeeds().stderr.contains("without --region"));
+    assert_eq!(office.settings("sites/any")["leaf"].as_array().unwrap().len(), 6);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `enroute fleet init` and `enroute fleet add-hub`: the network key and the hubs.
 
 use super::files::{NewFiles, check_absent};
+use super::regions::{self, RegionOption};
 use super::{
     CONFIG_FILE, DATA_DIR, FLEET_FILE, Fleet, LocalAddresses, Member, SITES_TEAM, Writer, clients, subdirectory,
 };
@@ -20,8 +21,11 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 pub(crate) struct Options {
     /// The public address of each hub, as HOST:PORT. Without --host, the sites dial these in order
-    #[arg(value_name = "HUB", required = true, value_parser = HubAddress::parse)]
+    #[arg(value_name = "HUB", required_unless_present = "regions", value_parser = HubAddress::parse)]
     hubs: Vec<HubAddress>,
+    /// Name the hubs by region instead, as in eu=hub1.example.org:7440,hub2.example.org:7440. Repeat it for each region
+    #[arg(long = "region", value_name = "NAME=HUBS", value_parser = RegionOption::parse)]
+    regions: Vec<RegionOption>,
     /// Let the sites dial this host name, which resolves to all hubs, so that hubs can be added and removed later
     #[arg(long, value_name = "NAME", value_parser = host_name)]
     host: Option<String>,
@@ -40,6 +44,9 @@ pub(crate) struct AddOptions {
     /// The public address of the new hub, as HOST:PORT
     #[arg(value_name = "HUB", value_parser = HubAddress::parse)]
     hub: HubAddress,
+    /// The hub's region, which may be a new one. Required if the fleet has regions
+    #[arg(long, value_name = "NAME", value_parser = regions::name)]
+    region: Option<String>,
     /// Let new sites dial this host name, which resolves to all hubs [default: the one that the fleet has]
     #[arg(long, value_name = "NAME", value_parser = host_name)]
     host: Option<String>,
@@ -51,6 +58,14 @@ pub(crate) struct AddOptions {
     output: Option<PathBuf>,
     #[command(flatten)]
     key: NetworkKey,
+}
+
+impl Options {
+    /// Each hub with its region, in the order of their names.
+    fn placed_hubs(&self) -> Vec<(&HubAddress, Option<&str>)> {
+        let in_regions = self.regions.iter().flat_map(|it| it.hubs.iter().map(|hub| (hub, Some(it.name.as_str()))));
+        self.hubs.iter().map(|hub| (hub, None)).chain(in_regions).collect()
+    }
 }
 
 fn host_name(text: &str) -> Result<String, String> {
@@ -117,7 +132,7 @@ impl fmt::Display for HubAddress {
 
 impl Fleet {
     /// Adds a hub. `host` becomes the name of all hubs.
-    fn add_hub(&mut self, hub: &HubAddress, host: Option<&str>) -> Result<(), Failure> {
+    fn add_hub(&mut self, hub: &HubAddress, region: Option<&str>, host: Option<&str>) -> Result<(), Failure> {
         let others = parse_all(self.hub_addresses());
         if others.contains(hub) {
             return Err(Failure::usage(format!("two hubs have the address {hub}")));
@@ -130,6 +145,9 @@ impl Fleet {
             return Err(Failure::usage(format!("{other} and {hub} share a host name, so they need the same port")));
         }
         self.addresses.as_mut().unwrap_or(&mut self.hubs).push(hub.to_string());
+        if let Some(region) = region {
+            self.regions.add(region, hub.to_string());
+        }
         Ok(())
     }
 }
@@ -142,8 +160,13 @@ fn parse_all(addresses: &[String]) -> Vec<HubAddress> {
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let key_dir = options.key.dir();
     let [hubs_dir, clients_dir] = ["hubs", "clients"].map(|kind| subdirectory(options.output.as_deref(), kind));
+    if let Some(hub) = options.hubs.first().filter(|_| !options.regions.is_empty()) {
+        return Err(Failure::usage(format!("{hub} has no region, but other hubs have one"))
+            .hint(format!("list a region's hubs without spaces, as in --region {}", RegionOption::EXAMPLE)));
+    }
+    let hubs = options.placed_hubs();
     let mut fleet = Fleet::default();
-    options.hubs.iter().try_for_each(|hub| fleet.add_hub(hub, options.host.as_deref()))?;
+    hubs.iter().try_for_each(|(hub, region)| fleet.add_hub(hub, *region, options.host.as_deref()))?;
     if key_dir.join(FLEET_FILE).exists() {
         return Err(Failure::new(format!("{} already has a fleet, so nothing was written", key_dir.display()))
             .hint("extend it with `enroute fleet add` or `add-hub`, or choose another directory with --network-key"));
@@ -159,7 +182,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
         tokens.clients.push(writer.client(name, &clients_dir)?);
     }
     writer.files.update(&key_dir.join(TOKENS_FILE), &tokens.to_string())?;
-    for (number, address) in (1..).zip(&options.hubs) {
+    for (number, (address, _)) in (1..).zip(&hubs) {
         writer.hub(&format!("hub-{number}"), address, &fleet, &tokens, &hubs_dir)?;
     }
     writer.finish(key_dir)?;
@@ -169,14 +192,21 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
         key_dir.display()
     ));
     tell(format_args!("copy each hub's directory to its machine, and run `enroute run --config DIR/{CONFIG_FILE}`"));
+    for (hub, _) in hubs {
+        fleet.regions.warn_if_alone(hub);
+    }
     Ok(())
 }
 
 pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
     let (key_dir, output) = (options.key.dir(), options.output.as_deref());
     let mut fleet = Fleet::read(key_dir)?;
+    let region = options.region.as_deref();
+    if region.is_none() && !fleet.regions.is_empty() {
+        return Err(Failure::usage("the hub needs --region, because other hubs have one").hint(fleet.regions.listing()));
+    }
     let dialled = fleet.hubs.clone();
-    fleet.add_hub(&options.hub, options.host.as_deref()).map_err(|failure| {
+    fleet.add_hub(&options.hub, region, options.host.as_deref()).map_err(|failure| {
         failure.hint(format!("if the other hub is gone, remove it from {}", key_dir.join(FLEET_FILE).display()))
     })?;
     let (name, parent) = (next_name(key_dir)?, subdirectory(output, "hubs"));
@@ -198,14 +228,16 @@ pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
     writer.finish(key_dir)?;
 
     tell(format_args!("copy the hub's directory to its machine, and run `enroute run --config DIR/{CONFIG_FILE}`"));
-    let (is_unchanged, dialled) = (dialled == fleet.hubs, dialled.join(", "));
-    if is_unchanged {
-        tell(format_args!("then add its IP address to the host name that the sites dial, {dialled}"));
+    if dialled == fleet.hubs {
+        tell(format_args!("then add its IP address to the host name that the sites dial, {}", dialled.join(", ")));
     } else {
-        tell(format_args!(
-            "warning: existing sites dial only {dialled}. They find the new hub if one of these is a host name with \
-             its port, and you add its IP address to that name. Otherwise change their setting `leaf`"
-        ));
+        warn_of_unaware("existing sites", &dialled);
+    }
+    if let Some(region) = region {
+        match fleet.regions.hubs_of(region)? {
+            [] | [_] => fleet.regions.warn_if_alone(&options.hub),
+            [earlier @ .., _] => warn_of_unaware(&format!("existing sites of the region '{region}'"), earlier),
+        }
     }
     if !revocations.is_empty() {
         tell(format_args!(
@@ -214,6 +246,15 @@ pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+/// Warns that these sites do not know of a new hub.
+fn warn_of_unaware(sites: &str, dialled: &[String]) {
+    tell(format_args!(
+        "warning: {sites} dial only {}. They find the new hub if one of these is a host name with its port, and you \
+         add its IP address to that name. Otherwise change their setting `leaf`",
+        dialled.join(", ")
+    ));
 }
 
 /// The name after those of all hubs so far, including revoked ones.
@@ -238,7 +279,9 @@ impl Writer {
         let invitation = Invitation::new(&self.key, peer, Invited::Core, unix_seconds(), self.days);
         let member = Member::invite(name, directory, &invitation, &self.key)?;
         let own = address.to_string();
-        let others: Vec<String> = fleet.hub_addresses().iter().filter(|other| **other != own).cloned().collect();
+        let comment =
+            "# The hub finds all others through its peers, and one link carries the traffic between two regions.";
+        let region = fleet.regions.region_of(&own).map(|region| format!("\n{comment}\nregion = \"{region}\"\n"));
         let local = address.local_addresses(&parse_all(fleet.hub_addresses()));
         let [operator_token, backend_token] = clients::NAMES.map(|user| {
             let latest = tokens.clients.iter().rfind(|client| client.name == user).map(|client| client.token);
@@ -249,7 +292,8 @@ impl Writer {
             name = name,
             listen = address.listen(),
             address = address,
-            peers = toml::Value::from(others),
+            peers = toml::Value::from(fleet.regions.peers(&own, fleet.hub_addresses())),
+            region = region.unwrap_or_default(),
             invitation = member.invitation,
             sites_team = SITES_TEAM,
             http = local.http,

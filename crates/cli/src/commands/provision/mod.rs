@@ -6,6 +6,7 @@ mod clients;
 mod files;
 mod hubs;
 mod list;
+mod regions;
 mod sites;
 
 pub(super) use clients::report_token;
@@ -58,6 +59,8 @@ struct Fleet {
     hubs: Vec<String>,
     /// The address of each hub, if the sites dial one host name for all. Release 0.1.4 refuses this field.
     addresses: Option<Vec<String>>,
+    #[serde(default)]
+    regions: regions::Regions,
 }
 
 impl Fleet {
@@ -68,13 +71,15 @@ impl Fleet {
                 .hint("create one with `enroute fleet init`, or pass its directory to --network-key"));
         }
         let invalid = || Failure::new(format!("in {}", file.display()));
-        let fleet: Fleet = toml::from_str(&read_text(&file)?).map_err(|error| invalid().showing(error.to_string()))?;
+        let mut fleet: Fleet =
+            toml::from_str(&read_text(&file)?).map_err(|error| invalid().showing(error.to_string()))?;
         if fleet.hubs.is_empty() {
             return Err(invalid().showing("`hubs` is empty"));
         }
         for hub in fleet.hubs.iter().chain(fleet.addresses.iter().flatten()) {
             parse_address(hub).map_err(|error| invalid().because(&error))?;
         }
+        fleet.regions = fleet.regions.checked(fleet.hub_addresses()).map_err(|error| invalid().showing(error))?;
         Ok(fleet)
     }
 
@@ -86,9 +91,10 @@ impl Fleet {
     fn text(&self) -> String {
         let comment = "# The hubs that `enroute fleet add` gives to each new site, in failover order.";
         let hubs = format!("{comment}\nhubs = {}\n", toml::Value::from(self.hubs.clone()));
-        let Some(addresses) = self.addresses.clone() else { return hubs };
         let comment = "# The address of each hub, which `enroute fleet add-hub` gives to a new one.";
-        format!("{hubs}\n{comment}\naddresses = {}\n", toml::Value::from(addresses))
+        let addresses =
+            self.addresses.clone().map(|all| format!("\n{comment}\naddresses = {}\n", toml::Value::from(all)));
+        hubs + &addresses.unwrap_or_default() + &self.regions.text()
     }
 }
 

@@ -5,7 +5,7 @@ use super::hubs::HubAddress;
 use super::list::{self, Site};
 use super::{
     CONFIG_FILE, DATA_DIR, DEVICE_TOKEN_FILE, Fleet, LocalAddresses, Member, SITES_TEAM, print_members, record,
-    subdirectory,
+    regions, subdirectory,
 };
 use crate::clock::unix_seconds;
 use crate::commands::network::{NetworkKey, records};
@@ -38,6 +38,9 @@ pub(crate) struct Options {
     /// Invite the key that `enroute key --data-dir NAME/data` has made on the device, instead of creating one
     #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id, conflicts_with = "from")]
     peer: Option<PeerId>,
+    /// Let the sites dial only the hubs of this region [default: all hubs, or their host name]
+    #[arg(long, value_name = "NAME", value_parser = regions::name)]
+    region: Option<String>,
     /// The events that may leave a site. The parameter :site is its name
     #[arg(long, value_name = "FILTER", default_value = OWN_TOPICS)]
     publish: String,
@@ -92,6 +95,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     if sites.iter().any(|site| site.peer.is_some()) {
         tell(format_args!("a key that was made on a device must be in DIR/{DATA_DIR} there"));
     }
+    options.warn_of_hubs(&fleet);
     Ok(())
 }
 
@@ -121,6 +125,23 @@ impl Options {
         }
     }
 
+    fn warn_of_hubs(&self, fleet: &Fleet) {
+        let has_host_name = fleet.addresses.is_some();
+        match &self.region {
+            Some(region) if has_host_name => tell(format_args!(
+                "warning: these sites dial the present hubs of the region '{region}' instead of {}, so they do not \
+                 follow changes of that name",
+                fleet.hubs.join(", ")
+            )),
+            None if !has_host_name && !fleet.regions.is_empty() => tell(format_args!(
+                "warning: without --region, these sites dial all hubs, beginning with {}; {}",
+                fleet.hubs[0],
+                fleet.regions.listing()
+            )),
+            Some(_) | None => {}
+        }
+    }
+
     fn write(
         &self,
         site: &Site,
@@ -129,6 +150,7 @@ impl Options {
         key: &Keypair,
         files: &mut NewFiles,
     ) -> Result<Member, Failure> {
+        let hubs = self.region.as_ref().map_or(Ok(&fleet.hubs[..]), |region| fleet.regions.hubs_of(region))?;
         let parameters = Parameters::one("site", &site.name);
         let (publish, subscribe) = (parameters.parse(&self.publish)?, parameters.parse(&self.subscribe)?);
         let [shown_publish, shown_subscribe] = [&publish, &subscribe].map(|filter| printable(&filter.to_string()));
@@ -146,7 +168,7 @@ impl Options {
         let settings = format!(
             include_str!("site.toml.in"),
             name = site.name,
-            hubs = toml::Value::from(fleet.hubs.clone()),
+            hubs = toml::Value::from(hubs.to_vec()),
             listen = local.native,
             publish = shown_publish,
             subscribe = shown_subscribe,
