@@ -91,6 +91,20 @@ def region_recovery(run: Runner) -> list[str]:
     return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}"))
 
 
+@table("ss")
+def many_hubs(run: Runner) -> list[str]:
+    sizes = ["--hubs=4", "--sites=1", "--seconds=3"] if run.is_quick else []
+    command = "python3 crates/tools/bench/hubs --rows readings,restart,failure"
+    return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}", *sizes))
+
+
+@table("ss")
+def hub_filters(run: Runner) -> list[str]:
+    sizes = ["--remote-filters=4000"] if run.is_quick else []
+    command = "python3 crates/tools/bench/hubs --rows foreign,memory"
+    return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}", *sizes))
+
+
 @table("nats-server", "mosquitto", "mosquitto_sub", "device/enroute")
 def device(run: Runner) -> list[str]:
     sizes = ["--readings=1000", "--idle-seconds=1"] if run.is_quick else []

@@ -6,35 +6,20 @@ site loses a reading under `refuse`, or if it refuses readings or reports an evi
 """
 
 import argparse
-import contextlib
 import random
 import shutil
 import sys
-import tempfile
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import faults
 import footprint
 import wakes
 from faults import Row
 from fleet import Fleet, Programs, Setup
-from machine import Failure, mount
+from harness import positive, print_table, program, workplace
+from machine import mount
 
 POLICIES = ["refuse", "evict"]
-
-
-@contextlib.contextmanager
-def workplace() -> Iterator[tuple[contextlib.ExitStack, Path]]:
-    """Yields a stack for processes, and a directory that remains after a failure."""
-    directory = Path(tempfile.mkdtemp(prefix="enroute-device-"))
-    try:
-        with contextlib.ExitStack() as stack:
-            yield stack, directory
-    except Failure as failure:
-        sys.exit(f"error: {failure}\nThe logs are in {directory}.")
-    shutil.rmtree(directory)
 
 
 def compare(options: argparse.Namespace) -> list[Row]:
@@ -88,24 +73,6 @@ def play_wakes(options: argparse.Namespace) -> None:
     errors = [f"error: under `{policy}`, {fault}" for policy, outcome in outcomes.items() for fault in outcome.faults()]
     if errors:
         sys.exit("\n".join(errors))
-
-
-def print_table(table: list[Row]) -> None:
-    heading, *rows = table
-    for row in [heading, ["---", *["---:"] * len(heading[1:])], *rows]:
-        print(f"| {' | '.join(row)} |")
-
-
-def program(path: str) -> str:
-    if not Path(path).is_file():
-        raise argparse.ArgumentTypeError(f"{path} does not exist")
-    return str(Path(path).resolve())
-
-
-def positive(text: str) -> int:
-    if int(text) < 1:
-        raise ValueError(text)
-    return int(text)
 
 
 def main() -> None:
