@@ -38,7 +38,7 @@ pub const REVOCATION_PREFIX: &str = REVOCATION;
 pub const REVOCATION_LIST: &str = "enroute.revocations";
 /// The peer id of the neighbour that such a request is for.
 pub const REVOCATION_RECIPIENT: &str = "enroute.revocations_for";
-/// The digest of the list of the broker that replies.
+/// The digest of the sender's list, in a request for the whole list or in the reply of a neighbour.
 pub const REVOCATION_DIGEST: &str = "enroute.revocations_digest";
 
 /// Starts the attributes that describe an MQTT message.
