@@ -282,6 +282,11 @@ impl Positions<'_> {
         }
         let resume = latest.filter(|latest| at.is_entry() || self.has_entries_between(*latest, at));
         let lost_until = resume.map(|fork| self.reported_end(fork, at).unwrap_or(self.end_of_branch(fork, at)));
+        let is_recorded = |branch: &Branch| branch.seen.iter().any(|seen| is_same_run(*seen, at));
+        if !at.is_entry() && self.known_fork(at).is_none() && !branches.iter().any(is_recorded) {
+            // Readers without a trail, such as an archive, may be at the same start. Only a record leads them back.
+            branches.extend(resume.map(|fork| Branch { fork, seen: vec![at], until: None }));
+        }
         Findings { branches, resume, lost_until }
     }
 }
