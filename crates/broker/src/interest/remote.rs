@@ -89,6 +89,11 @@ impl RemoteInterest {
         self.filters.of(broker)
     }
 
+    /// The number of filters that all core brokers have announced, or the parent.
+    pub(super) fn filter_count(&self) -> usize {
+        self.peers.keys().map(|&broker| self.filters.count(broker)).sum()
+    }
+
     /// The number of filters that all core brokers have announced.
     pub(crate) fn total(&self) -> u64 {
         self.peers.keys().filter(|broker| is_core_owner(**broker)).map(|&broker| self.count(broker)).sum()

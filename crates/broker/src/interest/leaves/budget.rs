@@ -10,6 +10,8 @@ use crate::AnnouncedFilter;
 const ALLOWANCE: usize = 8_000;
 /// The most leaves at one parent that get the initial allowance.
 const SMALL_FLEET: usize = 32;
+/// Searching more filters for a leaf's few would stall the parent at each connection, so unwanted uploads must earn that.
+const MAX_EXAMINED_FILTERS: usize = 10_000;
 /// The approximate size of a step without filters, including its acknowledgement.
 const STEP_OVERHEAD: usize = 100;
 /// The approximate size of a frame without its event.
@@ -48,6 +50,16 @@ impl Budget {
 
     pub(super) fn left(&self) -> usize {
         self.left
+    }
+
+    /// The most filters that are examined for a full sync.
+    pub(super) fn examined_filters(&self) -> usize {
+        if self.is_earned { usize::MAX } else { MAX_EXAMINED_FILTERS }
+    }
+
+    /// Gives up the allowance, because a full sync would exceed it.
+    pub(super) fn exhaust(&mut self) {
+        self.left = 0;
     }
 
     /// The number of leading filters that the rest of the allowance could pay for.

@@ -113,11 +113,11 @@ impl Interests {
         let has_copy = self.leaves.quench.wanted.is_some();
         let is_too_large = !has_copy
             && match &leaf.budget {
-                Some(budget) => self.measure_full_sync(leaf, budget.left()).is_none(),
-                None => {
-                    self.remote.filters().nth(leaf.table).is_some()
-                        && self.measure_full_sync(leaf, usize::MAX).is_none()
+                Some(budget) => {
+                    let sources = self.remote.filter_count() + self.local.root_count();
+                    sources > budget.examined_filters() || self.measure_full_sync(leaf, budget.left()).is_none()
                 }
+                None => self.remote.filter_count() > leaf.table && self.measure_full_sync(leaf, usize::MAX).is_none(),
             };
         if !has_copy && !is_too_large {
             self.leaves.quench.wanted = Some(self.collect_wanted());
@@ -125,7 +125,7 @@ impl Interests {
         let Some(Leaf { quenched: Some(quenched), budget, .. }) = self.leaves.by_link.get_mut(&link) else { return };
         quenched.is_match_all = is_too_large;
         if let Some(budget) = budget.as_mut().filter(|_| is_too_large) {
-            budget.spend(usize::MAX);
+            budget.exhaust();
         }
     }
 

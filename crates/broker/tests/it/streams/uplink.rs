@@ -143,6 +143,22 @@ fn a_metered_leaf_gets_the_filters_of_others_only_while_they_pay() {
 }
 
 #[test]
+fn a_metered_leaf_with_a_narrow_scope_must_earn_a_search_of_very_many_filters() {
+    let (mut world, hub) = hub();
+    for n in 0..10_001 {
+        world.subscribe(hub, 2, &format!("s{n}"), &format!("x = {}", n + 10));
+    }
+    world.config_ext.keep_alive = 60 * SECOND;
+    let leaf = join(&mut world, "leaf", hub);
+    world.await_command(leaf, 9, Command::Advertise { name: "few".into(), filter: parse("x < 12") });
+    assert_eq!(filters_at_leaf(&mut world, hub), 1);
+    for _ in 0..300 {
+        world.await_publish(leaf, 9, event("x", 2));
+    }
+    assert_eq!(filters_at_leaf(&mut world, hub), 2);
+}
+
+#[test]
 fn a_leaf_of_a_large_fleet_gets_filters_only_after_unwanted_uploads() {
     let (mut world, hub) = hub();
     world.config_ext.keep_alive = 60 * SECOND;
