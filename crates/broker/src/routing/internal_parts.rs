@@ -11,8 +11,12 @@ fn is_mark(constraint: &Constraint) -> bool {
     *constraint.test() == Test::Absent && &**constraint.attribute() == INTERNAL_ONLY
 }
 
+/// Whether a part has the mark. For its dead letters, an earlier release tests the absence of all advertised attributes,
+/// including the mark's. Such a part needs no attribute.
 pub(crate) fn is_internal(part: &Conjunction) -> bool {
-    part.constraints().iter().any(is_mark)
+    let needs_own_attribute =
+        |it: &Constraint| *it.test() != Test::Absent && it.attribute().starts_with(ENROUTE_PREFIX);
+    part.constraints().iter().any(is_mark) && part.constraints().iter().any(needs_own_attribute)
 }
 
 pub(crate) fn without_internal_mark(part: &Conjunction) -> Conjunction {

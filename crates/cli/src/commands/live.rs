@@ -136,7 +136,7 @@ impl Run<'_> {
     /// Prints changes until the query fails or `--exit-when-ready` is satisfied.
     async fn print(&mut self, client: &Client, source: Source, query: Query) -> Result<(), Failure> {
         if let Source::Named(name) = &source {
-            // Without an advertisement, the network would tell this broker of every subscription.
+            // A publisher without an advertisement would undo the saving of the broker's other advertisements.
             client.advertise_nowait("asks", internal_only(ask_filter(name))).await.context("cannot advertise")?;
         }
         let live = client.live(source, query).await.map_err(|error| match (&error, &self.options.table) {

@@ -166,7 +166,7 @@ async fn serve(
     options: TableOptions,
     storage: Option<Storage>,
 ) -> Result<ServedTable, Failure> {
-    // Without an advertisement, the network would tell this broker of every subscription.
+    // A publisher without an advertisement would undo the saving of the broker's other advertisements.
     client.advertise_nowait("pages", internal_only(page_filter(name))).await.context("cannot advertise")?;
     let table = match storage {
         Some(storage) => client.serve_stored_table(name, options, storage).await,

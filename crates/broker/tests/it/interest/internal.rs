@@ -74,6 +74,14 @@ fn a_revocation_with_an_ordinary_attribute_is_outside_them() {
 }
 
 #[test]
+fn the_dead_letters_of_an_earlier_release_are_not_internal() {
+    let (mut world, [bergen, _]) = network();
+    world.advertise(bergen, "enroute.internal_only IS NULL AND enroute.table IS NULL");
+    world.advertise(bergen, "city = 'Bergen'");
+    assert_eq!(held(&mut world, bergen), ALERTS + 1);
+}
+
+#[test]
 fn a_leaf_that_keeps_unwanted_events_downloads_no_ordinary_filter_in_advance() {
     for (keep_unwanted_local, expected) in [(false, ALERTS + 1), (true, 1)] {
         let (mut world, [hub, _]) = network();
