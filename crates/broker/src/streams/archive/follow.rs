@@ -1,6 +1,6 @@
 //! Copies the archives of the other hubs, which [serve](super::serve) them page by page.
 
-use super::turns::SILENCE;
+use super::turns::Turn;
 use super::{Archive, Hub};
 use crate::context::Context;
 use crate::envelope::{
@@ -40,9 +40,9 @@ pub(super) struct Following {
     /// Whether its last page has said that it is catching up, and whether that page had no progress at all.
     pub(super) is_catching_up: bool,
     pub(super) is_earlier_release: bool,
-    /// The round of a page or a prompt that waits for its [turn](super::turns), and the end of that turn.
-    pub(super) unanswered: Option<Position>,
-    pub(super) turn_until: Time,
+    /// Whether the page that ended with its archive has arrived slowly, until that is answered.
+    pub(super) had_slow_page: bool,
+    pub(super) turn: Turn,
     /// The last missing range that the other hub has reported.
     lost: Option<(Position, Age)>,
     /// The ends that the other archive has had, each after the entry of this one that completes its copy.
@@ -65,19 +65,6 @@ impl Following {
 
     fn is_slow(&self, now: Time) -> bool {
         now.since(self.partial.began) > SLOW_PAGE
-    }
-
-    /// Extends the other hub's turn while a backlog is arriving.
-    fn await_rest(&mut self, silence: Duration, now: Time) {
-        self.has_more |= self.is_slow(now);
-        if self.has_more {
-            self.turn_until = now + silence;
-        }
-    }
-
-    fn await_turn(&mut self, round: Position) {
-        self.unanswered = Some(round);
-        self.turn_until = Time::default();
     }
 
     /// Moves the position in the other hub's archive.
@@ -154,14 +141,16 @@ impl Archive {
             ArchiveMessage::Fetch { round, after, .. } => {
                 return self.on_fetch(from, round, after, pacer, journal, net);
             }
-            ArchiveMessage::Prompt { round, due } => self.on_prompt(from, round, due, journal),
+            ArchiveMessage::Prompt { round, due } => self.on_prompt(from, round, due, journal, net),
             ArchiveMessage::Chunk { round, offset, is_last, bytes } => {
                 let following = &mut self.hubs.entry(from).or_default().following;
-                if following.add_chunk(round, offset, &bytes, net.cx.now) {
-                    match is_last {
-                        true => self.on_page(from, round, journal, net),
-                        false => following.await_rest(net.retry_delay(from, SILENCE), net.cx.now),
-                    }
+                if !following.add_chunk(round, offset, &bytes, net.cx.now) {
+                    return;
+                } else if is_last {
+                    self.on_page(from, round, journal, net);
+                } else if following.has_more || following.is_slow(net.cx.now) {
+                    following.has_more = true;
+                    following.turn = Turn::of(from, net);
                 }
             }
         }
@@ -169,16 +158,29 @@ impl Archive {
         self.wake_followers(pacer, journal, net);
     }
 
-    fn on_prompt(&mut self, hub: BrokerId, round: Position, due: Option<Position>, journal: &Journal) {
+    fn on_prompt(
+        &mut self,
+        hub: BrokerId,
+        round: Position,
+        due: Option<Position>,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
         let following = &mut self.hubs.entry(hub).or_default().following;
-        following.await_turn(round);
+        following.turn = Turn::Unanswered { round, is_comparison: due.is_some() };
         let Some(due) = due else { return };
+        // A hub outside the tree sends no page that would correct these, as after its upgrade.
+        following.is_catching_up = false;
+        let was_earlier_release = std::mem::take(&mut following.is_earlier_release);
         following.due = due;
         let known = position_in(hub, journal);
         following.has_more = known < due;
         // A higher position in another run may be one that a restore has abandoned.
         if due.is_set() && due <= known && is_same_run(due, known) {
             self.note_end(hub, due, journal);
+        }
+        if was_earlier_release {
+            self.update_tree(net);
         }
     }
 
@@ -198,11 +200,8 @@ impl Archive {
             journal.append(&LogRecord::Followed { hub, at: None }, None, OnCommit::Nothing, &mut net.cx);
         }
         let progress = page.progress.take();
-        following.await_turn(round);
-        if page.is_end && following.is_slow(net.cx.now) && self.unsettled_since.is_none() {
-            // The entries of that time are the next backlog.
-            following.turn_until = net.cx.now + net.retry_delay(hub, SILENCE);
-        }
+        following.turn = Turn::Unanswered { round, is_comparison: false };
+        following.had_slow_page = page.is_end && following.is_slow(net.cx.now) && self.unsettled_since.is_none();
         following.has_more = !page.is_end;
         following.is_earlier_release = progress.is_none();
         following.is_catching_up = progress.as_ref().is_some_and(|it| it.is_catching_up);

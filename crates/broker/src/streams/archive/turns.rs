@@ -7,20 +7,39 @@
 
 use super::Archive;
 use super::follow::{position_in, signal};
-use crate::BrokerId;
 use crate::envelope::{ArchiveMessage, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
+use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 
 /// The least time after which a silent server loses its turn.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
+/// The follower's place in the exchange with one server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Turn {
+    #[default]
+    Idle,
+    /// It has yet to answer a round. A comparison is followed by a page only if it is behind.
+    Unanswered { round: Position, is_comparison: bool },
+    /// A backlog is arriving, unless the server stays silent until this time.
+    Copying { until: Time },
+}
+
+impl Turn {
+    /// Begins or extends the turn of a server.
+    pub(super) fn of(server: BrokerId, net: &Network) -> Turn {
+        Turn::Copying { until: net.cx.now + net.retry_delay(server, SILENCE) }
+    }
+}
+
 impl Archive {
     /// Whether a backlog of a hub is arriving.
     pub(super) fn is_copying_from(&self, hub: BrokerId, net: &Network) -> bool {
-        net.cx.now < self.hubs[&hub].following.turn_until && self.reachable.contains(&hub)
+        matches!(self.hubs[&hub].following.turn, Turn::Copying { until } if net.cx.now < until)
+            && self.reachable.contains(&hub)
     }
 
     /// Whether a hub is a neighbour, and has said that it is catching up.
@@ -42,21 +61,26 @@ impl Archive {
 
     /// Answers the pages and prompts that need not wait.
     pub(crate) fn answer_servers(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        let unanswered = self.hubs.iter().filter_map(|(id, hub)| Some((*id, hub.following.unanswered?)));
-        for (server, round) in Vec::from_iter(unanswered) {
+        let unanswered = self.hubs.iter().filter_map(|(id, hub)| match hub.following.turn {
+            Turn::Unanswered { round, is_comparison } => Some((*id, round, is_comparison)),
+            Turn::Idle | Turn::Copying { .. } => None,
+        });
+        for (server, round, is_comparison) in Vec::from_iter(unanswered) {
             let following = &self.hubs[&server].following;
-            let expects_backlog = following.has_more || !following.has_caught_up && !self.is_settled();
+            let awaits_first_page = !is_comparison && !following.has_caught_up && !self.is_settled();
+            let expects_backlog = following.has_more || awaits_first_page;
             if expects_backlog && self.must_wait(server, net) {
                 continue;
             }
             let following = &mut self.hubs.entry(server).or_default().following;
-            following.unanswered = None;
+            following.turn = Turn::Idle;
             // Without room, the next prompt is the time to try again.
             if journal.is_disk_behind(&net.cx) {
                 continue;
             }
-            if expects_backlog {
-                following.turn_until = net.cx.now + net.retry_delay(server, SILENCE);
+            // The entries of the time that a slow page has taken are the next backlog.
+            if expects_backlog || std::mem::take(&mut following.had_slow_page) {
+                following.turn = Turn::of(server, net);
             }
             let run = net.cx.own_position(net.cx.ids.base);
             let fetch = ArchiveMessage::Fetch { round, after: position_in(server, journal), run };

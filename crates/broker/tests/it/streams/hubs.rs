@@ -174,6 +174,22 @@ fn a_hub_that_returns_copies_its_backlog_about_once() {
 }
 
 #[test]
+fn a_new_hub_copies_the_archive_at_once() {
+    for hub in 0..11 {
+        let mut fleet = Fleet::new(12, 6);
+        fleet.world.stop(fleet.van);
+        // After their restart, the others have not heard from it.
+        fleet.hubs.clone().into_iter().for_each(|id| fleet.world.kill(id));
+        fleet.world.disks.remove(&fleet.hubs[hub]);
+        (0..12).filter(|other| *other != hub).for_each(|other| fleet.start(other));
+        fleet.world.advance(SETTLE_TIME);
+        fleet.start(hub);
+        fleet.world.advance(2 * SECOND);
+        assert_eq!(fleet.archived(hub), [1], "hub {hub}");
+    }
+}
+
+#[test]
 fn a_reader_moves_to_any_hub_without_a_loss_or_a_repeat() {
     for hub in 0..6 {
         let mut fleet = Fleet::new(6, 2);
