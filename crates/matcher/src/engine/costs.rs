@@ -3,7 +3,6 @@
 
 use super::Enindex;
 use super::postings::CERTAIN;
-use super::rows::{self, SHARED};
 use crate::{Scratch, SubscriptionId};
 use std::sync::PoisonError;
 
@@ -77,13 +76,13 @@ impl Enindex {
         let costs = self.costs.lock().unwrap_or_else(PoisonError::into_inner);
         let rows = costs.0.iter().map(|it| (it.row, it.steps)).chain(self.sets.quantifiers.costliest());
         let (row, steps) = rows.max_by_key(|(_, steps)| *steps)?;
-        let words = self.rows.row(row);
+        let header = self.rows.header(row);
         let id = if let Some(variants) = self.variants(row) {
             variants.any_id()?
-        } else if words[0] & SHARED == 0 {
-            rows::id(words)
+        } else if !header.is_shared() {
+            header.id()
         } else {
-            let group = &self.subscribers.groups[words[0] & !SHARED];
+            let group = &self.subscribers.groups[header.subscriber()];
             group.alone.first().copied().or_else(|| Some(self.subscribers.id(*group.others.first()?)))?
         };
         Some((id, steps))

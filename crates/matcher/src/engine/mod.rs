@@ -73,7 +73,7 @@ use predicates::codes;
 use predicates::sets::Sets;
 use predicates::slots::Slots;
 use predicates::translate::Translator;
-use rows::{ALONE, Predicate, Rows, SHARED, VARIANTS, predicates};
+use rows::{Header, Predicate, Rows, predicates};
 use sparse::Guards;
 use statistics::{FrequencySketch, Observations};
 use std::borrow::Cow;
@@ -189,14 +189,14 @@ impl Enindex {
         let (number, owner) = self.subscribers.insert(id, owner);
         match &*entries(filter.conjunctions()) {
             [conjunction] => {
-                let row = self.insert_entry(number, owner, conjunction, searches, ALONE);
-                let is_exclusive = self.rows.row(row)[0] & SHARED == 0;
+                let row = self.insert_entry(number, owner, conjunction, searches, true);
+                let is_exclusive = !self.rows.header(row).is_shared();
                 self.subscribers.set_rows(number, &[row], is_exclusive);
             }
             conjunctions => {
                 let rows: Vec<u32> = conjunctions
                     .iter()
-                    .map(|conjunction| self.insert_entry(number, owner, conjunction, searches, 0))
+                    .map(|conjunction| self.insert_entry(number, owner, conjunction, searches, false))
                     .collect();
                 self.subscribers.set_rows(number, &rows, false);
             }
@@ -205,13 +205,14 @@ impl Enindex {
     }
 
     /// Adds a subscription to the entry of a conjunction, creating the entry if needed. Returns its row.
+    /// `is_alone` says that the subscription has no other entry.
     fn insert_entry(
         &mut self,
         subscription: u32,
         owner: u32,
         conjunction: &Conjunction,
         searches: &[Search],
-        flags: u32,
+        is_alone: bool,
     ) -> u32 {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction, searches, self.row_count >= MAX_SCANNED_ROWS);
@@ -222,39 +223,39 @@ impl Enindex {
         if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), &predicates)) {
             self.release(&predicates);
             if constants.is_empty() {
-                self.share(row, subscription, owner, flags);
+                self.share(row, subscription, owner, is_alone);
             } else {
-                self.share_as_variant(row, subscription, flags, &constants);
+                self.share_as_variant(row, subscription, is_alone, &constants);
             }
             return row;
         }
-        let row = self.store(subscription, flags, &rated, predicates.last(), &constants);
+        let row = self.store(subscription, is_alone, &rated, predicates.last(), &constants);
         self.by_predicates.insert(hash, row);
         row
     }
 
     /// Adds a subscription to an existing entry that differs only in its constants.
-    fn share_as_variant(&mut self, row: u32, subscription: u32, flags: u32, constants: &[f64]) {
+    fn share_as_variant(&mut self, row: u32, subscription: u32, is_alone: bool, constants: &[f64]) {
         self.repost_if_stale(row);
-        let [first, .., first_flags, _, _] = *self.rows.header_mut(row);
-        if first & SHARED == 0 {
+        let words = self.rows.row(row);
+        let header = Header::of(words);
+        if !header.is_shared() {
+            let first = header.subscriber();
             self.subscribers.share_row(first);
-            let words = self.rows.row(row);
             let constants: Vec<f64> = rows::constants(&words[words.len() - 2 * constants.len()..]).collect();
             let outline = predicates(words).last().map_or(0, |predicate| predicate.words[2]);
             let variants = Variants::new(outline, self.sets.formulas.ordering(outline));
             let variants = self.sets.formulas.variants.insert(variants);
-            self.rows.header_mut(row)[0] = variants | SHARED;
-            self.add_variant(variants, first, first_flags, &constants);
+            self.add_variant(variants, first, header.is_alone(), &constants);
+            self.rows.header_mut(row).share(variants);
         }
-        let variants = self.rows.header_mut(row)[0] & !SHARED;
-        self.add_variant(variants, subscription, flags, constants);
+        self.add_variant(self.rows.header(row).subscriber(), subscription, is_alone, constants);
     }
 
-    fn add_variant(&mut self, variants: u32, subscription: u32, flags: u32, constants: &[f64]) {
+    fn add_variant(&mut self, variants: u32, subscription: u32, is_alone: bool, constants: &[f64]) {
         let id = self.subscribers.id(subscription);
         let member = Member { number: subscription, owner: self.subscribers.owner_of(subscription) };
-        self.sets.formulas.variants[variants].add(id, member, constants, flags & ALONE != 0);
+        self.sets.formulas.variants[variants].add(id, member, constants, is_alone);
     }
 
     /// Returns a hash that does not depend on the order of the predicates.
@@ -278,23 +279,24 @@ impl Enindex {
     }
 
     /// Adds a subscription to an existing entry.
-    fn share(&mut self, row: u32, subscription: u32, owner: u32, flags: u32) {
+    fn share(&mut self, row: u32, subscription: u32, owner: u32, is_alone: bool) {
         self.repost_if_stale(row);
-        let header = self.rows.header_mut(row);
-        if header[0] & SHARED == 0 {
-            self.subscribers.share_row(header[0]);
+        let header = self.rows.header(row);
+        if !header.is_shared() {
+            self.subscribers.share_row(header.subscriber());
             let mut group = Group::default();
-            group.add(header[0], (header[5] & ALONE != 0).then(|| rows::id(header)), header[1]);
-            header[0] = self.subscribers.groups.insert(group) | SHARED;
+            group.add(header.subscriber(), header.is_alone().then(|| header.id()), header.owner());
+            self.rows.header_mut(row).share(self.subscribers.groups.insert(group));
+            let header = self.rows.header(row);
             let key = self.lists.key(header);
             if key >> 32 == keys::DENSE >> 32 {
-                self.dense[(key & 1) as usize].set_tag(header[4] as usize, OwnerTag::of(row, header));
+                self.dense[(key & 1) as usize].set_tag(header.index() as usize, OwnerTag::of(row, header));
             } else {
                 self.lists.set_tag(header, OwnerTag::of(row, header));
             }
         }
-        let number = header[0] & !SHARED;
-        let only = (flags & ALONE != 0).then(|| self.subscribers.id(subscription));
+        let number = self.rows.header(row).subscriber();
+        let only = is_alone.then(|| self.subscribers.id(subscription));
         self.subscribers.change_group(number, |group| group.add(subscription, only, owner));
     }
 
@@ -303,9 +305,10 @@ impl Enindex {
         let number = match self.subscribers.find(id, &self.rows) {
             None => return false,
             Some(Location::Row(row)) => {
-                let [number, owner, ..] = *self.rows.header_mut(row);
+                let header = self.rows.header(row);
+                let number = header.subscriber();
                 self.subscribers.prefetch_subscription(number);
-                self.remove_entry(row, number, owner);
+                self.remove_entry(row, number, header.owner());
                 number
             }
             Some(Location::Subscription(number)) => {
@@ -326,16 +329,16 @@ impl Enindex {
 
     /// Removes a subscription from an entry, and removes the entry if that was its last.
     fn remove_entry(&mut self, row: u32, subscription: u32, owner: u32) {
-        let [subscriber, _, _, _, _, flags, ..] = *self.rows.header_mut(row);
-        if flags & VARIANTS != 0 && subscriber & SHARED != 0 {
+        let header = self.rows.header(row);
+        let number = header.subscriber();
+        if header.has_variants() {
             let variants = &mut self.sets.formulas.variants;
-            if !variants[subscriber & !SHARED].remove(subscription) {
+            if !variants[number].remove(subscription) {
                 return;
             }
-            variants[subscriber & !SHARED] = Variants::default();
-            variants.vacate(subscriber & !SHARED);
-        } else if subscriber & SHARED != 0 {
-            let number = subscriber & !SHARED;
+            variants[number] = Variants::default();
+            variants.vacate(number);
+        } else if header.is_shared() {
             let is_alone = self.subscribers.rows(subscription).len() == 1;
             let only = is_alone.then(|| self.subscribers.id(subscription));
             if !self.subscribers.change_group(number, |group| group.remove(subscription, only, owner)) {
@@ -346,10 +349,10 @@ impl Enindex {
         }
         let words = self.rows.row(row);
         // Each of these is likely a cache miss, so all are prefetched before any is used.
-        self.lists.prefetch(words);
+        self.lists.prefetch(header);
         let hash = self.hash_predicates(predicates(words));
         self.by_predicates.prefetch(hash);
-        self.lists.prefetch_entry(words);
+        self.lists.prefetch_entry(header);
         self.guards.remove(row, predicates(words));
         self.by_predicates.remove(hash, row);
         self.unpost(row);
@@ -394,13 +397,14 @@ impl Enindex {
             if candidate & CERTAIN == 0 && !state.satisfies(row, event, &self.slots, &self.sets, evaluator) {
                 continue;
             }
-            if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
-                let variants = &self.sets.formulas.variants[row[0] & !SHARED];
+            let header = Header::of(row);
+            if header.has_variants() {
+                let variants = &self.sets.formulas.variants[header.subscriber()];
                 variants.matches(&self.sets.formulas, &state.inputs, room, marks, out);
-            } else if row[0] & SHARED != 0 {
-                state.tags.push(row[0] & !SHARED);
-            } else if row[5] & ALONE != 0 || marks.report(row[0]) {
-                out.push(rows::id(row));
+            } else if header.is_shared() {
+                state.tags.push(header.subscriber());
+            } else if header.is_alone() || marks.report(header.subscriber()) {
+                out.push(header.id());
             }
         }
         if !evaluator.charges.is_empty() {
@@ -417,9 +421,8 @@ impl Enindex {
     /// Returns the variants of a row, if it has any.
     #[inline]
     fn variants(&self, row: u32) -> Option<&Variants> {
-        let row = self.rows.row(row);
-        let has_variants = row[5] & VARIANTS != 0 && row[0] & SHARED != 0;
-        has_variants.then(|| &self.sets.formulas.variants[row[0] & !SHARED])
+        let header = self.rows.header(row);
+        header.has_variants().then(|| &self.sets.formulas.variants[header.subscriber()])
     }
 
     /// Prefetches the variants of the first candidates, in two passes because the first load yields the next address.
@@ -446,16 +449,17 @@ impl Enindex {
             let row = self.rows.row(candidate & !CERTAIN);
             let mut satisfies =
                 || candidate & CERTAIN != 0 || state.satisfies(row, event, &self.slots, &self.sets, evaluator);
-            if row[0] & SHARED == 0 {
-                if !marks.is_reported(row[1]) && satisfies() {
-                    marks.report(row[1]);
-                    out.push(self.subscribers.owner(row[1]));
+            let header = Header::of(row);
+            if !header.is_shared() {
+                if !marks.is_reported(header.owner()) && satisfies() {
+                    marks.report(header.owner());
+                    out.push(self.subscribers.owner(header.owner()));
                 }
                 continue;
             }
-            if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
+            if header.has_variants() {
                 if satisfies() {
-                    let variants = &self.sets.formulas.variants[row[0] & !SHARED];
+                    let variants = &self.sets.formulas.variants[header.subscriber()];
                     variants.interested(&self.sets.formulas, &state.inputs, room, |owner| {
                         if marks.report(owner) {
                             out.push(self.subscribers.owner(owner));
@@ -464,7 +468,7 @@ impl Enindex {
                 }
                 continue;
             }
-            let owners = || self.subscribers.groups[row[0] & !SHARED].owners.keys().copied();
+            let owners = || self.subscribers.groups[header.subscriber()].owners.keys().copied();
             if owners().any(|owner| !marks.is_reported(owner)) && satisfies() {
                 out.extend(owners().filter(|&owner| marks.report(owner)).map(|owner| self.subscribers.owner(owner)));
             }

@@ -14,7 +14,7 @@ use super::predicates::codes;
 use super::predicates::dictionary::UNKNOWN;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::quantifiers::{BODIES_PER_POPULARITY, CANDIDATES_PER_BODY, as_quantifier};
-use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
+use super::rows::{HEADER, HeaderMut, Kind, Predicate, constant_words, predicates};
 use super::statistics::{Histogram, MIN_SAMPLE};
 use super::text::NODES_PER_ROW;
 use super::{Enindex, PerPredicate};
@@ -109,7 +109,7 @@ impl Enindex {
     pub(super) fn store(
         &mut self,
         subscription: u32,
-        flags: u32,
+        is_alone: bool,
         rated: &[RatedPredicate],
         last: Option<&Predicate>,
         constants: &[f64],
@@ -122,11 +122,10 @@ impl Enindex {
         let words = &mut self.new_row;
         words.clear();
         words.resize(HEADER, 0);
-        words[0] = subscription;
-        words[1] = self.subscribers.owner_of(subscription);
-        words[5] = if outline.is_some() { flags | VARIANTS } else { flags };
-        let id = self.subscribers.id(subscription).0;
-        (words[6], words[7]) = ((id >> 32) as u32, id as u32);
+        let id = self.subscribers.id(subscription);
+        let mut header = HeaderMut::of(words);
+        header.set_subscription(subscription, id, self.subscribers.owner_of(subscription), is_alone);
+        header.set_has_outline(outline.is_some());
         for rated in rated {
             rated.predicate.write(words);
         }
@@ -352,16 +351,16 @@ impl Enindex {
         {
             shape.is_complete = false;
         }
-        if self.rows.row(row)[5] & VARIANTS != 0 {
+        if self.rows.header(row).has_outline() {
             shape.is_complete = false;
         }
         let share = self.frequencies.share(hash_number(placement.key(), shape.hash(Form::Tight).into()) as u32);
         let placement =
             if self.is_dense(rated, least_probability, share) { Placement::Dense(parity) } else { placement };
         let key = placement.key();
-        let header = self.rows.header_mut(row);
-        set_key(header, key);
-        header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
+        let mut header = self.rows.header_mut(row);
+        header.set_key(key);
+        header.set_parity(parity);
         for search in rated.iter().filter(|it| it.predicate.kind == Kind::Search).map(|it| it.predicate.words[2]) {
             self.sets.post_search(search, row, as_search(key) == Some(search), self.generations.current);
         }
@@ -405,10 +404,10 @@ impl Enindex {
 
     /// Removes an entry from its list or bitmaps.
     pub(super) fn unpost(&mut self, row: u32) {
-        let header = self.rows.header_mut(row);
+        let header = self.rows.header(row);
         let key = self.lists.key(header);
         if key >> 32 == DENSE >> 32 {
-            let index = header[4] as usize;
+            let index = header.index() as usize;
             return self.dense[(key & 1) as usize].remove(index, &mut self.rows);
         }
         if key == UNKEYED {
@@ -495,8 +494,7 @@ impl Enindex {
     /// This must also be called when a subscription joins an entry. The sweep may already have passed the new
     /// subscription's number, and the older subscriptions may be removed before it reaches them.
     pub(super) fn repost_if_stale(&mut self, row: u32) -> bool {
-        let parity = if self.generations.parity() == 1 { PARITY } else { 0 };
-        if self.rows.row(row)[5] & PARITY == parity {
+        if self.rows.header(row).parity() == self.generations.parity() {
             return false;
         }
         self.unpost(row);

@@ -19,7 +19,7 @@ use super::PerPredicate;
 use super::event::EventState;
 use super::postings::keys::RatedPredicate;
 use super::predicates::slots::Slots;
-use super::rows::{Rows, VARIANTS};
+use super::rows::Rows;
 use super::simd::{set_bits, vectorised};
 use super::subscribers::owner_tag::OwnerTag;
 use enroute_tables::Order;
@@ -101,17 +101,17 @@ impl Dense {
 
     /// Adds an entry, and writes its index into its row.
     pub(super) fn insert(&mut self, row: u32, rated: &[RatedPredicate], rows: &mut Rows) {
-        let header = rows.header_mut(row);
+        let header = rows.header(row);
         let with_views: PerPredicate<_> = rated.iter().filter_map(|it| Some((self.number(it.view)?, it))).collect();
         // A row's parameterised expressions are not among the rated predicates.
-        let is_all = with_views.len() == rated.len() && header[5] & VARIANTS == 0;
+        let is_all = with_views.len() == rated.len() && !header.has_outline();
         self.wants_positions |= !cfg!(enroute_small) && self.count >= POSITIONS_THRESHOLD;
         let record = Record::new(row, OwnerTag::of(row, header), &with_views, is_all, self.wants_positions);
         let buckets = record.buckets();
         let is_divided = self.partitions.first().is_some_and(|first| first.len() >= PARTITION_THRESHOLD);
         let number = self.partition_for(if is_divided { Window::of(&buckets, self.views.len()) } else { EVERYWHERE });
         let partition = &mut self.partitions[number];
-        header[4] = (number << INDEX_BITS | partition.len()) as u32;
+        rows.header_mut(row).set_index((number << INDEX_BITS | partition.len()) as u32);
         if partition.tiles.last().is_none_or(|last| last.len() == TILE) {
             partition.tiles.push(Tile::default());
         }
@@ -157,7 +157,7 @@ impl Dense {
         partition.tiles.pop_if(|tile| tile.len() == 0);
         if at < partition.len() {
             partition.tiles[at / TILE].set_record(at % TILE, record, self.views.len());
-            rows.header_mut(record.row)[4] = index as u32;
+            rows.header_mut(record.row).set_index(index as u32);
         }
         self.update_counts(&gone, -1);
         if self.is_empty() {

@@ -13,7 +13,7 @@ use super::predicates::inputs::InputValues;
 use super::predicates::sets::Sets;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::quantifiers::{Reader, as_quantifier};
-use super::rows::{HEADER, Kind, SHARED};
+use super::rows::{HEADER, Header, Kind};
 use super::simd::{set_bits, take_ids};
 use super::subscribers::owner_tag::OwnerTag;
 use crate::SubscriptionId;
@@ -458,7 +458,8 @@ impl EventState {
                 // An outline is always last. In a shared row, the variants evaluate it.
                 Kind::Outline => {
                     return is_within
-                        && (row[0] & SHARED != 0 || sets.formulas.passes_outline(rest[3], &rest[4..], &self.inputs));
+                        && (Header::of(row).is_shared()
+                            || sets.formulas.passes_outline(rest[3], &rest[4..], &self.inputs));
                 }
                 Kind::Mask | Kind::WideMask => {
                     let words = &rest[1..kind.words()];

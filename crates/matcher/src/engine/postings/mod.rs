@@ -13,7 +13,7 @@ pub(super) mod shapes;
 mod ungrouped;
 
 use super::event::EventState;
-use super::rows::{self, HEADER, LISTED, Rows};
+use super::rows::{Header, Rows};
 use super::subscribers::owner_tag::OwnerTag;
 use columns::Group;
 use enroute_tables::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
@@ -132,7 +132,7 @@ impl Lists {
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let hash = self.hash(key);
         let secret = self.secret;
-        let tag = OwnerTag::of(row, rows.header_mut(row));
+        let tag = OwnerTag::of(row, rows.header(row));
         let mut entry = UngroupedEntry {
             row,
             words: shape.words(),
@@ -141,7 +141,7 @@ impl Lists {
             shape: shape.hash(Form::Loose),
         };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
-            rows.header_mut(row)[4] = 0;
+            rows.header_mut(row).set_index(0);
             let posting = Posting { key, list: row | INLINE, word: entry.words[0] };
             self.postings.insert(hash, posting, |posting| hash_number(posting.key, secret));
             return Vec::new();
@@ -154,9 +154,9 @@ impl Lists {
                 UngroupedEntry { row, words, positions: None, tag: OwnerTag(row | CERTAIN), shape: UNKNOWN_SHAPE };
             posting.list = self.lists.insert(List { key, ..List::default() });
             self.lists[posting.list].ungrouped.push(&first);
-            set_list(rows.header_mut(first.row), posting.list);
+            rows.header_mut(first.row).set_list(posting.list);
         }
-        set_list(rows.header_mut(row), posting.list);
+        rows.header_mut(row).set_list(posting.list);
         let list = &mut self.lists[posting.list];
         let mut group = None;
         let mut others = Vec::new();
@@ -171,14 +171,14 @@ impl Lists {
             });
         }
         let Some(group) = group else {
-            rows.header_mut(row)[4] = list.ungrouped.len() as u32;
+            rows.header_mut(row).set_index(list.ungrouped.len() as u32);
             list.ungrouped.push(&entry);
             posting.word = list.gate(posting.word, &entry);
             return Vec::from_iter(list.ungrouped.incomplete_row().filter(|_| list.len() == MIN_GATED_LEN));
         };
         let group_bits = GROUPED | (group as u32) << INDEX_BITS;
         list.groups[group].push(row, tag, shape, |row, index| {
-            rows.header_mut(row)[4] = group_bits | index as u32;
+            rows.header_mut(row).set_index(group_bits | index as u32);
         });
         list.grouped += 1;
         posting.word = list.gate(posting.word, &entry);
@@ -197,17 +197,15 @@ impl Lists {
     }
 
     /// Returns the key under which the row with this header is posted.
-    pub(super) fn key(&self, header: &[u32; HEADER]) -> u64 {
-        if header[5] & LISTED != 0 { self.lists[header[2]].key } else { rows::key(header) }
+    pub(super) fn key(&self, header: Header<'_>) -> u64 {
+        header.list().map_or(header.key(), |list| self.lists[list].key)
     }
 
     /// Updates the owner tag of the entry with this header.
-    pub(super) fn set_tag(&mut self, header: &[u32; HEADER], tag: OwnerTag) {
-        if header[5] & LISTED == 0 {
-            return;
-        }
-        let list = &mut self.lists[header[2]];
-        let index = header[4];
+    pub(super) fn set_tag(&mut self, header: Header<'_>, tag: OwnerTag) {
+        let Some(number) = header.list() else { return };
+        let list = &mut self.lists[number];
+        let index = header.index();
         if index & GROUPED != 0 {
             let group = (index >> INDEX_BITS & ((1 << GROUP_BITS) - 1)) as usize;
             list.groups[group].set_tag((index & ((1 << INDEX_BITS) - 1)) as usize, tag);
@@ -218,33 +216,30 @@ impl Lists {
 
     /// Removes an entry from its list. Another entry of the list or group moves into its place.
     pub(super) fn remove(&mut self, row: u32, rows: &mut Rows) {
-        let header = *rows.header_mut(row);
-        if header[5] & LISTED == 0 {
-            return self.remove_posting(rows::key(&header));
-        }
-        let number = header[2];
-        let index = header[4];
+        let header = rows.header(row);
+        let Some(number) = header.list() else { return self.remove_posting(header.key()) };
+        let index = header.index();
         let list = &mut self.lists[number];
         let key = list.key;
         if index & GROUPED != 0 {
             let group = (index >> INDEX_BITS & ((1 << GROUP_BITS) - 1)) as usize;
             let moved = list.groups[group].swap_remove((index & ((1 << INDEX_BITS) - 1)) as usize);
             if let Some(moved) = moved {
-                rows.header_mut(moved)[4] = index;
+                rows.header_mut(moved).set_index(index);
             }
             list.grouped -= 1;
             if list.grouped == 0 {
                 list.groups = Vec::new();
             }
         } else if let Some(moved) = list.ungrouped.swap_remove(index as usize) {
-            rows.header_mut(moved)[4] = index;
+            rows.header_mut(moved).set_index(index);
         }
         match (list.ungrouped.len(), list.grouped) {
             (0, 0) => self.remove_posting(key),
             (1, 0) => {
                 let row = list.ungrouped.row(0);
                 let word = list.ungrouped.first_word(0);
-                rows::set_key(rows.header_mut(row), key);
+                rows.header_mut(row).set_key(key);
                 let hash = self.hash(key);
                 let posting = self.postings.find_mut(hash, |posting| posting.key == key);
                 *posting.expect("every list has a key") = Posting { key, list: row | INLINE, word };
@@ -372,18 +367,20 @@ impl Lists {
     }
 
     /// Prefetches the list or key of the entry with this header, before its removal.
-    pub(super) fn prefetch(&self, header: &[u32]) {
-        if header[5] & LISTED != 0 {
-            prefetch(&self.lists[header[2]]);
+    pub(super) fn prefetch(&self, header: Header<'_>) {
+        if let Some(list) = header.list() {
+            prefetch(&self.lists[list]);
         } else {
-            self.postings.prefetch(self.hash(rows::key(header)));
+            self.postings.prefetch(self.hash(header.key()));
         }
     }
 
     /// Prefetches the entry itself within its list. Call this some time after [`Lists::prefetch`].
-    pub(super) fn prefetch_entry(&self, header: &[u32]) {
-        if header[5] & LISTED != 0 && header[4] & GROUPED == 0 {
-            self.lists[header[2]].ungrouped.prefetch_entry(header[4] as usize);
+    pub(super) fn prefetch_entry(&self, header: Header<'_>) {
+        if let Some(list) = header.list()
+            && header.index() & GROUPED == 0
+        {
+            self.lists[list].ungrouped.prefetch_entry(header.index() as usize);
         }
     }
 
@@ -417,10 +414,4 @@ fn prefetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
 /// it takes more entries to pay off.
 fn min_group_len(row_count: usize) -> usize {
     (row_count / 1_024).clamp(12, 32)
-}
-
-/// Writes the number of a row's list into its header.
-fn set_list(header: &mut [u32; HEADER], list: u32) {
-    header[2] = list;
-    header[5] |= LISTED;
 }

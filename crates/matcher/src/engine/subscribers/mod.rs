@@ -5,7 +5,7 @@ mod position_index;
 pub(super) mod variants;
 
 use super::event::EventState;
-use super::rows::{self, Rows};
+use super::rows::Rows;
 use super::simd::take_ids;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
@@ -160,7 +160,7 @@ impl Subscribers {
         let id_of = |target: u32| match target & NUMBER {
             0 => {
                 rows.prefetch(target);
-                rows::id(rows.row(target))
+                rows.header(target).id()
             }
             _ => self.subscriptions[target & !NUMBER].id,
         };

@@ -2,7 +2,7 @@
 //! row.
 
 use crate::engine::postings::CERTAIN;
-use crate::engine::rows::{self, ALONE, SHARED, VARIANTS};
+use crate::engine::rows::Header;
 
 /// Normally this is the id of the only subscription, if that has no other entry and the id is below
 /// [`OwnerTag::GROUP`]. For a shared entry it is the group's number with that flag. Otherwise it is the entry's row
@@ -15,12 +15,12 @@ impl OwnerTag {
     pub(crate) const GROUP: u32 = 1 << 30;
 
     /// Returns the tag of the row with this header.
-    pub(crate) fn of(row: u32, header: &[u32]) -> OwnerTag {
-        let group = header[0] & !SHARED;
-        let id = rows::id(header).0;
-        match (header[5] & VARIANTS != 0, header[0] & SHARED != 0) {
+    pub(crate) fn of(row: u32, header: Header<'_>) -> OwnerTag {
+        let group = header.subscriber();
+        let id = header.id().0;
+        match (header.has_outline(), header.is_shared()) {
             (false, true) if group < OwnerTag::GROUP => OwnerTag(group | OwnerTag::GROUP),
-            (false, false) if header[5] & ALONE != 0 && id < OwnerTag::GROUP.into() => OwnerTag(id as u32),
+            (false, false) if header.is_alone() && id < OwnerTag::GROUP.into() => OwnerTag(id as u32),
             _ => OwnerTag(row | CERTAIN),
         }
     }

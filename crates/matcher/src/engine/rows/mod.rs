@@ -1,38 +1,22 @@
 //! Stores each entry (a conjunction and its subscriber) as a *row* of 32-bit words in a paged arena.
 //!
-//! | word | content |
-//! | --- | --- |
-//! | 0 | the subscription's number; with [`SHARED`], the number of a subscriber group or of its [`VARIANTS`] |
-//! | 1 | the subscription's owner, unless the row is shared |
-//! | 2, 3 | the key under which the entry is posted; with [`LISTED`], the number of that key's list instead |
-//! | 4 | the entry's index in the list or bitmaps |
-//! | 5 | the row's length in words (24 bits), [`PARITY`], [`ALONE`], [`LISTED`], [`VARIANTS`] |
-//! | 6, 7 | the subscription's id, unless the row is shared |
-//! | 8... | the predicates, least likely first; searches, formulas and their constants come last |
+//! A row begins with a [`Header`] of eight words. Its predicates follow, least likely first. Searches, formulas and
+//! their constants come last.
 //!
 //! A predicate is `slot << 4 | kind`, a first and a last code, and any extra words of its [`Kind`].
 
+mod header;
+
 use super::predicates::codes::{implied_key, with_low};
 use super::simd::LINE;
-use crate::SubscriptionId;
 use enroute_tables::prefetch;
+pub(super) use header::{Header, HeaderMut};
 use std::mem::size_of;
 
 pub(super) const HEADER: usize = 8;
-/// A flag in word 5: the row was posted in an odd generation.
-pub(super) const PARITY: u32 = 1 << 24;
-/// A flag in word 5: the row's subscription has no other row.
-pub(super) const ALONE: u32 = 1 << 25;
-/// A flag in word 5: the row is in a list, so removing it needs no key lookup.
-pub(super) const LISTED: u32 = 1 << 26;
-/// A flag in word 5: the row has an outline. If it is shared, its subscribers are
-/// [variants](super::subscribers::variants).
-pub(super) const VARIANTS: u32 = 1 << 27;
-/// A flag in word 0: several subscriptions share the row.
-pub(super) const SHARED: u32 = 1 << 31;
+/// The other users of a row's number keep a flag in its highest bit.
+const MAX_ROW: u32 = u32::MAX >> 1;
 const PAGE: usize = 1 << 14;
-/// The bits of word 5 that hold the length.
-const LENGTH: u32 = (1 << 24) - 1;
 const NONE: u32 = u32::MAX;
 /// The most words of a row that are prefetched.
 const MAX_PREFETCH_WORDS: usize = 4 * LINE;
@@ -187,25 +171,6 @@ pub(super) fn constants(words: &[u32]) -> impl Iterator<Item = f64> + Clone {
     words.as_chunks().0.iter().map(|&[low, high]| f64::from_bits(with_low(high, low)))
 }
 
-/// Returns the subscription id of a row that is not shared.
-#[inline]
-pub(super) fn id(row: &[u32]) -> SubscriptionId {
-    SubscriptionId(u64::from(row[6]) << 32 | u64::from(row[7]))
-}
-
-/// Returns the key of a row that is not in a list.
-#[inline]
-pub(super) fn key(header: &[u32]) -> u64 {
-    u64::from(header[2]) << 32 | u64::from(header[3])
-}
-
-/// Sets the key of a row, and marks it as not in a list.
-pub(super) fn set_key(header: &mut [u32; HEADER], key: u64) {
-    header[2] = (key >> 32) as u32;
-    header[3] = key as u32;
-    header[5] &= !LISTED;
-}
-
 pub(super) fn predicates(row: &[u32]) -> impl Iterator<Item = Predicate> {
     let mut rest = &row[HEADER..];
     std::iter::from_fn(move || {
@@ -236,7 +201,7 @@ impl Rows {
     #[inline]
     pub(super) fn row(&self, row: u32) -> &[u32] {
         let words = &self.pages[row as usize / PAGE][row as usize % PAGE..];
-        &words[..(words[5] & LENGTH) as usize]
+        &words[..Header::of(words).length()]
     }
 
     #[inline]
@@ -248,16 +213,20 @@ impl Rows {
         (0..last).step_by(LINE).chain([last]).for_each(|word| prefetch(&words[word]));
     }
 
-    pub(super) fn header_mut(&mut self, row: u32) -> &mut [u32; HEADER] {
-        let words = &mut self.pages[row as usize / PAGE][row as usize % PAGE..];
-        words.first_chunk_mut().expect("every row has a header")
+    #[inline]
+    pub(super) fn header(&self, row: u32) -> Header<'_> {
+        Header::of(&self.pages[row as usize / PAGE][row as usize % PAGE..])
+    }
+
+    #[inline]
+    pub(super) fn header_mut(&mut self, row: u32) -> HeaderMut<'_> {
+        HeaderMut::of(&mut self.pages[row as usize / PAGE][row as usize % PAGE..])
     }
 
     /// Writes the length into a row, stores it, and returns its offset.
     pub(super) fn insert(&mut self, row: &mut [u32]) -> u32 {
         let length = row.len();
-        assert!(length <= LENGTH as usize, "limits keep filters far smaller");
-        row[5] = row[5] & !LENGTH | length as u32;
+        HeaderMut::of(row).set_length(length);
         self.usual_length =
             (self.usual_length + (length.min(MAX_PREFETCH_WORDS) as f32 - self.usual_length) / 64.0).max(HEADER as f32);
         if length > PAGE {
@@ -294,7 +263,7 @@ impl Rows {
 
     pub(super) fn remove(&mut self, row: u32) {
         let words = &mut self.pages[row as usize / PAGE][row as usize % PAGE..];
-        let length = (words[5] & LENGTH) as usize;
+        let length = Header::of(words).length();
         if length > PAGE {
             self.pages[row as usize / PAGE] = Vec::new();
             self.empty_pages.push(row as usize / PAGE);
@@ -312,5 +281,5 @@ impl Rows {
 
 /// Converts an offset to a row number.
 fn number(start: usize) -> u32 {
-    u32::try_from(start).ok().filter(|start| start & SHARED == 0).expect("rows take less than 8 GiB")
+    u32::try_from(start).ok().filter(|start| *start <= MAX_ROW).expect("rows take less than 8 GiB")
 }
