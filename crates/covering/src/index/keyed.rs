@@ -91,9 +91,9 @@ impl Keyed {
     pub(super) fn coverers(&self, test: &Test) -> impl Iterator<Item = &[Posting]> + use<'_> {
         let mut keys = Vec::new();
         if let Test::In(set) = test
-            && let Some((value, literals)) = example(set)
+            && let Some((value, literals)) = self.example(set)
         {
-            keys.extend(self.grids.cells_of(value).map(|cell| u64::from(cell.hash)));
+            keys.extend(self.cell_keys(value));
             for length in (1..=MAX_GRAM_BYTES).filter(|length| self.gram_lengths >> length & 1 == 1) {
                 let texts = value.as_str().into_iter().chain(literals.iter().map(String::as_str));
                 let grams = texts.flat_map(|text| head(text).windows(length)).map(gram_key);
@@ -104,18 +104,25 @@ impl Keyed {
         keys.dedup();
         keys.into_iter().map(|key| self.postings.get(key))
     }
-}
 
-/// Returns a value of the set. If it has only patterns, returns the start of one term's intervals and its literals.
-fn example(set: &ValueSet) -> Option<(ValueRef<'_>, Vec<String>)> {
-    let numbers = set.numbers().intervals().map(|(first, _)| first.to_value());
-    let times = set.times().intervals().map(|(first, _)| ValueRef::Time(first));
-    let strings = set.strings().intervals().map(|(first, _)| ValueRef::String(first));
-    if let Some(value) = numbers.chain(times).chain(strings).next() {
-        return Some((value, Vec::new()));
+    /// Returns the value of the set that leads to the fewest roots, because lists share their popular values. If the set
+    /// has only patterns, returns the start of one term's intervals and its literals.
+    fn example<'a>(&self, set: &'a ValueSet) -> Option<(ValueRef<'a>, Vec<String>)> {
+        let numbers = set.numbers().intervals().map(|(first, _)| first.to_value());
+        let times = set.times().intervals().map(|(first, _)| ValueRef::Time(first));
+        let strings = set.strings().intervals().map(|(first, _)| ValueRef::String(first));
+        let roots =
+            |value: &ValueRef<'_>| self.cell_keys(*value).map(|key| self.postings.get(key).len()).sum::<usize>();
+        if let Some(value) = numbers.chain(times).chain(strings).min_by_key(roots) {
+            return Some((value, Vec::new()));
+        }
+        let term = set.strings().terms().first()?;
+        Some((ValueRef::String(term.within().next()?.0), term.all_of().iter().flat_map(pattern_literals).collect()))
     }
-    let term = set.strings().terms().first()?;
-    Some((ValueRef::String(term.within().next()?.0), term.all_of().iter().flat_map(pattern_literals).collect()))
+
+    fn cell_keys(&self, value: ValueRef<'_>) -> impl Iterator<Item = u64> {
+        self.grids.cells_of(value).map(|cell| cell.hash.into())
+    }
 }
 
 /// Returns the grams that an alternative can be listed under. They overlap by half, and include both ends of a literal.
@@ -132,4 +139,21 @@ fn head(text: &str) -> &[u8] {
 
 fn gram_key(gram: &[u8]) -> u64 {
     foldhash::quality::FixedState::default().hash_one(gram)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_looked_up_by_its_rarest_value() {
+        let list = |own: i64| Test::one_of([0, own, 10_000].map(ValueRef::Int));
+        let mut keyed = Keyed::default();
+        for id in 1..100 {
+            keyed.insert(&RootKeys::of(&list(2 * i64::from(id))).unwrap(), Posting { id, signature: 0 });
+        }
+        let found = |own| Vec::from_iter(keyed.coverers(&list(own)).flatten().map(|posting| posting.id));
+        assert_eq!(found(14), [7]);
+        assert_eq!(found(15), [0; 0]);
+    }
 }
