@@ -72,7 +72,7 @@ use postings::{CERTAIN, Lists};
 use predicates::codes;
 use predicates::sets::Sets;
 use predicates::slots::Slots;
-use predicates::translate::Translator;
+use predicates::translate::{Need, Translator};
 use rows::{Header, Predicate, Rows, predicates};
 use sparse::Guards;
 use statistics::{FrequencySketch, Observations};
@@ -214,8 +214,7 @@ impl Enindex {
         searches: &[Search],
         is_alone: bool,
     ) -> u32 {
-        let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
-        let (predicates, constants) = translator.acquire_all(conjunction, searches, self.row_count >= MAX_SCANNED_ROWS);
+        let (predicates, constants) = self.translate(conjunction, searches);
         let hash = self.hash_predicates(predicates.iter().copied());
         // Usually no equal entry exists, so the predicates are rated while the prefetch completes.
         self.by_predicates.prefetch(hash);
@@ -232,6 +231,25 @@ impl Enindex {
         let row = self.store(subscription, is_alone, &rated, predicates.last(), &constants);
         self.by_predicates.insert(hash, row);
         row
+    }
+
+    /// Returns the predicates of a conjunction, and the constants of its outline. An outline takes less time and memory
+    /// than a computed attribute, unless an event meets very many of them.
+    fn translate(&mut self, conjunction: &Conjunction, searches: &[Search]) -> (PerPredicate<Predicate>, Vec<f64>) {
+        let need = if self.row_count < MAX_SCANNED_ROWS { Need::Little } else { Need::Usual };
+        let (predicates, constants) = self.translator().acquire_all(conjunction, searches, need);
+        let could_be_key = conjunction.formulas().iter().any(|test| test.formula().is_without_constants());
+        if constants.is_empty() || !could_be_key || !self.is_crowded(&predicates) {
+            return (predicates, constants);
+        }
+        let with_keys = self.translator().acquire_all(conjunction, searches, Need::Crowded);
+        // This comes last, so that the slots and codes that both need stay in place.
+        self.release(&predicates);
+        with_keys
+    }
+
+    fn translator(&mut self) -> Translator<'_> {
+        Translator { slots: &mut self.slots, sets: &mut self.sets }
     }
 
     /// Adds a subscription to an existing entry that differs only in its constants.
@@ -271,8 +289,7 @@ impl Enindex {
 
     fn release(&mut self, predicates: &[Predicate]) {
         for predicate in predicates {
-            let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
-            if let Some(slot) = translator.release(predicate) {
+            if let Some(slot) = self.translator().release(predicate) {
                 self.observations.get_mut().unwrap_or_else(PoisonError::into_inner).forget(slot);
             }
         }

@@ -12,12 +12,13 @@ use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, as_search
 use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
 use super::predicates::dictionary::UNKNOWN;
-use super::predicates::slots::{Aspect, NO_SLOT, Slots};
+use super::predicates::slots::{Aspect, NO_SLOT, Slot, Slots};
 use super::quantifiers::{BODIES_PER_POPULARITY, CANDIDATES_PER_BODY, as_quantifier};
 use super::rows::{HEADER, HeaderMut, Kind, Predicate, constant_words, predicates};
 use super::statistics::{Histogram, MIN_SAMPLE};
+use super::subscribers::variants::Variants;
 use super::text::NODES_PER_ROW;
-use super::{Enindex, PerPredicate};
+use super::{Enindex, PerPredicate, is_same};
 use enroute_tables::hash_number;
 use std::sync::PoisonError;
 
@@ -44,6 +45,8 @@ const MIN_DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 const RANGE_KEY_PENALTY: f32 = 8.0;
 /// From this length of a list on, further entries are posted under cells if they have any.
 const CROWDED_LIST_ROWS: usize = 4;
+/// Testing this many rows with an outline takes longer than computing an attribute and looking it up.
+const CROWDED_OUTLINE_ROWS: usize = 32;
 /// Under another predicate's key, the buckets of a predicate that is this rare rule out enough entries without cells.
 const SELECTIVE_PROBABILITY: f32 = 0.02;
 /// An event has one value for an attribute, but many literals in a text. So a search replaces a selective key only if
@@ -105,6 +108,19 @@ impl Enindex {
         rated
     }
 
+    /// Returns whether an event would meet too many outlines beside that of a new entry with these predicates.
+    pub(super) fn is_crowded(&mut self, predicates: &[Predicate]) -> bool {
+        let hash = self.hash_predicates(predicates.iter().copied());
+        if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), predicates)) {
+            return self.variants(row).is_some_and(Variants::is_full);
+        }
+        let rated = self.rate_new(predicates);
+        let (key, _) = self.choose_key(&rated);
+        // The entries of a frequent key may be under cells, under searches or in bitmaps instead.
+        let is_frequent = key.probability > DENSE_PROBABILITY && self.row_count >= MIN_GENERATION_SIZE;
+        is_frequent || self.load_of(&rated, key) >= CROWDED_OUTLINE_ROWS
+    }
+
     /// Stores and posts a new entry. If its `last` predicate is an outline, `constants` belong to it.
     pub(super) fn store(
         &mut self,
@@ -142,23 +158,8 @@ impl Enindex {
     /// Samples the operands of a new entry. Shared entries count once, or a very popular filter would take all buckets
     /// of its slots.
     fn sample_operands(&mut self, predicate: &Predicate) {
-        let (first, last) = (predicate.first(), predicate.last());
         let operands = &mut self.slots[predicate.slot].operands;
-        match predicate.kind {
-            Kind::Absent => {}
-            Kind::Mask | Kind::WideMask => {
-                for code in predicate.codes() {
-                    operands.add(code);
-                }
-            }
-            _ if first == last => operands.add(first),
-            _ => {
-                // An unbounded end is not an operand.
-                for code in [first, last].into_iter().filter(|&code| !is_end(code)) {
-                    operands.add(code);
-                }
-            }
-        }
+        for_each_operand(predicate, |code| operands.add(code));
     }
 
     /// Rates predicates with the histograms of the current generation, and builds any that are missing.
@@ -175,17 +176,9 @@ impl Enindex {
                 let seen = observations.slots.get(predicate.slot as usize);
                 let present = observations.present(predicate.slot, prior).clamp(0.0001, 1.0);
                 if slot.histograms[parity as usize].generation != current {
-                    let mut codes = seen.map_or_else(Vec::new, |seen| seen.sample.codes().to_vec());
-                    if codes.len() < MIN_SAMPLE {
-                        codes.extend_from_slice(slot.operands.codes());
-                        // Values that no filter names need their own bucket, or they would share that of all later
-                        // operands. The last bucket takes two codes of a full sample.
-                        if matches!(slot.aspect, Aspect::Word | Aspect::Numeral) {
-                            codes.extend([1, UNKNOWN, UNKNOWN]);
-                        }
-                    }
                     let present = observations.present(predicate.slot, slot.users as f32 / rows).clamp(0.0001, 1.0);
-                    slot.histograms[parity as usize] = Histogram::new(current, present, codes);
+                    let seen = seen.map_or(&[][..], |seen| seen.sample.codes());
+                    slot.histograms[parity as usize] = new_histogram(slot, &predicate, seen, current, present);
                 }
                 let histogram = &slot.histograms[parity as usize];
                 let mut rated =
@@ -515,6 +508,38 @@ impl Enindex {
         for (slot, code) in (0..state.elements.len()).filter_map(|index| state.further_element(index)) {
             observations.add_further(slot, code);
         }
+    }
+}
+
+/// Builds the histogram that a predicate needs for its slot, from the codes that were `seen` in events.
+fn new_histogram(slot: &Slot, predicate: &Predicate, seen: &[u32], generation: u32, present: f32) -> Histogram {
+    let mut codes = seen.to_vec();
+    if codes.len() < MIN_SAMPLE {
+        codes.extend_from_slice(slot.operands.codes());
+        // Values that no filter names need their own bucket, or they would share that of all later operands. The last
+        // bucket takes two codes of a full sample.
+        if matches!(slot.aspect, Aspect::Word | Aspect::Numeral) {
+            codes.extend([1, UNKNOWN, UNKNOWN]);
+        }
+    }
+    let mut operands = Vec::new();
+    if matches!(slot.aspect, Aspect::Number | Aspect::Time) {
+        operands.extend_from_slice(slot.operands.codes());
+        // A new slot has no other operands, and in a large index its first histogram may stay for long.
+        for_each_operand(predicate, |code| operands.push(code));
+    }
+    Histogram::new(generation, present, codes, &operands)
+}
+
+/// Calls `found` with the code of each operand of a predicate.
+fn for_each_operand(predicate: &Predicate, mut found: impl FnMut(u32)) {
+    let (first, last) = (predicate.first(), predicate.last());
+    match predicate.kind {
+        Kind::Absent => {}
+        Kind::Mask | Kind::WideMask => predicate.codes().for_each(found),
+        _ if first == last => found(first),
+        // An unbounded end is not an operand.
+        _ => [first, last].into_iter().filter(|&code| !is_end(code)).for_each(found),
     }
 }
 

@@ -303,7 +303,7 @@ fn rare_ends_of_ranges_get_no_groups_of_their_own() {
 #[test]
 fn a_list_with_all_the_groups_it_can_have_takes_further_shapes() {
     let (mut lists, mut rows) = (Lists::new(1), Rows::default());
-    let histogram = statistics::Histogram::new(1, 1.0, vec![1, 2, 3]);
+    let histogram = statistics::Histogram::new(1, 1.0, vec![1, 2, 3], &[]);
     let predicate = Predicate { slot: 1, kind: rows::Kind::Codes, words: [1, 2, 0, 0] };
     for number in 0..2_100 * 14 {
         let rated = keys::RatedPredicate::new(predicate, slots::Aspect::Order, 2 + number / 14, &histogram, 1.0);

@@ -7,7 +7,7 @@ use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test, T
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
 
-fn numbers() -> Vec<Value> {
+pub(crate) fn numbers() -> Vec<Value> {
     const FLOATS: i64 = 1 << 53;
     let ints = [
         FLOATS - 1,
@@ -55,7 +55,7 @@ fn numbers() -> Vec<Value> {
     ints.into_iter().map(Value::Int).chain(floats.into_iter().map(Value::Float)).collect()
 }
 
-fn times() -> Vec<Value> {
+pub(crate) fn times() -> Vec<Value> {
     // Codes are the upper 32 bits.
     let nanoseconds = [i64::MIN, i64::MIN + 1, i64::MIN + (1 << 32), -1, 0, 1, (1 << 32) - 1, 1 << 32, i64::MAX];
     nanoseconds.into_iter().map(|time| Value::Time(Timestamp(time))).collect()

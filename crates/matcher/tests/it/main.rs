@@ -16,4 +16,5 @@ mod quantifiers;
 mod random;
 mod sizes;
 mod threads;
+mod thresholds;
 mod workloads;

@@ -8,8 +8,8 @@
 //!
 //! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
 //! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
-//! entry has nothing else to be found by. The same goes for a condition such as `ALL` or `MATCHES`, so that it is
-//! evaluated only if a candidate needs it.
+//! entry has nothing else to be found by, or shares that with too many others. A condition such as `ALL` or `MATCHES`
+//! becomes one only in the first case, and is otherwise evaluated if a candidate needs it.
 //!
 //! A computed attribute costs only the events that have its *source*, the attribute that its formula requires. Their
 //! number has no limit, but the more an attribute has, the more entries must share a further one. Those without

@@ -33,6 +33,16 @@ use std::sync::Arc;
 /// The most values in a set that becomes a mask.
 const MAX_MASK_VALUES: usize = 128;
 
+/// How much an entry needs keys from its formulas.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The index is small enough to test all its rows.
+    Little,
+    Usual,
+    /// The entry's other tests would leave too many candidates.
+    Crowded,
+}
+
 /// Creates predicates from constraints, and releases the slots, codes and tests that they use.
 pub(crate) struct Translator<'a> {
     pub(crate) slots: &'a mut Slots,
@@ -71,13 +81,12 @@ impl Translator<'_> {
     }
 
     /// Returns the predicates of a conjunction, and the constants of its outline. The types that its formulas
-    /// imply are omitted, unless the entry would have nothing else to be found by. `needs_keys` says that the index
-    /// is too large to test all its rows.
+    /// imply are omitted, unless the entry would have nothing else to be found by.
     pub(crate) fn acquire_all(
         &mut self,
         conjunction: &Conjunction,
         further: &[Search],
-        needs_keys: bool,
+        need: Need,
     ) -> (PerPredicate<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() && further.is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
@@ -91,7 +100,7 @@ impl Translator<'_> {
             let promotion = match is_condition(test) {
                 true if !predicates.is_empty() => Promotion::Never,
                 true => Promotion::WhenShared,
-                false if (needs_keys || is_alone && test.is_on_simple_value()) && is_computed_key(test) => {
+                false if (need != Need::Little || is_alone && test.is_on_simple_value()) && is_computed_key(test) => {
                     Promotion::Early
                 }
                 // A test that only excludes some strings would cost every event, and rule out few entries.
@@ -100,9 +109,10 @@ impl Translator<'_> {
                 }
                 // The bound is the key, and costs only the events that have its attribute.
                 false if test.formula().required_attribute().is_none() && !test.bounds().is_empty() => Promotion::Never,
+                false if need == Need::Crowded && test.formula().is_without_constants() => Promotion::Early,
                 false => Promotion::WhenShared,
             };
-            let is_key = is_alone && test.formula().is_without_constants()
+            let is_key = (is_alone || need == Need::Crowded) && test.formula().is_without_constants()
                 || is_computed_equality(test) && self.sets.formulas.is_promoted(test, promotion);
             if !is_key && let Some((part, more)) = test.outline() {
                 outline.and(part);

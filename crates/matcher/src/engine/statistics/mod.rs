@@ -1,11 +1,13 @@
 //! Running statistics: samples of values, and the histograms that divide them into buckets.
 
 mod bounds;
+mod landmarks;
 
 use super::predicates::codes::{code_of, implied_key};
 use bounds::Bounds;
 use enroute_filter::keys::Grids;
 use enroute_tables::{Order, hash_number, prefetch};
+use landmarks::landmarks;
 use std::cmp::Ordering;
 use std::mem::size_of;
 
@@ -56,7 +58,7 @@ impl Sample {
 pub(super) type Posted = [u32; 256];
 
 /// An equi-depth histogram: it divides a slot's codes into buckets of about equal probability, numbered from 1 in
-/// order.
+/// order. Numbers and times also have some buckets for values that have not occurred.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Histogram {
     /// The generation that it was built for, or 0 if it was never built.
@@ -68,7 +70,8 @@ pub(super) struct Histogram {
     /// The least and the greatest code of the sample.
     least: u32,
     greatest: u32,
-    /// The first code of each bucket after the first.
+    /// The first code of the first bucket, and of each later one.
+    first: u32,
     bounds: Bounds,
     /// The cumulative probability up to and including each bucket, in units of 1/65535.
     cumulative: Box<[u16]>,
@@ -87,35 +90,32 @@ pub(super) struct Histogram {
 }
 
 impl Histogram {
-    /// Builds a histogram from sampled codes in any order.
-    pub(super) fn new(generation: u32, present: f32, mut codes: Vec<u32>) -> Histogram {
+    /// Builds a histogram from sampled `codes` in any order. The `operands` of numbers or times give it
+    /// [further buckets](landmarks) where the sample has no values.
+    pub(super) fn new(generation: u32, present: f32, mut codes: Vec<u32>, operands: &[u32]) -> Histogram {
         codes.order();
         let codes = smoothed(&codes);
         let total = codes.len().max(1);
-        let buckets = MAX_BUCKETS.min(codes.len().max(1));
-        let mut bounds: Vec<u32> = Vec::with_capacity(buckets);
-        let mut cumulative: Vec<u16> = Vec::with_capacity(buckets);
-        let share = |count: usize| (count * 65_535 / total) as u16;
-        for bucket in 1..buckets {
-            let start = bucket * total / buckets;
-            let bound = codes[start];
-            if bound > codes[0] && bounds.last().is_none_or(|&last| bound > last) {
-                cumulative.push(share(codes.partition_point(|&code| code < bound)));
-                bounds.push(bound);
-            }
-        }
-        cumulative.push(65_535);
+        let mut starts = landmarks(&codes, operands);
+        let buckets = (MAX_BUCKETS - starts.len()).min(codes.len());
+        starts.extend((0..buckets).map(|bucket| codes[bucket * total / buckets]));
+        starts.order();
+        starts.dedup();
+        let (&first, bounds) = starts.split_first().unwrap_or((&0, &[]));
+        let share_below = |bound: &u32| (codes.partition_point(|code| code < bound) * 65_535 / total) as u16;
+        let cumulative: Box<[u16]> = bounds.iter().map(share_below).chain([65_535]).collect();
         Histogram {
             generation,
             present,
             is_early: codes.len() < MIN_SAMPLE,
             least: codes.first().copied().unwrap_or(0),
             greatest: codes.last().copied().unwrap_or(0),
-            bounds: Bounds::new(&bounds),
+            first,
+            bounds: Bounds::new(bounds),
             one: rare_probability(&codes),
             frequent: MAX_RARE_COUNT as f32 / total as f32 + 0.001,
             step: (MAX_BUCKETS / cumulative.len()) as u8,
-            cumulative: cumulative.into(),
+            cumulative,
             posted: None,
             grids: Grids::default(),
         }
@@ -154,7 +154,7 @@ impl Histogram {
 
     /// Returns the first code of the bucket at `index`.
     fn start(&self, index: usize) -> u32 {
-        index.checked_sub(1).and_then(|before| self.bounds.get(before)).unwrap_or(self.least)
+        index.checked_sub(1).and_then(|before| self.bounds.get(before)).unwrap_or(self.first)
     }
 
     /// Returns the *position* of a non-zero key: its bucket in the upper byte, and its offset within the bucket in the
@@ -179,13 +179,17 @@ impl Histogram {
         u16::from(self.number(index)) << 8 | inside << 1
     }
 
-    /// Returns whether the codes `first..=last` are all below or all above the sample, where positions do not differ.
+    /// Returns whether the codes `first..=last` are all below or all above the sample, where positions are coarse.
     pub(super) fn is_beyond(&self, first: u32, last: u32) -> bool {
         last < self.least || first > self.greatest
     }
 
     /// Returns the probability of the buckets `first..=last`, given that there is a value.
     pub(super) fn probability(&self, first: u8, last: u8) -> f32 {
+        // Without a sample, any bucket may have all values.
+        if self.greatest == 0 {
+            return 1.0;
+        }
         let up_to = |bucket: u8| match bucket {
             0 => 0,
             _ => i32::from(self.cumulative[usize::from((bucket - 1) / self.step).min(self.cumulative.len() - 1)]),
@@ -404,11 +408,15 @@ impl FrequencySketch {
 mod tests {
     use super::*;
 
+    fn histogram_of(codes: Vec<u32>) -> Histogram {
+        Histogram::new(1, 1.0, codes, &[])
+    }
+
     #[test]
     fn buckets_are_ordered_and_about_equally_probable() {
         // Cubes give a strongly skewed distribution.
         let codes: Vec<u32> = (0..1_000).map(|number| 10 + number * number * number).collect();
-        let histogram = Histogram::new(1, 1.0, codes.clone());
+        let histogram = histogram_of(codes.clone());
         assert!(codes.windows(2).all(|pair| histogram.bucket(pair[0]) <= histogram.bucket(pair[1])));
         assert_eq!((histogram.bucket(1), histogram.bucket(u32::MAX)), (1, MAX_BUCKETS as u8));
         for bucket in 1..=MAX_BUCKETS as u8 {
@@ -420,7 +428,7 @@ mod tests {
     #[test]
     fn two_values_rarely_share_a_bucket_despite_a_small_sample() {
         let code = |number: u64| (hash_number(hash_number(number, 1), 2) >> 40) as u32 + 1;
-        let histogram = Histogram::new(1, 1.0, (0..SAMPLE_SIZE as u64).map(code).collect());
+        let histogram = histogram_of((0..SAMPLE_SIZE as u64).map(code).collect());
         let shared = (1_000..101_000)
             .filter(|&number| histogram.bucket(code(number)) == histogram.bucket(code(!number)))
             .count();
@@ -430,16 +438,16 @@ mod tests {
 
     #[test]
     fn a_frequent_code_has_its_own_bucket() {
-        let histogram = Histogram::new(1, 1.0, [vec![5; 50], vec![7; 30], (100..120).collect()].concat());
+        let histogram = histogram_of([vec![5; 50], vec![7; 30], (100..120).collect()].concat());
         assert!(histogram.bucket(5) < histogram.bucket(7) && histogram.bucket(7) < histogram.bucket(100));
         assert!((histogram.probability_of(5) - 0.5).abs() < 0.02 && (histogram.probability_of(7) - 0.3).abs() < 0.02);
-        let empty = Histogram::new(1, 1.0, Vec::new());
+        let empty = histogram_of(Vec::new());
         assert_eq!((empty.bucket(1), empty.bucket(9)), (1, 1));
     }
 
     #[test]
     fn few_buckets_get_widely_spaced_numbers() {
-        let histogram = Histogram::new(1, 1.0, (0..600).map(|number| 100 + number % 12).collect());
+        let histogram = histogram_of((0..600).map(|number| 100 + number % 12).collect());
         let buckets: Vec<u8> = (100..112).map(|code| histogram.bucket(code)).collect();
         assert!(
             buckets.windows(2).all(|pair| pair[1] - pair[0] > 16) && buckets[11] <= MAX_BUCKETS as u8,
@@ -465,17 +473,17 @@ mod tests {
         for values in [16, 64, 1 << 20] {
             let (few, all) = (sample(values.min(64)), sample(values));
             let codes = |sample: &Sample, number: usize| sample.codes()[..number].to_vec();
-            assert!(!Histogram::new(1, 1.0, codes(&few, 256)).has_drifted(1.0, &few), "{values}");
-            let early = Histogram::new(1, 1.0, codes(&all, 100));
+            assert!(!histogram_of(codes(&few, 256)).has_drifted(1.0, &few), "{values}");
+            let early = histogram_of(codes(&all, 100));
             assert_eq!(early.has_drifted(1.0, &all), values > 100, "{values}");
-            assert!(!Histogram::new(1, 1.0, codes(&all, 256)).has_drifted(1.0, &all), "{values}");
+            assert!(!histogram_of(codes(&all, 256)).has_drifted(1.0, &all), "{values}");
         }
     }
 
     #[test]
     fn positions_are_ordered_and_unique_for_frequent_values() {
         let codes: Vec<u32> = (0..1_000).map(|number| 0x7FFF_F000 + number * number % 8_192 / 4).collect();
-        let histogram = Histogram::new(1, 1.0, [codes, vec![0x7FFF_F800; 900], vec![0x8000_0010; 900]].concat());
+        let histogram = histogram_of([codes, vec![0x7FFF_F800; 900], vec![0x8000_0010; 900]].concat());
         let keys =
             (0x7FFF_EFF0..0x8000_0900_u64).flat_map(|code| [0, 1, u64::from(u32::MAX)].map(|low| code << 32 | low));
         let (mut last, mut sharp) = ((0, 0), 0);

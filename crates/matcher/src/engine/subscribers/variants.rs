@@ -175,6 +175,11 @@ impl Variants {
         });
     }
 
+    /// Returns whether a further member would end the sorting.
+    pub(crate) fn is_full(&self) -> bool {
+        self.members.len() >= MAX_ORDERED
+    }
+
     pub(crate) fn any_id(&self) -> Option<SubscriptionId> {
         self.ids.first().copied()
     }
