@@ -76,6 +76,19 @@ def other_engines(run: Runner) -> list[str]:
     return markdown(["workload", *(f"{name}, µs" for name in names.values())], rows)
 
 
+@table()
+def thresholds(run: Runner) -> list[str]:
+    others = "naive,naive-rows,counting,enindex,enindex-letter,ppsmtboad,carzaniga,k-index,be-tree,opindex,rein"
+    rows = []
+    for workload in ["thresholds", "thresholds-steady", "thresholds-risen"]:
+        results = engines(run, workload, run.size("10000", "500"), ["enroute", *others.split(",")])
+        times = {name: result["matching"]["microseconds_median"] for name, result in results.items()}
+        own = times.pop("enroute")
+        fastest = min(times, key=lambda name: times[name])
+        rows.append([workload, rounded(own), rounded(times["naive"]), f"{rounded(times[fastest])} (`{fastest}`)"])
+    return markdown(["workload", "Enroute, µs", "scan, µs", "fastest other, µs"], rows)
+
+
 def microseconds(time: str) -> float:
     number, unit = extract(r"(-?[\d.]+) ?([nµm]?)s", time)
     return float(number) * {"n": 1e-3, "µ": 1, "m": 1e3, "": 1e6}[unit]

@@ -14,7 +14,7 @@ pub trait Contender {
     fn insert(&mut self, index: usize);
     /// Removes a subscription.
     fn remove(&mut self, id: SubscriptionId);
-    /// Converts the events. Call this after all subscriptions are inserted.
+    /// Converts the events. Call this again after inserting subscriptions.
     fn prepare(&mut self, events: &[Event]);
     /// Replaces the contents of `out` with the subscriptions that match the event at this index, in any order.
     fn matches(&mut self, event: usize, out: &mut Vec<SubscriptionId>);

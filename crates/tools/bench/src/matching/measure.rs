@@ -3,7 +3,8 @@
 //! 1. **Slowest update.** Each engine is built with interleaved removals, and each operation is timed in thread CPU
 //!    time. This comes first, because the allocator might otherwise release another engine's memory during an update.
 //! 2. **Build.** The engines insert the same subscriptions in alternating batches. A batch is timed as a whole, in
-//!    thread CPU time. The memory that remains after its filters are dropped counts as the engine's.
+//!    thread CPU time. The memory that remains after its filters are dropped counts as the engine's. If the workload
+//!    has earlier traffic, the engines match it after the first batch.
 //! 3. **Match.** A warm-up round finds how many events each engine can match within the time limit. The timed rounds
 //!    alternate between the engines, so that noise affects all of them. Each round starts with as many untimed events,
 //!    so that the CPU caches reflect this engine's work and not the previous engine's. Events are timed by the wall
@@ -29,6 +30,8 @@ use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
 const BATCH_SIZE: usize = 1_024;
+/// This many events fill the samples of an engine that adapts to them.
+const EARLIER_EVENTS: usize = 2_048;
 /// Maximum number of subscriptions to remove.
 const MAX_REMOVALS: usize = 100_000;
 /// Insertions per removal in the build that finds the slowest update.
@@ -146,10 +149,14 @@ fn expected_matches(input: &Input, plan: &Plan, events: &[Event]) -> (Vec<Vec<Su
 /// Inserts the subscriptions into all engines, a batch at a time.
 fn build(input: &Input, plan: &Plan, runs: &mut [Run]) {
     let mut streams: Vec<_> = runs.iter().map(|_| subscriptions(input, plan)).collect();
+    let earlier: Vec<Event> = input.earlier_events().take(EARLIER_EVENTS).collect();
     for first in (0..plan.subscriptions).step_by(BATCH_SIZE) {
         let count = BATCH_SIZE.min(plan.subscriptions - first);
         for (run, stream) in runs.iter_mut().zip(&mut streams) {
             run.insert(stream, count, plan.build_time);
+            if first == 0 {
+                run.observe(&earlier);
+            }
         }
     }
     for run in runs {
@@ -231,6 +238,16 @@ impl Run {
         self.inserted += count;
         if self.inserting > build_time {
             self.contender = None;
+        }
+    }
+
+    /// Matches events without timing them.
+    fn observe(&mut self, events: &[Event]) {
+        let Some(contender) = &mut self.contender else { return };
+        contender.prepare(events);
+        let mut found = Vec::new();
+        for event in 0..events.len() {
+            contender.matches(event, &mut found);
         }
     }
 

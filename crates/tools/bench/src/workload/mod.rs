@@ -8,16 +8,19 @@
 //! | `w3` | stock quotes ([`stocks`]) | ten attributes |
 //! | `w4`, `w4b` | 10 wide ranges over 20 attributes ([`ranges`]) | all 20 |
 //! | `flights` | plausible filters on a month of flights and weather ([`flights`]) | that month's data |
+//! | `thresholds`, `thresholds-steady`, `thresholds-risen` | alerts on a latency ([`thresholds`]) | two attributes |
 
 pub mod flights;
 pub mod predicates;
 pub mod ranges;
 pub(crate) mod rule_sets;
 pub mod stocks;
+pub mod thresholds;
 pub mod zipf;
 
 use crate::random::Random;
 use enroute_filter::{Conjunction, Constraint, Event, Filter};
+use thresholds::Thresholds;
 
 /// The type of a workload's attribute in all events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +45,10 @@ pub trait Generator {
     fn filter(&self, random: &mut Random) -> Filter;
     /// The next event; `number` counts them from 0.
     fn event(&self, number: usize, random: &mut Random) -> Event;
+    /// The next event of the traffic while the subscriptions are added, if there is any.
+    fn earlier_event(&self, _random: &mut Random) -> Option<Event> {
+        None
+    }
 }
 
 /// The workloads by name.
@@ -61,17 +68,34 @@ pub enum Workload {
     W4b,
     /// A month of flights and weather
     Flights,
+    /// Threshold alerts that are added before any event
+    Thresholds,
+    /// Threshold alerts that `match` adds during steady traffic
+    ThresholdsSteady,
+    /// Like thresholds-steady, but the values have then risen by 9 %
+    ThresholdsRisen,
 }
 
 /// Separate random streams, so that tables, subscriptions and events do not depend on each other.
 const TABLES: u64 = 0;
 const SUBSCRIPTIONS: u64 = 1;
 const EVENTS: u64 = 2;
+const EARLIER_EVENTS: u64 = 4;
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 7] =
-        [Workload::W1, Workload::W1b, Workload::W2, Workload::W3, Workload::W4, Workload::W4b, Workload::Flights];
+    pub const ALL: [Workload; 10] = [
+        Workload::W1,
+        Workload::W1b,
+        Workload::W2,
+        Workload::W3,
+        Workload::W4,
+        Workload::W4b,
+        Workload::Flights,
+        Workload::Thresholds,
+        Workload::ThresholdsSteady,
+        Workload::ThresholdsRisen,
+    ];
 
     /// The name on the command line.
     pub fn name(self) -> &'static str {
@@ -83,6 +107,9 @@ impl Workload {
             Workload::W4 => "w4",
             Workload::W4b => "w4b",
             Workload::Flights => "flights",
+            Workload::Thresholds => "thresholds",
+            Workload::ThresholdsSteady => "thresholds-steady",
+            Workload::ThresholdsRisen => "thresholds-risen",
         }
     }
 
@@ -97,6 +124,9 @@ impl Workload {
             Workload::W4 => Box::new(ranges::Ranges::new(0.5)),
             Workload::W4b => Box::new(ranges::Ranges::new(0.7)),
             Workload::Flights => Box::new(flights::Flights::read()),
+            Workload::Thresholds => Box::new(Thresholds::Restarted),
+            Workload::ThresholdsSteady => Box::new(Thresholds::Steady),
+            Workload::ThresholdsRisen => Box::new(Thresholds::Risen),
         };
         Input::new(generator, seed)
     }
@@ -128,6 +158,12 @@ impl Input {
     /// The conjunctions of [`subscriptions`](Self::subscriptions), one by one.
     pub(crate) fn conjunctions(&self) -> impl Iterator<Item = Conjunction> {
         self.subscriptions().flat_map(|filter| filter.conjunctions().to_vec())
+    }
+
+    /// The traffic while the subscriptions are added. It is either endless or empty.
+    pub(crate) fn earlier_events(&self) -> impl Iterator<Item = Event> {
+        let mut random = Random::new(self.seed, EARLIER_EVENTS);
+        std::iter::from_fn(move || self.generator.earlier_event(&mut random))
     }
 
     /// The endless sequence of events, which is the same for every call.

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const SEED: u64 = 1;
 
 /// Digests of the first 1,000 subscriptions and events, in their byte forms.
-const DIGESTS: [(Workload, u64, u64); 7] = [
+const DIGESTS: [(Workload, u64, u64); 10] = [
     (Workload::W1, 137_005_279_275_773_811, 16_443_948_204_265_221_240),
     (Workload::W1b, 3_912_847_898_847_142_917, 16_770_546_519_624_178_291),
     (Workload::W2, 16_462_096_378_805_771_509, 3_620_213_241_209_231_566),
@@ -14,6 +14,9 @@ const DIGESTS: [(Workload, u64, u64); 7] = [
     (Workload::W4, 12_389_742_335_873_364_037, 5_652_987_906_574_123_126),
     (Workload::W4b, 12_493_785_462_778_369_454, 5_652_987_906_574_123_126),
     (Workload::Flights, 3_526_174_194_710_458_578, 7_607_242_268_157_687_304),
+    (Workload::Thresholds, 16_868_837_921_774_658_195, 12_922_610_956_985_275_576),
+    (Workload::ThresholdsSteady, 16_868_837_921_774_658_195, 12_922_610_956_985_275_576),
+    (Workload::ThresholdsRisen, 16_868_837_921_774_658_195, 654_940_881_818_372_248),
 ];
 
 fn digest(inputs: impl Iterator<Item = Vec<u8>>) -> u64 {

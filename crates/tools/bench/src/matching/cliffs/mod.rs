@@ -8,14 +8,18 @@ mod shape;
 use crate::Failure;
 use crate::clock::thread_time;
 use crate::driver::count;
+use crate::random::Random;
 use brokers::Subject;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use kinds::Role;
-use shape::{FEW, Shape};
+use shape::{FEW, HIGH_VALUES, LOW_VALUES, Shape};
+use std::ops::Range;
 
 /// A time is that of the fastest round.
 const ROUNDS: usize = 3;
+/// This many earlier events fill the samples of an index.
+const EARLIER_EVENTS: usize = 2_048;
 
 /// Parameters of the benchmark.
 #[derive(clap::Args)]
@@ -36,7 +40,12 @@ pub struct Options {
     #[arg(long, default_value_t = 200, value_parser = count(1..))]
     events: usize,
     /// Measures to take, separated by commas
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "work,index,subscriptions,set,remote")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "work,index,descending,risen,fallen,subscriptions,set,remote"
+    )]
     measures: Vec<Measure>,
     /// Kinds of selective test that the shapes take in turn, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "key,threshold,key,combination")]
@@ -56,8 +65,14 @@ pub struct Options {
 enum Measure {
     /// The counted work of the index, which is the same in every run
     Work,
-    /// The time of the index
+    /// The time of an index that got the filters before any event, sorted by their selective values
     Index,
+    /// The same with the filters in descending order
+    Descending,
+    /// The time of an index that got the filters in random order, while the events had lower values
+    Risen,
+    /// The same after higher values
+    Fallen,
     /// The time of a broker's core that has the filters as subscriptions
     Subscriptions,
     /// The time of a core that has them in a filter set
@@ -145,16 +160,22 @@ fn measure(row: &mut Row, options: &Options) -> Result<(), Failure> {
             row.unwanted += brokers[1].check(&events, &expected)?;
             Ok::<_, Failure>(times(&events, |side, event| _ = brokers[side].publish(event)))
         };
+        let after = |selective: Range<usize>| {
+            let earlier = (0..EARLIER_EVENTS).map(|number| row.shape.earlier_event(number, selective.clone()));
+            let earlier = earlier.collect::<Result<Vec<_>, _>>()?;
+            time_indexes(&mut sizes.map(|filters| Index::during(&earlier, filters)), &events, &expected)
+        };
         let costs = match measure {
-            Measure::Work | Measure::Index => {
-                let indexes = indexes.get_or_insert_with(|| sizes.map(Index::new));
-                let work = [indexes[0].work(&events, &expected)?, indexes[1].work(&events, &expected)?];
-                if *measure == Measure::Work {
-                    work
-                } else {
-                    times(&events, |side, event| indexes[side].matches(event))
-                }
+            Measure::Work => {
+                let [few, many] = indexes.get_or_insert_with(|| sizes.map(Index::ascending));
+                [few.work(&events, &expected)?, many.work(&events, &expected)?]
             }
+            Measure::Index => {
+                time_indexes(indexes.get_or_insert_with(|| sizes.map(Index::ascending)), &events, &expected)?
+            }
+            Measure::Descending => time_indexes(&mut sizes.map(Index::descending), &events, &expected)?,
+            Measure::Risen => after(LOW_VALUES)?,
+            Measure::Fallen => after(HIGH_VALUES)?,
             Measure::Subscriptions => check_and_time(subscribed.get_or_insert_with(subscribe))?,
             Measure::Set => check_and_time(&mut sizes.map(Subject::with_set))?,
             Measure::Remote => {
@@ -164,6 +185,14 @@ fn measure(row: &mut Row, options: &Options) -> Result<(), Failure> {
         row.costs.push(costs);
     }
     Ok(())
+}
+
+/// Checks the results of two indexes, and returns their [`times`].
+fn time_indexes(indexes: &mut [Index; 2], events: &[Event], expected: &[Vec<usize>]) -> Result<[f64; 2], Failure> {
+    for index in &mut *indexes {
+        index.work(events, expected)?;
+    }
+    Ok(times(events, |side, event| indexes[side].matches(event)))
 }
 
 /// Returns the microseconds for an event on each side. The sides take turns.
@@ -187,12 +216,37 @@ struct Index {
 }
 
 impl Index {
-    fn new(filters: &[Filter]) -> Index {
+    fn ascending(filters: &[Filter]) -> Index {
         let mut new = Index::default();
-        for (id, filter) in (0..).zip(filters) {
-            new.index.insert(SubscriptionId(id), Owner(0), filter);
-        }
+        new.insert(filters, 0..filters.len());
         new
+    }
+
+    fn descending(filters: &[Filter]) -> Index {
+        let mut new = Index::default();
+        new.insert(filters, (0..filters.len()).rev());
+        new
+    }
+
+    /// Adds the filters in random order, and matches the `earlier` events after the first tenth of them.
+    fn during(earlier: &[Event], filters: &[Filter]) -> Index {
+        let mut random = Random::new(0, 0);
+        let mut ids = Vec::from_iter(0..filters.len());
+        ids.sort_by_cached_key(|_| random.next_u64());
+        let (first, later) = ids.split_at(ids.len() / 10);
+        let mut new = Index::default();
+        new.insert(filters, first.iter().copied());
+        for event in earlier {
+            new.matches(event);
+        }
+        new.insert(filters, later.iter().copied());
+        new
+    }
+
+    fn insert(&mut self, filters: &[Filter], ids: impl Iterator<Item = usize>) {
+        for id in ids {
+            self.index.insert(SubscriptionId(id as u64), Owner(0), &filters[id]);
+        }
     }
 
     fn matches(&mut self, event: &Event) {
@@ -242,6 +296,13 @@ mod tests {
     fn more_combinations_cause_little_more_work() {
         let selective = vec![Role::Combination];
         assert_eq!(run(&Options { selective, max: Some(3), ..options(12, 1_000, vec![Measure::Work]) }), Ok(()));
+    }
+
+    #[test]
+    fn the_order_of_the_filters_and_earlier_values_change_no_result() {
+        let measures = vec![Measure::Descending, Measure::Risen, Measure::Fallen];
+        let selective = vec![Role::Threshold, Role::Combination];
+        assert_eq!(run(&Options { selective, ..options(2, 300, measures) }), Ok(()));
     }
 
     #[test]

@@ -10,13 +10,20 @@ use crate::random::Random;
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 /// The number of filters that the events are made for.
 pub(super) const FEW: usize = 100;
 /// Selective values follow the common ones.
 const FIRST_SELECTIVE: usize = 10_000;
+/// Earlier events have selective values from one of these ranges, which lie below and above those of all later ones.
+pub(super) const LOW_VALUES: Range<usize> = 1_000..2_000;
+pub(super) const HIGH_VALUES: Range<usize> = 1 << 30..1 << 31;
 /// An event has up to this many attributes for each test.
 const MAX_EVENT_ATTRIBUTES: usize = 8;
+
+/// The values of an event, by the place of their test and the number of their attribute.
+type Values = BTreeMap<(usize, usize), usize>;
 
 pub(super) struct Shape {
     seed: u64,
@@ -91,6 +98,20 @@ impl Shape {
     /// The selective test of each of the first filters passes 0.8 % of the events, or more if it is a threshold. Some
     /// of those fail its last test.
     pub(super) fn event(&self, number: usize) -> Result<Event, Failure> {
+        self.document(self.values(number))
+    }
+
+    /// Like [`Shape::event`], but with the attributes of the selective test drawn from `selective`.
+    pub(super) fn earlier_event(&self, number: usize, selective: Range<usize>) -> Result<Event, Failure> {
+        let random = &mut Random::new(self.seed.rotate_left(32), number as u64);
+        let mut values = self.values(number);
+        for (_, value) in values.range_mut(..(1, 0)) {
+            *value = selective.start + random.below(selective.len());
+        }
+        self.document(values)
+    }
+
+    fn values(&self, number: usize) -> Values {
         let random = &mut Random::new(!self.seed, number as u64);
         let (filter, mut members) = (random.below(FEW), BTreeMap::new());
         let is_aimed = number % 25 < 20 / self.group;
@@ -111,9 +132,12 @@ impl Shape {
             };
             members.insert((place, attribute), value);
         }
-        let json = members
-            .into_iter()
-            .map(|((place, at), value)| self.parts[place].kind.members(&self.name(place, at), value));
+        members
+    }
+
+    fn document(&self, values: Values) -> Result<Event, Failure> {
+        let json =
+            values.into_iter().map(|((place, at), value)| self.parts[place].kind.members(&self.name(place, at), value));
         Ok(Event::from_document(&format!("{{{}}}", Vec::from_iter(json).join(",")))?)
     }
 }
