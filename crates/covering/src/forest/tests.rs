@@ -415,16 +415,16 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
 /// A lookup gives up among very many lists, but a filter that covers them all still finds each one.
 #[test]
 fn a_lookup_limits_only_the_lists_that_it_rejects() {
-    let list = |values: &[u32]| {
-        let values: Vec<String> = values.iter().map(|value| format!("'v{value:05}'")).collect();
-        parsed(&format!("name IN ('a', {}, 'z')", values.join(", ")))
+    // A list has one of two values for each bit of its number, so no value is rare.
+    let list = |number: u32, last: &str| {
+        let values = Vec::from_iter((0..10).map(|bit| format!("'v{bit}-{}'", number >> bit & 1)));
+        parsed(&format!("name IN ('a', {}{last})", values.join(", ")))
     };
-    let lists: Vec<Conjunction> = (0..400).map(|number| list(&[number, number + 1_000, number + 2_000])).collect();
     let mut forest = Forest::new();
-    insert_all(&mut forest, 1, lists);
-    let is_covered = |number: &u32| forest.insert(2, &list(&[*number, number + 1_000])).added.is_empty();
-    let covered = (0..400).filter(is_covered).count();
-    assert!((50..350).contains(&covered), "{covered}");
+    insert_all(&mut forest, 1, (0..1_024).map(|number| list(number, ", 'z'")));
+    let is_covered = |number: &u32| forest.insert(2, &list(*number, "")).added.is_empty();
+    let covered = (0..1_024).filter(is_covered).count();
+    assert!((128..896).contains(&covered), "{covered}");
     forest.insert(3, &single("name", Test::between("a", "z")));
     while !forest.is_settled() {
         forest.settle();
