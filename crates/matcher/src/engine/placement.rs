@@ -12,12 +12,13 @@ use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, as_search
 use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
 use super::predicates::dictionary::UNKNOWN;
-use super::predicates::slots::{Aspect, NO_SLOT, Slots};
+use super::predicates::slots::{Aspect, NO_SLOT, Slot, Slots};
 use super::quantifiers::{BODIES_PER_POPULARITY, CANDIDATES_PER_BODY, as_quantifier};
-use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
+use super::rows::{HEADER, HeaderMut, Kind, Predicate, constant_words, predicates};
 use super::statistics::{Histogram, MIN_SAMPLE};
+use super::subscribers::variants::Variants;
 use super::text::NODES_PER_ROW;
-use super::{Enindex, PerPredicate};
+use super::{Enindex, PerPredicate, is_same};
 use enroute_tables::hash_number;
 use std::sync::PoisonError;
 
@@ -44,6 +45,8 @@ const MIN_DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 const RANGE_KEY_PENALTY: f32 = 8.0;
 /// From this length of a list on, further entries are posted under cells if they have any.
 const CROWDED_LIST_ROWS: usize = 4;
+/// Testing this many rows with an outline takes longer than computing an attribute and looking it up.
+const CROWDED_OUTLINE_ROWS: usize = 32;
 /// Under another predicate's key, the buckets of a predicate that is this rare rule out enough entries without cells.
 const SELECTIVE_PROBABILITY: f32 = 0.02;
 /// An event has one value for an attribute, but many literals in a text. So a search replaces a selective key only if
@@ -105,11 +108,24 @@ impl Enindex {
         rated
     }
 
+    /// Returns whether an event would meet too many outlines beside that of a new entry with these predicates.
+    pub(super) fn is_crowded(&mut self, predicates: &[Predicate]) -> bool {
+        let hash = self.hash_predicates(predicates.iter().copied());
+        if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), predicates)) {
+            return self.variants(row).is_some_and(Variants::is_full);
+        }
+        let rated = self.rate_new(predicates);
+        let (key, _) = self.choose_key(&rated);
+        // The entries of a frequent key may be under cells, under searches or in bitmaps instead.
+        let is_frequent = key.probability > DENSE_PROBABILITY && self.row_count >= MIN_GENERATION_SIZE;
+        is_frequent || self.load_of(&rated, key) >= CROWDED_OUTLINE_ROWS
+    }
+
     /// Stores and posts a new entry. If its `last` predicate is an outline, `constants` belong to it.
     pub(super) fn store(
         &mut self,
         subscription: u32,
-        flags: u32,
+        is_alone: bool,
         rated: &[RatedPredicate],
         last: Option<&Predicate>,
         constants: &[f64],
@@ -122,11 +138,10 @@ impl Enindex {
         let words = &mut self.new_row;
         words.clear();
         words.resize(HEADER, 0);
-        words[0] = subscription;
-        words[1] = self.subscribers.owner_of(subscription);
-        words[5] = if outline.is_some() { flags | VARIANTS } else { flags };
-        let id = self.subscribers.id(subscription).0;
-        (words[6], words[7]) = ((id >> 32) as u32, id as u32);
+        let id = self.subscribers.id(subscription);
+        let mut header = HeaderMut::of(words);
+        header.set_subscription(subscription, id, self.subscribers.owner_of(subscription), is_alone);
+        header.set_has_outline(outline.is_some());
         for rated in rated {
             rated.predicate.write(words);
         }
@@ -143,23 +158,8 @@ impl Enindex {
     /// Samples the operands of a new entry. Shared entries count once, or a very popular filter would take all buckets
     /// of its slots.
     fn sample_operands(&mut self, predicate: &Predicate) {
-        let (first, last) = (predicate.first(), predicate.last());
         let operands = &mut self.slots[predicate.slot].operands;
-        match predicate.kind {
-            Kind::Absent => {}
-            Kind::Mask | Kind::WideMask => {
-                for code in predicate.codes() {
-                    operands.add(code);
-                }
-            }
-            _ if first == last => operands.add(first),
-            _ => {
-                // An unbounded end is not an operand.
-                for code in [first, last].into_iter().filter(|&code| !is_end(code)) {
-                    operands.add(code);
-                }
-            }
-        }
+        for_each_operand(predicate, |code| operands.add(code));
     }
 
     /// Rates predicates with the histograms of the current generation, and builds any that are missing.
@@ -176,17 +176,9 @@ impl Enindex {
                 let seen = observations.slots.get(predicate.slot as usize);
                 let present = observations.present(predicate.slot, prior).clamp(0.0001, 1.0);
                 if slot.histograms[parity as usize].generation != current {
-                    let mut codes = seen.map_or_else(Vec::new, |seen| seen.sample.codes().to_vec());
-                    if codes.len() < MIN_SAMPLE {
-                        codes.extend_from_slice(slot.operands.codes());
-                        // Values that no filter names need their own bucket, or they would share that of all later
-                        // operands. The last bucket takes two codes of a full sample.
-                        if matches!(slot.aspect, Aspect::Word | Aspect::Numeral) {
-                            codes.extend([1, UNKNOWN, UNKNOWN]);
-                        }
-                    }
                     let present = observations.present(predicate.slot, slot.users as f32 / rows).clamp(0.0001, 1.0);
-                    slot.histograms[parity as usize] = Histogram::new(current, present, codes);
+                    let seen = seen.map_or(&[][..], |seen| seen.sample.codes());
+                    slot.histograms[parity as usize] = new_histogram(slot, &predicate, seen, current, present);
                 }
                 let histogram = &slot.histograms[parity as usize];
                 let mut rated =
@@ -352,16 +344,16 @@ impl Enindex {
         {
             shape.is_complete = false;
         }
-        if self.rows.row(row)[5] & VARIANTS != 0 {
+        if self.rows.header(row).has_outline() {
             shape.is_complete = false;
         }
         let share = self.frequencies.share(hash_number(placement.key(), shape.hash(Form::Tight).into()) as u32);
         let placement =
             if self.is_dense(rated, least_probability, share) { Placement::Dense(parity) } else { placement };
         let key = placement.key();
-        let header = self.rows.header_mut(row);
-        set_key(header, key);
-        header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
+        let mut header = self.rows.header_mut(row);
+        header.set_key(key);
+        header.set_parity(parity);
         for search in rated.iter().filter(|it| it.predicate.kind == Kind::Search).map(|it| it.predicate.words[2]) {
             self.sets.post_search(search, row, as_search(key) == Some(search), self.generations.current);
         }
@@ -405,10 +397,10 @@ impl Enindex {
 
     /// Removes an entry from its list or bitmaps.
     pub(super) fn unpost(&mut self, row: u32) {
-        let header = self.rows.header_mut(row);
+        let header = self.rows.header(row);
         let key = self.lists.key(header);
         if key >> 32 == DENSE >> 32 {
-            let index = header[4] as usize;
+            let index = header.index() as usize;
             return self.dense[(key & 1) as usize].remove(index, &mut self.rows);
         }
         if key == UNKEYED {
@@ -495,8 +487,7 @@ impl Enindex {
     /// This must also be called when a subscription joins an entry. The sweep may already have passed the new
     /// subscription's number, and the older subscriptions may be removed before it reaches them.
     pub(super) fn repost_if_stale(&mut self, row: u32) -> bool {
-        let parity = if self.generations.parity() == 1 { PARITY } else { 0 };
-        if self.rows.row(row)[5] & PARITY == parity {
+        if self.rows.header(row).parity() == self.generations.parity() {
             return false;
         }
         self.unpost(row);
@@ -517,6 +508,38 @@ impl Enindex {
         for (slot, code) in (0..state.elements.len()).filter_map(|index| state.further_element(index)) {
             observations.add_further(slot, code);
         }
+    }
+}
+
+/// Builds the histogram that a predicate needs for its slot, from the codes that were `seen` in events.
+fn new_histogram(slot: &Slot, predicate: &Predicate, seen: &[u32], generation: u32, present: f32) -> Histogram {
+    let mut codes = seen.to_vec();
+    if codes.len() < MIN_SAMPLE {
+        codes.extend_from_slice(slot.operands.codes());
+        // Values that no filter names need their own bucket, or they would share that of all later operands. The last
+        // bucket takes two codes of a full sample.
+        if matches!(slot.aspect, Aspect::Word | Aspect::Numeral) {
+            codes.extend([1, UNKNOWN, UNKNOWN]);
+        }
+    }
+    let mut operands = Vec::new();
+    if matches!(slot.aspect, Aspect::Number | Aspect::Time) {
+        operands.extend_from_slice(slot.operands.codes());
+        // A new slot has no other operands, and in a large index its first histogram may stay for long.
+        for_each_operand(predicate, |code| operands.push(code));
+    }
+    Histogram::new(generation, present, codes, &operands)
+}
+
+/// Calls `found` with the code of each operand of a predicate.
+fn for_each_operand(predicate: &Predicate, mut found: impl FnMut(u32)) {
+    let (first, last) = (predicate.first(), predicate.last());
+    match predicate.kind {
+        Kind::Absent => {}
+        Kind::Mask | Kind::WideMask => predicate.codes().for_each(found),
+        _ if first == last => found(first),
+        // An unbounded end is not an operand.
+        _ => [first, last].into_iter().filter(|&code| !is_end(code)).for_each(found),
     }
 }
 
