@@ -2,6 +2,7 @@
 
 use super::reply;
 use super::reserved::CONTROL_MARKER;
+use super::reserved::kind_range::{FEEDS, NAMED_FEEDS_AND_PACKED, RETAINED, STREAMS};
 use super::reserved::lookup_kind::{ANSWER, QUERY};
 use super::reserved::session_kind::{DECLINED, SEGMENT};
 use super::reserved::stream_kind::{DURABLE_FLAG, PACKED_RELIABLE};
@@ -28,10 +29,18 @@ impl Lane {
     pub fn of(frame: &EventFrame) -> Lane {
         match frame.event[..] {
             _ if reply::read_id(frame.id).is_some() => Lane::Live,
-            [CONTROL_MARKER, PACKED_RELIABLE, ..] => Lane::Reliable,
-            [CONTROL_MARKER, kind @ 0..64, ..] if kind & DURABLE_FLAG == 0 => Lane::Reliable,
-            [CONTROL_MARKER, 0..64 | 88..=95 | 120..=143 | 192..=207, ..] => Lane::Durable,
+            [CONTROL_MARKER, kind, ..] => Lane::of_kind(kind),
             _ => Lane::Live,
+        }
+    }
+
+    fn of_kind(kind: u8) -> Lane {
+        if kind == PACKED_RELIABLE || (STREAMS.contains(&kind) && kind & DURABLE_FLAG == 0) {
+            Lane::Reliable
+        } else if [STREAMS, FEEDS, NAMED_FEEDS_AND_PACKED, RETAINED].iter().any(|range| range.contains(&kind)) {
+            Lane::Durable
+        } else {
+            Lane::Live
         }
     }
 }
@@ -77,5 +86,18 @@ mod tests {
         }
         assert_eq!(lane(LookupMessage::Query { number: 7, name: "orders".into() }.to_bytes()), Lane::Live);
         assert_eq!(lane(Bytes::from_static(&[1, 0])), Lane::Live);
+    }
+
+    /// Released brokers choose these lanes, also for the kinds that they do not know.
+    #[test]
+    fn each_kind_keeps_its_lane() {
+        for kind in 0..=u8::MAX {
+            let expected = match kind {
+                0..=15 | 32..=47 | 128 => Lane::Reliable,
+                16..=31 | 48..=63 | 88..=95 | 120..=127 | 129..=143 | 192..=207 => Lane::Durable,
+                64..=87 | 96..=119 | 144..=191 | 208..=255 => Lane::Live,
+            };
+            assert_eq!(lane(vec![CONTROL_MARKER, kind].into()), expected, "kind {kind}");
+        }
     }
 }

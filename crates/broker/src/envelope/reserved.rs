@@ -87,6 +87,21 @@ pub(super) mod stream_kind {
     pub(crate) const NAMED_FLAG: u8 = 32;
 }
 
+/// The ranges of kinds that decide a frame's [lane](crate::Lane). They include unused kinds, so that older brokers
+/// forward a later kind of the same protocol in the right lane.
+pub(super) mod kind_range {
+    use std::ops::RangeInclusive;
+
+    /// The stream kinds 0 to 15, with any of their flags.
+    pub(crate) const STREAMS: RangeInclusive<u8> = 0..=63;
+    /// The stream kinds 72 to 79, with the durable flag.
+    pub(crate) const FEEDS: RangeInclusive<u8> = 88..=95;
+    /// The same kinds with a broker id, and from 128 the packed messages of streams.
+    pub(crate) const NAMED_FEEDS_AND_PACKED: RangeInclusive<u8> = 120..=143;
+    /// The messages about retained messages.
+    pub(crate) const RETAINED: RangeInclusive<u8> = 192..=207;
+}
+
 /// Kinds of signal.
 pub(super) mod signal_kind {
     pub(crate) const PROBE: u64 = 1;
