@@ -5,7 +5,7 @@
 //!
 //! A [`Broker`] handles one [`Input`] at a time, each with its timestamp, and returns the actions to take as
 //! [outputs](output::Output). The same inputs at the same times give the same outputs. `enroute-node` drives it over
-//! libp2p, and `netsim` in virtual time.
+//! libp2p, and `netsim` in virtual time. The crate's README has a complete driver for three brokers in one process.
 //!
 //! # The protocol
 //!
@@ -153,3 +153,8 @@ pub use streams::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub use subscribers::Insertions;
 #[doc(hidden)]
 pub use trace::failed_conditions;
+
+/// Runs the example of the README as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
