@@ -53,13 +53,17 @@ pub(crate) enum Command {
         clock: u64,
     },
     Batch(Batch),
+    /// Stands for a committed command on its way from the Raft log to the state machine, which reads the original. It
+    /// cannot be stored or sent.
+    #[serde(skip)]
+    Unread,
 }
 
 impl Command {
     /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Command::Begin { .. } => HEADER_BYTES,
+            Command::Begin { .. } | Command::Unread => HEADER_BYTES,
             Command::Batch(batch) => batch.encoded.len(),
         }
     }

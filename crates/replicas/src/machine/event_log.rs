@@ -117,6 +117,7 @@ impl EventLog {
                 Ok(false)
             }
             Command::Batch(batch) => self.apply_batch(batch),
+            Command::Unread => unreachable!("the sequencer admits no such command"),
         }
     }
 

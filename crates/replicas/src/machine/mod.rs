@@ -239,7 +239,9 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
+        let mut originals = self.0.store.raft_log().originals();
         while let Some((entry, responder)) = entries.try_next().await? {
+            let entry = originals.restore(entry).await?;
             let outcome = self.apply_entry(entry).await?;
             if let Some(responder) = responder {
                 responder.send(outcome);

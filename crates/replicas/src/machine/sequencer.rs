@@ -32,7 +32,7 @@ impl Sequencer {
         match &command {
             Some(Command::Batch(batch)) => self.expects_parts = batch.expects_parts().unwrap_or(self.expects_parts),
             Some(Command::Begin { .. }) => self.expects_parts = false,
-            None => {}
+            Some(Command::Unread) | None => {}
         }
         (outcome, command)
     }
@@ -41,6 +41,7 @@ impl Sequencer {
         self.meta.last_log_id = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => (Outcome::Internal, None),
+            EntryPayload::Normal(Command::Unread) => unreachable!("the machine reads a command before it applies it"),
             EntryPayload::Membership(membership) => {
                 self.meta.last_membership = StoredMembership::new(Some(entry.log_id), membership);
                 (Outcome::Internal, None)

@@ -11,8 +11,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -59,12 +59,13 @@ impl RaftNetworkFactory<Types> for Network {
             address: address.clone(),
             control,
             appends,
+            sends_heartbeats: false,
         }
     }
 
     async fn new_heartbeat_client(&mut self, target: ReplicaId, member: &Member) -> Client {
         let client = self.new_client(target, member).await;
-        Client { appends: Arc::clone(&client.control), ..client }
+        Client { appends: Arc::clone(&client.control), sends_heartbeats: true, ..client }
     }
 }
 
@@ -77,6 +78,7 @@ pub(crate) struct Client {
     address: String,
     control: Arc<Pipeline>,
     appends: Arc<Pipeline>,
+    sends_heartbeats: bool,
 }
 
 impl Client {
@@ -92,24 +94,30 @@ impl Client {
         }
     }
 
+    /// Entries have no time limit except for that of the pipeline. A heartbeat has one, because Raft sends the next only
+    /// after it. A follower whose responses are delayed would otherwise hear nothing, and start an election.
     fn append(
         &self,
         request: AppendEntriesRequest<Types>,
-    ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + use<> {
-        // A heartbeat holds nothing back, so it is never cut off.
+        option: &RPCOption,
+    ) -> impl Future<Output = Result<AppendResult<Types>, RPCError<Types>>> + use<> {
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        // A request without entries holds nothing back, so it is never cut off.
         let first_needed = request.entries.first().map_or(u64::MAX, |first| first.log_id.index);
         let bytes = request.entries.iter().map(entry_bytes).sum();
+        let limit = self.sends_heartbeats.then(|| option.hard_ttl());
         let response = self.appends.send(Request::Append(request.into()));
         let feeds = Arc::clone(&self.feeds);
         let target = self.target;
         async move {
-            match feeds.until_cut_off(first_needed, response).await.map_err(unreachable)? {
-                Response::Append(response) => {
-                    feeds.note_delivered(target, bytes);
-                    Ok(response.into())
-                }
-                _ => Err(wrong_response()),
-            }
+            let response = match limit {
+                Some(limit) => timeout(limit, response).await.unwrap_or_else(|elapsed| Err(elapsed.into())),
+                None => feeds.until_cut_off(first_needed, response).await,
+            };
+            let Response::Append(response) = response.map_err(unreachable)? else { return Err(wrong_response()) };
+            feeds.note_delivered(target, bytes);
+            response.into_result(previous, last).ok_or_else(wrong_response)
         }
     }
 }
@@ -120,31 +128,26 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.append(request).await
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.append(request, &option).await
     }
 
-    /// The pipeline enforces the deadlines.
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
-        _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         let client = &*self;
-        let responses = requests.map(move |request| {
-            let previous = request.prev_log_id;
-            let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-            client.append(request).map(move |response| Ok(response?.into_stream_result(previous, last)))
-        });
+        let responses = requests.map(move |request| client.append(request, &option));
         // The stream ends with its first error, without waiting for another request.
         let results =
             futures::stream::unfold(Some(responses.buffered(client.append_window).boxed()), |responses| async {
                 let mut responses = responses?;
-                let result: Result<StreamAppendResult<Types>, RPCError<Types>> = responses.next().await?;
+                let result: Result<AppendResult<Types>, RPCError<Types>> = responses.next().await?;
                 let rest = matches!(result, Ok(Ok(_))).then_some(responses);
                 Some((result, rest))
             });
@@ -211,5 +214,5 @@ fn unreachable(error: io::Error) -> RPCError<Types> {
 }
 
 fn wrong_response() -> RPCError<Types> {
-    unreachable(io::Error::other("the response is of another kind than the request"))
+    unreachable(io::Error::other("the response does not fit the request"))
 }

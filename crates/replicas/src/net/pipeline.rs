@@ -1,6 +1,6 @@
 //! A connection for Raft requests, which are sent without waiting and answered in order.
 //!
-//! A task owns the connection. openraft cancels a heartbeat after one interval, and a cancelled request must neither
+//! A task owns the connection. A heartbeat is cancelled after one interval, and a cancelled request must neither
 //! leave half a frame behind nor abort a slower TLS handshake.
 
 use super::messages::{Request, Response};

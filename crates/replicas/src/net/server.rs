@@ -1,6 +1,6 @@
 //! Serves the connections that other replicas open.
 
-use super::messages::{Request, Response};
+use super::messages::{Request, Response, VoteRequest};
 use super::protocol::{Hello, IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
 use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
 use crate::lineage::Lineage;
@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteResponse;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -170,17 +170,22 @@ async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, window: usize, 
 }
 
 async fn respond(raft: &Raft<Types, Machine>, request: Request, required_log: Option<LogEnd>) -> io::Result<Response> {
-    let vote = async |request: VoteRequest<Types>, is_pre_vote: bool| match is_pre_vote {
-        _ if request.last_log_id.map(LogEnd::from) < required_log && !request.leadership_transfer => {
-            Ok(VoteResponse::new(raft.metrics().borrow_watched().vote, None, false))
+    let vote = async |request: VoteRequest, is_pre_vote: bool| {
+        let own = raft.metrics().borrow_watched().vote;
+        let is_transfer = request.is_transfer;
+        let request = request.for_voter(own);
+        match is_pre_vote {
+            _ if request.last_log_id.map(LogEnd::from) < required_log && !is_transfer => {
+                Ok(VoteResponse::new(own, None, false))
+            }
+            true => raft.pre_vote(request).await,
+            false => raft.vote(request).await,
         }
-        true => raft.pre_vote(request).await,
-        false => raft.vote(request).await,
     };
     let response = match request {
         Request::Append(request) => raft.append_entries(request.into()).await.map(|it| Response::Append(it.into())),
-        Request::Vote(request) => vote(request.into(), false).await.map(|it| Response::Vote(it.into())),
-        Request::PreVote(request) => vote(request.into(), true).await.map(|it| Response::Vote(it.into())),
+        Request::Vote(request) => vote(request, false).await.map(|it| Response::Vote(it.into())),
+        Request::PreVote(request) => vote(request, true).await.map(|it| Response::Vote(it.into())),
         Request::TransferLeader(request) => {
             let response = raft.handle_transfer_leader(request.into()).await.map_err(io::Error::other)?;
             Ok(Response::TransferLeader(response.map_err(Into::into)))

@@ -4,12 +4,13 @@ use super::messages::{Request, Response};
 use super::pipeline::Pipeline;
 use super::protocol::{self, answer_hello, read_frame, read_json, write_frame, write_json};
 use super::*;
-use crate::types::{ReplicaId, Vote};
+use crate::types::{Member, ReplicaId, Vote};
 use bytes::Bytes;
 use enroute_transport::SameKeyTls;
 use futures::{FutureExt, StreamExt};
 use libp2p::identity::Keypair;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -130,7 +131,8 @@ async fn a_pipeline_matches_responses_despite_cancellation_and_fails_when_it_sta
     drop(cancelled);
     for frame in frames {
         let Ok(Request::Vote(request)) = protocol::decode(&frame) else { panic!("not a vote") };
-        let response = Response::Vote(VoteResponse::new(VoteRequest::from(request).vote, None, true).into());
+        let response =
+            Response::Vote(VoteResponse::new(request.for_voter(Vote::new(0, ReplicaId(7))).vote, None, true).into());
         write_frame(&mut stream, &protocol::encode(&response).unwrap()).await.unwrap();
     }
     let Ok(Response::Vote(response)) = wanted.await else { panic!("not a vote") };
@@ -140,4 +142,21 @@ async fn a_pipeline_matches_responses_despite_cancellation_and_fails_when_it_sta
     assert_eq!(stalled.err().unwrap().kind(), ErrorKind::TimedOut);
     let _next = pipeline.send(vote(4));
     assert!(timeout(DEADLINE, incoming.next()).await.is_ok(), "the next request dials again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_heartbeat_ends_at_its_time_limit_but_an_append_waits() {
+    const LIMIT: Duration = Duration::from_millis(250);
+    let memory = MemoryNetwork::new(0);
+    let _silent = memory.endpoint("a:1");
+    let mut network = Network::new(memory.dialer("b:1"), Default::default(), 4);
+    let member = Member { address: "a:1".into() };
+    let heartbeats = network.new_heartbeat_client(ReplicaId(7), &member).await;
+    let appends = network.new_client(ReplicaId(7), &member).await;
+    for (mut client, has_limit) in [(heartbeats, true), (appends, false)] {
+        let vote = Vote::new_committed(1, ReplicaId(1));
+        let request = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let responses = client.stream_append(futures::stream::iter([request]), RPCOption::new(LIMIT)).await.unwrap();
+        assert_eq!(timeout(2 * LIMIT, responses.count()).await.is_ok(), has_limit);
+    }
 }

@@ -221,7 +221,7 @@ impl Situation<'_> {
         }
 
         let answering = |address: &String| self.reports.get(address).and_then(|report| report.id);
-        for learner in self.membership.membership().learner_ids() {
+        for learner in self.membership.membership().non_write_voter_ids() {
             let is_wanted = address_of(&learner).is_some_and(|address| {
                 places.contains_key(&address) && answering(&address).is_none_or(|id| id == learner)
             });

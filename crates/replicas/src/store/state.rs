@@ -171,6 +171,10 @@ impl StateFiles {
         &self.0.disk
     }
 
+    pub(crate) fn raft_log(&self) -> &RaftLog {
+        &self.0.raft
+    }
+
     /// The directory that holds the event log.
     pub(crate) fn dir(&self) -> PathBuf {
         self.0.root.join(STATE)

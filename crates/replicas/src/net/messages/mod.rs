@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::types::{ReplicaId, Types};
+use crate::types::{self, ReplicaId, Types};
 use crate::wire::{Entry, LogId, Vote};
 use openraft::raft;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub(super) struct VoteRequest {
     vote: Vote,
     last: Option<LogId>,
     /// Whether the leader has asked for this election.
-    is_transfer: bool,
+    pub(super) is_transfer: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -106,37 +106,52 @@ impl From<Append> for raft::AppendEntriesRequest<Types> {
     }
 }
 
-impl From<raft::AppendEntriesResponse<Types>> for Appended {
-    fn from(response: raft::AppendEntriesResponse<Types>) -> Appended {
-        match response {
-            raft::AppendEntriesResponse::Success => Appended::All,
-            raft::AppendEntriesResponse::PartialSuccess(last) => Appended::Upto(convert(last)),
-            raft::AppendEntriesResponse::Conflict => Appended::Conflict,
-            raft::AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
+impl From<raft::AppendResult<Types>> for Appended {
+    fn from(result: raft::AppendResult<Types>) -> Appended {
+        match result {
+            // Raft accepts all entries of a request, or none.
+            Ok(_) => Appended::All,
+            // Without the hint, the leader finds the end of the common entries by bisection.
+            Err(raft::AppendError::Conflict { log_id: _, hint: _ }) => Appended::Conflict,
+            Err(raft::AppendError::HigherVote(vote)) => Appended::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<Appended> for raft::AppendEntriesResponse<Types> {
-    fn from(response: Appended) -> Self {
-        match response {
-            Appended::All => Self::Success,
-            Appended::Upto(last) => Self::PartialSuccess(convert(last)),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
+impl Appended {
+    /// The result of a request whose entries follow `previous` and end with `last`. Returns `None` if that request cannot
+    /// have this response.
+    pub(super) fn into_result(
+        self,
+        previous: Option<types::LogId>,
+        last: Option<types::LogId>,
+    ) -> Option<raft::AppendResult<Types>> {
+        Some(match self {
+            Appended::All => Ok(last),
+            Appended::Upto(accepted) => Ok(convert(accepted)),
+            Appended::Conflict => Err(raft::AppendError::Conflict { log_id: previous?, hint: None }),
+            Appended::HigherVote(vote) => Err(raft::AppendError::HigherVote(vote.into())),
+        })
     }
 }
 
 impl From<raft::VoteRequest<Types>> for VoteRequest {
-    fn from(raft::VoteRequest { vote, last_log_id, leadership_transfer }: raft::VoteRequest<Types>) -> VoteRequest {
-        VoteRequest { vote: vote.into(), last: convert(last_log_id), is_transfer: leadership_transfer }
+    fn from(request: raft::VoteRequest<Types>) -> VoteRequest {
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        VoteRequest { vote: vote.into(), last: convert(last_log_id), is_transfer: leadership_transfer_from.is_some() }
     }
 }
 
-impl From<VoteRequest> for raft::VoteRequest<Types> {
-    fn from(VoteRequest { vote, last, is_transfer }: VoteRequest) -> Self {
-        Self { vote: vote.into(), last_log_id: convert(last), leadership_transfer: is_transfer }
+impl VoteRequest {
+    /// The request for a voter whose current vote is `own`.
+    ///
+    /// Raft lets a transfer end only the lease of the leader that has asked for it, but the message does not name that
+    /// leader. A successor stands for the term after its leader's, so that term identifies it.
+    pub(super) fn for_voter(self, own: types::Vote) -> raft::VoteRequest<Types> {
+        let vote = types::Vote::from(self.vote);
+        let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+        let leadership_transfer_from = (self.is_transfer && is_next_term).then_some(own);
+        raft::VoteRequest { vote, last_log_id: convert(self.last), leadership_transfer_from }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The bytes of each message, as release 0.1.2 writes them. They must never change.
 
-use super::{Progress, Request, Response};
+use super::{Appended, Progress, Request, Response};
 use crate::machine::Command;
 use crate::net::protocol::{decode, encode};
 use crate::store::{Manifest, Offer};
@@ -8,7 +8,8 @@ use crate::types::{Entry, LogId, Member, ReplicaId, StoredMembership, Types, Vot
 use crate::wire;
 use data_encoding::HEXLOWER;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, ConflictHint, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
@@ -70,31 +71,45 @@ fn appends_have_the_released_bytes() {
         |request| Request::Append(request.into()),
         |message| if let Request::Append(request) = message { Some(request.into()) } else { None },
     );
-    for (response, hex) in [
-        (AppendEntriesResponse::<Types>::Success, "00 00"),
-        (AppendEntriesResponse::PartialSuccess(Some(id(7))), "00 01 01050607"),
-        (AppendEntriesResponse::Conflict, "00 02"),
-        (AppendEntriesResponse::HigherVote(vote()), &format!("00 03 {VOTE}")),
+}
+
+#[test]
+fn responses_to_appends_have_the_released_bytes() {
+    let read = |previous, message| match message {
+        Response::Append(response) => response.into_result(previous, Some(id(9))),
+        _ => None,
+    };
+    let conflict = |hint| Err(AppendError::<Types>::Conflict { log_id: id(5), hint });
+    for (result, hex) in [
+        (Ok(Some(id(9))), "00 00"),
+        (conflict(None), "00 02"),
+        (Err(AppendError::HigherVote(vote())), &format!("00 03 {VOTE}")),
     ] {
-        let unwrap = |message| if let Response::Append(response) = message { Some(response.into()) } else { None };
-        check(response, hex, |response| Response::Append(response.into()), unwrap);
+        check(result, hex, |result| Response::Append(result.into()), |message| read(Some(id(5)), message));
     }
+    let partial = |result: Result<Option<LogId>, _>| Response::Append(Appended::Upto(result.unwrap().map(Into::into)));
+    check(Ok(Some(id(7))), "00 01 01050607", partial, |message| read(Some(id(5)), message));
+
+    let with_hint = Response::Append(conflict(Some(ConflictHint::new(vec![id(3)]))).into());
+    assert_eq!(encode(&with_hint).unwrap(), bytes("00 02"));
+    assert_eq!(read(None, with_hint), None, "a request without a previous entry has no conflict");
 }
 
 #[test]
 fn votes_have_the_released_bytes() {
     let candidate = Vote::new(2, ReplicaId(3));
+    let leader = Vote::new_committed(1, ReplicaId(4));
     check(
-        VoteRequest::<Types> { vote: candidate, last_log_id: Some(id(7)), leadership_transfer: true },
+        VoteRequest::<Types> { vote: candidate, last_log_id: Some(id(7)), leadership_transfer_from: Some(leader) },
         "01 020300 01050607 01",
         |request| Request::Vote(request.into()),
-        |message| if let Request::Vote(request) = message { Some(request.into()) } else { None },
+        |message| if let Request::Vote(request) = message { Some(request.for_voter(leader)) } else { None },
     );
     check(
         VoteRequest::<Types>::new(candidate, None),
         "02 020300 00 00",
         |request| Request::PreVote(request.into()),
-        |message| if let Request::PreVote(request) = message { Some(request.into()) } else { None },
+        |message| if let Request::PreVote(request) = message { Some(request.for_voter(leader)) } else { None },
     );
     check(
         VoteResponse::<Types>::new(candidate, Some(id(7)), true),
@@ -102,6 +117,12 @@ fn votes_have_the_released_bytes() {
         |response| Response::Vote(response.into()),
         |message| if let Response::Vote(response) = message { Some(response.into()) } else { None },
     );
+}
+
+#[test]
+fn a_delayed_transfer_does_not_end_the_lease_of_a_later_leader() {
+    let Ok(Request::Vote(request)) = decode(&bytes("01 020300 01050607 01")) else { panic!("not a vote") };
+    assert_eq!(request.for_voter(Vote::new_committed(2, ReplicaId(1))).leadership_transfer_from, None);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! memory at least until it is durable. A record never changes, so a read from the disk needs no lock.
 
 mod index;
+mod originals;
 mod writer;
 
 pub(super) use writer::Writer;
@@ -332,16 +333,20 @@ impl RaftLogReader<Types> for RaftLog {
         self.read(start..end).await
     }
 
-    /// Reads in pieces, because the entries that a restart has to apply may not fit into memory.
+    /// Raft collects this stream before it applies any entry, and the entries after a restart may not fit into memory.
+    /// It therefore gets them [without their commands](originals).
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + Send
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let pieces = stream::try_unfold((self.clone(), half_open(&range)), |(log, range)| async move {
-            let entries = log.read(range.clone()).await?;
-            let rest = entries.last().map(|last| last.log_id.index + 1..range.end);
-            io::Result::Ok(rest.map(|rest| (stream::iter(entries.into_iter().map(Ok)), (log, rest))))
-        });
+        let pieces =
+            stream::try_unfold((self.clone(), half_open(&range)), |(log, range)| async move {
+                let entries = log.read(range.clone()).await?;
+                let rest = entries.last().map(|last| last.log_id.index + 1..range.end);
+                io::Result::Ok(rest.map(|rest| {
+                    (stream::iter(entries.into_iter().map(originals::without_command).map(Ok)), (log, rest))
+                }))
+            });
         Box::pin(pieces.try_flatten())
     }
 

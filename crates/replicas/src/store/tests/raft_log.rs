@@ -1,5 +1,5 @@
 use super::*;
-use crate::machine::Machine;
+use crate::machine::{Command, Machine};
 use crate::store::{Disk, Fault, RaftLog, Space};
 use crate::types::Types;
 use enroute_testkit::Random;
@@ -142,6 +142,31 @@ async fn reads_for_replication_are_limited_in_bytes_and_other_reads_are_complete
     }
     let streamed: Vec<_> = raft.entries_stream(5..=55).await.map_ok(|it| it.log_id.index).try_collect().await.unwrap();
     assert_eq!(streamed, Vec::from_iter(5..=55));
+}
+
+#[tokio::test(start_paused = true)]
+async fn raft_holds_no_command_of_the_entries_that_wait_to_be_applied() {
+    let disk = TestDisk::new(0);
+    let store = open(&disk).unwrap();
+    let command =
+        |index| Entry { log_id: id(1, index), payload: EntryPayload::Normal(Command::Begin { clock: index }) };
+    let entries: Vec<_> = (0..60).map(|it| if it % 3 == 0 { entry(1, it, 1_500) } else { command(it) }).collect();
+    append(&store, entries.clone()).await.unwrap();
+    store.raft.evict(50);
+
+    let waiting: Vec<_> = store.raft.clone().entries_stream(..).await.try_collect().await.unwrap();
+    let unread: Vec<_> =
+        waiting.iter().filter(|it| matches!(it.payload, EntryPayload::Normal(Command::Unread))).collect();
+    assert_eq!((waiting.len(), unread.len()), (60, 40));
+    let sent = bincode::serde::encode_to_vec(crate::wire::Entry::from(unread[0].clone()), bincode::config::standard());
+    assert!(sent.is_err(), "a placeholder must never reach another replica");
+
+    let mut originals = store.raft.originals();
+    for (entry, expected) in waiting.into_iter().zip(entries) {
+        assert_eq!(format!("{:?}", originals.restore(entry).await.unwrap()), format!("{expected:?}"));
+    }
+    let of_another_term = Entry { log_id: id(2, 1), payload: EntryPayload::Normal(Command::Unread) };
+    assert!(store.raft.originals().restore(of_another_term).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
