@@ -9,8 +9,9 @@ on:
 
 permissions: {}
 
+# A release that calls this workflow has its own group, so a push to the branch does not replace its checks.
 concurrency:
-  group: check-${{ github.ref }}
+  group: check-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:

@@ -1,9 +1,11 @@
-# A tag such as v0.1.2 makes a release. Every step is a script that also runs on your machine.
+# A tag such as v0.1.2 makes a release. A manual start rehearses one: it builds everything and publishes nothing.
+# Every step is a script that also runs on your machine.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions: {}
 
@@ -13,7 +15,7 @@ jobs:
     permissions:
       contents: read
 
-  # The README's first command must work on these systems. Their programs are not published.
+  # The README's first command must work on these systems. Their programs are not published, so the release does not wait.
   demo:
     strategy:
       fail-fast: false
@@ -31,7 +33,7 @@ jobs:
 
   # The programs that are not static need the glibc of this container, 2.35, or a newer one.
   release:
-    needs: [test, demo]
+    needs: test
     runs-on: ubuntu-24.04
     container:
       image: buildpack-deps:22.04
@@ -48,6 +50,9 @@ jobs:
         with: {node-version: 20}
       - run: .github/prepare-release
       - run: deploy/release start "$GITHUB_REF_NAME"
+        if: github.event_name == 'push'
+      - run: deploy/release start
+        if: github.event_name != 'push'
       - run: deploy/release programs
       - run: deploy/release static
       - run: deploy/release device
@@ -56,6 +61,7 @@ jobs:
       - run: deploy/release image
       - run: deploy/release checksums
       - run: deploy/release publish "$GITHUB_REF_NAME"
+        if: github.event_name == 'push'
         env:
           GH_TOKEN: ${{ github.token }}
           REGISTRY_IMAGE: ghcr.io/${{ github.repository }}

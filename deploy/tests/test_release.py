@@ -1,8 +1,10 @@
 """The release script, with small substitutes for the builds and the uploads."""
 
 import gzip
+import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -16,6 +18,34 @@ from sandbox import run
 
 # The machine in the ELF header, and the architecture of the image.
 STATIC = {"x86_64": (0x3E, "amd64"), "aarch64": (0xB7, "arm64"), "armv7": (0x28, "arm")}
+
+# Substitutes for the registries. Each upload is a file in `published`. It fails if its name is in $REFUSED, or if it
+# exists already.
+UPLOAD = """set -e
+upload() { [ "$1" != "$REFUSED" ]; [ ! -e "published/$1" ]; touch "published/$1"; }
+"""
+REGISTRIES = {
+    "docker": """case $1 in
+        manifest) [ -e "published/image-${3##*:}" ] ;;
+        push) upload "image-${2##*:}" ;;
+    esac""",
+    "pipx": """for wheel in $(basename -a -- "$@" | grep whl); do
+        [[ $* == *--skip-existing* && -e published/$wheel ]] || upload "$wheel"
+    done""",
+    "npm": """case $1 in
+        view) [ -e published/npm ]; echo "${2##*@}" ;;
+        publish) upload npm ;;
+    esac""",
+    "gh": """case $2 in
+        --silent) [ "$REFUSED" != tag ] ;;
+        view) if [ -e published/github ]; then echo false; else [ -e draft ]; echo true; fi ;;
+        create) cat >/dev/null; [ ! -e draft ]; touch draft; upload files; upload github ;;
+        upload) [[ $* == *--clobber* ]]; upload files ;;
+        edit) upload github ;;
+    esac""",
+}
+IMAGES = ["image-1.2.3", *(f"image-1.2.3-static-{architecture}" for architecture in STATIC)]
+UPLOADS = [*IMAGES, "first.whl", "second.whl", "npm", "files", "github"]
 
 
 def script(path, text):
@@ -57,7 +87,7 @@ def repository(workspace, tmp_path, monkeypatch):
     script("crates/python/pack", f'{wrap}\necho wheel >"$1/enroute_pubsub-1.2.3-any.whl"')
     shutil.copytree(REPOSITORY / "crates/python/tools", "crates/python/tools")
     script("packages/typescript/pack", 'echo package >"$1/enroute-pubsub-1.2.3.tgz"')
-    script("bin/gh", 'echo gh "$@"; cat')
+    script("bin/gh", 'echo gh "$@"; [ "$2" != create ] || cat')
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("ENROUTE_IMAGE", "localhost/release")
 
@@ -104,6 +134,55 @@ def test_a_release_has_every_artifact_and_its_checksum(repository):
     assert upload.count("/target/artifacts/") == 16 and "New." in upload and "Old." not in upload
     archive.write_text("damaged")
     assert "FAILED" in error_of("publish", "v1.2.3")
+
+
+@pytest.mark.parametrize("refused", ["tag", *UPLOADS[:-1]])
+def test_a_second_run_completes_a_release(repository: None, monkeypatch: pytest.MonkeyPatch, refused: str) -> None:
+    for name, text in REGISTRIES.items():
+        script(f"bin/{name}", UPLOAD + text)
+    for variable in ["REGISTRY_IMAGE", "REGISTRY_USER", "REGISTRY_PASSWORD", "TWINE_PASSWORD", "NPM_TOKEN"]:
+        monkeypatch.setenv(variable, "substitute")
+    monkeypatch.setenv("ENROUTE_ENGINE", "docker")
+    artifacts, names = Path("target/artifacts"), ["first.whl", "second.whl", "package.tgz"]
+    artifacts.mkdir()
+    for name in names:
+        (artifacts / name).touch()
+    (artifacts / "SHA256SUMS").write_text("".join(f"{hashlib.sha256().hexdigest()}  {name}\n" for name in names))
+    Path("published").mkdir()
+
+    monkeypatch.setenv("REFUSED", refused)
+    error_of("publish", "v1.2.3")
+    before = [] if refused == "tag" else UPLOADS[: UPLOADS.index(refused)]
+    assert set(os.listdir("published")) == set(before)
+    monkeypatch.setenv("REFUSED", "")
+    # The third run finds nothing to do.
+    for _ in range(2):
+        run("deploy/release", "publish", "v1.2.3")
+        assert set(os.listdir("published")) == set(UPLOADS)
+
+
+def test_a_rehearsal_needs_no_tag_but_a_changelog(repository: None) -> None:
+    run("deploy/release", "start")
+    Path("CHANGELOG.md").write_text("## 1.2.2\n\nOld.\n")
+    assert "has no section" in error_of("start")
+
+
+def test_a_manual_start_builds_everything_and_publishes_nothing() -> None:
+    workflow = yaml.safe_load((REPOSITORY / ".github/workflows/release.yml").read_text())
+    # YAML reads the key `on` as a boolean.
+    assert set(workflow[True]) == {"push", "workflow_dispatch"}
+    job = workflow["jobs"]["release"]
+    assert job["needs"] == "test"
+    steps = [step for step in job["steps"] if step.get("if") != "github.event_name == 'push'"]
+    assert "secrets" not in str(steps)
+    commands = [step["run"].removeprefix("deploy/release ") for step in steps if "run" in step]
+    assert commands[1:] == ["start", "programs", "static", "device", "wheels", "npm", "image", "checksums"]
+
+
+def test_a_release_is_built_with_the_rust_of_the_tests() -> None:
+    [version] = re.findall(r"^rust_version=(.+)", (REPOSITORY / ".github/prepare-release").read_text(), re.M)
+    job = yaml.safe_load((REPOSITORY / ".github/workflows/check.yml").read_text())["jobs"]["test"]
+    assert job["container"]["image"].startswith(f"rust:{version}-")
 
 
 def test_the_workflow_only_calls_scripts():
