@@ -35,7 +35,7 @@ pub(crate) use memory::MemoryNetwork;
 pub(crate) use network::Network;
 pub(crate) use protocol::Purpose;
 pub(crate) use server::{ProxySlot, Server};
-pub(crate) use tcp::accept;
+pub(crate) use tcp::{MAX_UNAUTHENTICATED, accept};
 
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite};

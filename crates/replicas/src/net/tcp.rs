@@ -1,4 +1,7 @@
 //! TLS over TCP, in which both ends prove the broker's key.
+//!
+//! The handshakes of accepted connections have a thread of their own. A follower opens a connection for each client, so
+//! on Raft's thread they would delay the heartbeats. On the broker's runtime, Raft's connections would wait for the broker.
 
 use super::dialer::CONNECT_TIMEOUT;
 use super::{Dialer, Endpoint, Stream};
@@ -8,17 +11,19 @@ use futures::future::select_ok;
 use futures::{FutureExt, StreamExt};
 use libp2p::identity::Keypair;
 use std::collections::VecDeque;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
+use std::{io, thread};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::runtime::{Builder, Handle};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The most connections that have not yet proved the key. Another one replaces the oldest, so idle connections cannot
 /// lock the replicas out.
-pub(super) const MAX_UNAUTHENTICATED: usize = 256;
+pub(crate) const MAX_UNAUTHENTICATED: usize = 256;
 /// Delay before the next address of a name is tried in parallel.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(100);
 /// Delay after a failed accept.
@@ -47,7 +52,8 @@ impl Endpoint {
         }?;
         let bound = listener.local_addr()?;
         let tls = SameKeyTls::new(keypair).map_err(io::Error::other)?;
-        let acceptor = Acceptor { listener, tls, handshakes: JoinSet::new(), unauthenticated: VecDeque::new() };
+        let thread = HandshakeThread::start()?;
+        let acceptor = Acceptor { listener, tls, thread, handshakes: JoinSet::new(), unauthenticated: VecDeque::new() };
         let incoming = futures::stream::unfold(acceptor, |mut it| async move { Some((it.next().await, it)) });
         Ok((Endpoint { dialer: Dialer::tls(keypair)?, incoming: incoming.boxed() }, bound))
     }
@@ -93,6 +99,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 struct Acceptor {
     listener: TcpListener,
     tls: SameKeyTls,
+    thread: HandshakeThread,
     handshakes: JoinSet<io::Result<Stream>>,
     /// The running handshakes, oldest first.
     unauthenticated: VecDeque<AbortHandle>,
@@ -123,8 +130,35 @@ impl Acceptor {
         // A replica that is turned away dials again, and gets the place of the aborted handshake.
         let Some(socket) = permit.map(|permit| permit.attach(socket)) else { return };
         let tls = self.tls.clone();
-        self.unauthenticated.push_back(self.handshakes.spawn(async move {
+        let handshake = async move {
             Ok(Box::new(timeout(CONNECT_TIMEOUT, tls.accept(socket.compat())).await??.compat()) as Stream)
-        }));
+        };
+        // The socket stays registered with this runtime, so its later traffic does not pass through the other thread.
+        self.unauthenticated.push_back(self.handshakes.spawn_on(handshake, &self.thread.runtime));
+    }
+}
+
+/// A thread that runs tasks until this is dropped.
+struct HandshakeThread {
+    runtime: Handle,
+    _stop: DropGuard,
+}
+
+impl HandshakeThread {
+    fn start() -> io::Result<HandshakeThread> {
+        let stop = CancellationToken::new();
+        let stopped = stop.clone().cancelled_owned();
+        let (report_start, started) = std::sync::mpsc::channel();
+        // The thread builds the runtime itself, because a task of another runtime must not drop one.
+        let run = move || match Builder::new_current_thread().enable_time().build() {
+            Ok(runtime) => {
+                let _ = report_start.send(Ok(runtime.handle().clone()));
+                runtime.block_on(stopped);
+            }
+            Err(error) => _ = report_start.send(Err(error)),
+        };
+        thread::Builder::new().name("handshakes".to_owned()).spawn(run)?;
+        let runtime = started.recv().map_err(io::Error::other)??;
+        Ok(HandshakeThread { runtime, _stop: stop.drop_guard() })
     }
 }

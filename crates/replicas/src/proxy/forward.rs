@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
-/// How long a connection waits for a leader. That covers an election, and is less than the 7 s after which a broker
-/// that dials gives up.
+/// How long a connection waits while no leader answers. That covers an election, and is less than the 7 s after which a
+/// broker that dials gives up.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay before a leader that has not taken a connection is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -63,12 +63,12 @@ enum Verdict {
 }
 
 /// A place at the local broker for one connection.
-enum Entrance {
+pub(super) enum Entrance {
     Node,
     Gateway(usize, mpsc::OwnedPermit<Incoming>),
 }
 
-enum Route {
+pub(super) enum Route {
     Local(Entrance),
     Remote { stream: Stream, address: String, incarnation: u64 },
     Refused(&'static str),
@@ -133,12 +133,13 @@ impl Shared {
     }
 
     /// Finds a leader that takes the client. Nothing is read from the client before, so any leader can be tried.
-    async fn route(&self, port: usize, client: SocketAddr) -> Route {
-        let (mut view, deadline) = (self.view.subscribe(), Instant::now() + LEADER_TIMEOUT);
+    pub(super) async fn route(&self, port: usize, client: SocketAddr) -> Route {
+        let mut view = self.view.subscribe();
+        let arrived = Instant::now();
         loop {
             let leader = view.borrow().leader();
             let attempt = async {
-                match self.try_leader(leader.clone(), port, client, deadline).await {
+                match self.try_leader(leader.clone(), port, client, arrived).await {
                     Some(route) => return Some(route),
                     None => tokio::time::sleep(RETRY_DELAY).await, // sleep: before trying again
                 }
@@ -149,7 +150,7 @@ impl Shared {
                 route = attempt => if let Some(route) = route { return route },
                 () = changed => {}
             }
-            if Instant::now() >= deadline {
+            if Instant::now() >= self.queue.deadline(port, arrived) {
                 return Route::Refused(NO_MAJORITY);
             }
         }
@@ -160,25 +161,34 @@ impl Shared {
         leader: Option<Leader>,
         port: usize,
         client: SocketAddr,
-        deadline: Instant,
+        arrived: Instant,
     ) -> Option<Route> {
         let Leader::Remote { address, incarnation } = leader? else { return self.enter(port).await.map(Route::Local) };
         let name = &self.ports[port].name;
         let ask = async {
+            let _turn = self.queue.turn(port).await.map_err(io::Error::other)?;
             let mut stream = self.link.dialer.open(&address, Purpose::Proxy).await?;
             write_json(&mut stream, &Request::Connect { port: name.clone(), client }).await?;
             Ok::<_, io::Error>((read_json(&mut stream, LEADER_TIMEOUT).await?, stream))
         };
-        match timeout_at(deadline, ask).await.ok()? {
-            Ok((Verdict::Accepted, stream)) => Some(Route::Remote { stream, address, incarnation }),
-            Ok((Verdict::NoSuchPort, _)) => Some(Route::Refused(NO_SUCH_PORT)),
-            Ok((Verdict::Busy, _)) => Some(Route::Refused(LEADER_BUSY)),
-            Ok((Verdict::NotServing, _)) => None,
+        let answer = tokio::select! {
+            // A client whose time is over opens no connection.
+            biased;
+            () = self.queue.expired(port, arrived) => return None,
+            answer = ask => answer,
+        };
+        let route = match answer {
+            Ok((Verdict::Accepted, stream)) => Route::Remote { stream, address, incarnation },
+            Ok((Verdict::NoSuchPort, _)) => Route::Refused(NO_SUCH_PORT),
+            Ok((Verdict::Busy, _)) => Route::Refused(LEADER_BUSY),
+            Ok((Verdict::NotServing, _)) => return None,
             Err(error) => {
                 tracing::debug!(%error, address, "cannot proxy a client to the leader");
-                None
+                return None;
             }
-        }
+        };
+        self.queue.note_answer(port);
+        Some(route)
     }
 
     /// Waits until the local broker has room for a connection. Returns `None` if there is no such broker.

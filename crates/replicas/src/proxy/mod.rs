@@ -5,10 +5,12 @@
 //! 2. The leader's proxy hands its own sockets to the node and the gateway, which adds no copy.
 //! 3. A follower opens a connection to the leader for each client, names the port and the client's address, and then
 //!    copies bytes ([`forward`]). TLS and WebSocket pass unread, and the leader sees the client's real address.
+//!    In a burst, the clients take turns to connect ([`queue`]).
 //! 4. Without a leader, a connection waits for an election. Then it is refused in its own protocol ([`refusal`]).
 
 mod forward;
 mod ports;
+mod queue;
 mod refusal;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use futures::future::BoxFuture;
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 use ports::Port;
+use queue::Queue;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,6 +87,7 @@ type Refuse = dyn Fn(Incoming, &'static str) -> BoxFuture<'static, ()> + Send + 
 struct Shared {
     link: ProxyLink,
     ports: Vec<Port>,
+    queue: Queue,
     /// The broker's listen addresses.
     listen: Vec<Multiaddr>,
     view: watch::Sender<View>,
@@ -115,6 +119,7 @@ impl Proxy {
         *link.slot.lock() = Some(proxied);
         let shared = Arc::new(Shared {
             link,
+            queue: Queue::new(ports.len()),
             ports,
             listen: listen.to_vec(),
             view: watch::Sender::default(),

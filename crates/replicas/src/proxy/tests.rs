@@ -1,6 +1,7 @@
 //! Tests of proxies with real public ports, which reach each other over a network in memory.
 
-use super::forward::{NO_MAJORITY, NO_SUCH_PORT};
+use super::forward::{LEADER_TIMEOUT, NO_MAJORITY, NO_SUCH_PORT, Route};
+use super::queue::MAX_UNANSWERED;
 use super::view::Leader;
 use super::*;
 use crate::net::MemoryNetwork;
@@ -9,6 +10,8 @@ use futures::FutureExt;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 const REPLICAS: [&str; 3] = ["a:1", "b:1", "c:1"];
 
@@ -34,6 +37,15 @@ impl Member {
 
     async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.unwrap()
+    }
+
+    /// Routes many clients at once, without sockets.
+    fn burst(&self, clients: usize) -> JoinSet<Route> {
+        let route = |_| {
+            let (shared, client) = (Arc::clone(&self.proxy.shared), self.address);
+            async move { shared.route(0, client).await }
+        };
+        (0..clients).map(route).collect()
     }
 
     async fn wait_for_leader(&self, address: &str, incarnation: u64) {
@@ -100,6 +112,49 @@ async fn a_client_is_told_why_it_is_refused() {
     assert_eq!(read_all(other.connect().await).await, NO_SUCH_PORT);
     drop(serving);
     assert_eq!(read_all(leader.connect().await).await, NO_MAJORITY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_is_accepted_in_turns_although_that_takes_longer_than_the_timeout() {
+    let network = MemoryNetwork::new(0);
+    network.set_latency(Duration::from_millis(200));
+    let [leader, follower, _] = REPLICAS.map(|name| Member::start(&network, name, "http"));
+    let (_serving, mut incoming) = leader.proxy.serve_incarnation(1);
+    follower.wait_for_leader("a:1", 1).await;
+    let started = Instant::now();
+    let burst = follower.burst(10 * MAX_UNANSWERED);
+    let mut arrivals = BTreeMap::<Duration, usize>::new();
+    for _ in 0..burst.len() {
+        tokio::time::timeout(LEADER_TIMEOUT, incoming.recv()).await.unwrap();
+        *arrivals.entry(started.elapsed()).or_default() += 1;
+    }
+    assert!(burst.join_all().await.iter().all(|route| matches!(route, Route::Remote { .. })));
+    assert!(arrivals.values().all(|count| *count <= MAX_UNANSWERED), "{arrivals:?}");
+    assert!(started.elapsed() > LEADER_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_burst_is_refused_in_time_if_the_leader_takes_no_more_clients() {
+    let network = MemoryNetwork::new(0);
+    let [leader, follower, _] = REPLICAS.map(|name| Member::start(&network, name, "http"));
+    let (_serving, _never_read) = leader.proxy.serve_incarnation(1);
+    follower.wait_for_leader("a:1", 1).await;
+    let started = Instant::now();
+    let routes = follower.burst(QUEUE_LENGTH + 10 * MAX_UNANSWERED).join_all().await;
+    let refused = routes.iter().filter(|route| matches!(route, Route::Refused(NO_MAJORITY)));
+    assert_eq!(refused.count(), 10 * MAX_UNANSWERED);
+    assert_eq!(started.elapsed().as_secs(), LEADER_TIMEOUT.as_secs());
+}
+
+#[test]
+fn a_burst_at_one_port_does_not_hold_up_another() {
+    let queue = Queue::new(2);
+    let mut turns: Vec<_> = (0..MAX_UNANSWERED).map(|_| queue.turn(0).now_or_never().unwrap()).collect();
+    let mut waiting: Vec<_> = [0, 0, 0, 1].map(|port| queue.turn(port).boxed()).into();
+    assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
+    turns.truncate(MAX_UNANSWERED - 2);
+    let outcomes: Vec<_> = waiting.iter_mut().map(FutureExt::now_or_never).collect();
+    assert_eq!(outcomes.iter().map(Option::is_some).collect::<Vec<_>>(), [true, false, false, true]);
 }
 
 #[tokio::test]

@@ -241,6 +241,7 @@ fn has_stopped() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::{Dialer, Purpose};
     use crate::store::TestDisk;
 
     fn set(addresses: [&str; 3]) -> SetFile {
@@ -269,5 +270,22 @@ mod tests {
         first.shutdown().await;
         assert!(first.next_tenure().await.is_err());
         assert!(matches!(start(any_port).await, Err(Error::Directory { .. })), "it belongs to another set");
+    }
+
+    #[tokio::test]
+    async fn another_replica_can_connect_while_the_program_s_runtime_is_busy() {
+        let ports = [(); 3].map(|()| format!("127.0.0.1:{}", enroute_testkit::reserve_port().unwrap()));
+        let disk = TestDisk::new(0);
+        let mut config = ReplicaConfig::new(set(ports.each_ref().map(String::as_str)), disk.path());
+        config.bind = ports[0].parse().ok();
+        let dialer = Dialer::tls(config.set.keypair()).unwrap();
+        let replica = Replica::start(config).await.unwrap();
+        let connect = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(dialer.open(&ports[0], Purpose::Calls)).map(drop)
+        };
+        // This blocks the only thread of the runtime that has started the replica.
+        thread::spawn(connect).join().unwrap().unwrap();
+        replica.shutdown().await;
     }
 }
