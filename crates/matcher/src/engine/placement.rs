@@ -114,6 +114,11 @@ impl Enindex {
         if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), predicates)) {
             return self.variants(row).is_some_and(Variants::is_full);
         }
+        // A computed attribute costs all events with its source, so it must replace many rows.
+        let outline = predicates.last().filter(|predicate| predicate.kind == Kind::Outline);
+        if outline.is_none_or(|it| self.sets.formulas.users_of_outline(it.words[2]) < CROWDED_OUTLINE_ROWS) {
+            return false;
+        }
         let rated = self.rate_new(predicates);
         let (key, _) = self.choose_key(&rated);
         // The entries of a frequent key may be under cells, under searches or in bitmaps instead.

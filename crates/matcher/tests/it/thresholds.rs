@@ -88,6 +88,22 @@ fn thresholds_on_a_ratio_are_indexed_beside_other_tests() {
     }
 }
 
+#[test]
+fn thresholds_on_many_different_ratios_stay_together() {
+    let mut checked = CheckedIndex::default();
+    let mut event = Event::builder().attribute("kind", "disk").attribute("total", 10);
+    for part in 0..200 {
+        event = event.attribute(format!("part_{part}"), 5);
+        for threshold in 0..20 {
+            let text = format!("kind = 'disk' AND total / part_{part} > {}", 100 + threshold);
+            checked.insert(20 * part + threshold, 0, &Filter::parse(&text).unwrap());
+        }
+    }
+    checked.matches(&event.build().unwrap());
+    let work = checked.index.work(&checked.scratch);
+    assert!(work < 1_000, "{work}");
+}
+
 /// Numbers or times around a level that drifts and sometimes jumps.
 struct Walk {
     random: Random,

@@ -115,6 +115,11 @@ impl Formulas {
         number.is_some_and(|number| self.attributes.contains_key(&number)) || self.is_due(test, promotion, uses)
     }
 
+    /// Returns the number of rows that have an outline.
+    pub(crate) fn users_of_outline(&self, outline: u32) -> usize {
+        self.outlines.references(outline) as usize
+    }
+
     /// Returns whether a formula with this many uses becomes a computed attribute.
     fn is_due(&self, test: &FormulaTest, promotion: Promotion, uses: usize) -> bool {
         let others = || self.counts.get(&test.formula().required_attribute().cloned()).copied().unwrap_or(0);

@@ -45,10 +45,6 @@ impl Bounds {
         Bounds { count: codes.len(), lines: first.into_iter().chain(lines).collect() }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.count
-    }
-
     /// Counts the codes that are at most `code`.
     #[inline(always)]
     pub(crate) fn up_to(&self, code: u32) -> usize {
@@ -93,7 +89,7 @@ mod tests {
                 codes.iter().copied().take(codes.len().saturating_sub(1)).chain((count > 0).then_some(u32::MAX));
             for codes in [codes.clone(), greatest.collect()] {
                 let bounds = Bounds::new(&codes);
-                assert_eq!(bounds.len(), codes.len());
+                assert_eq!(bounds.count, codes.len());
                 assert!((0..codes.len() + 20).all(|index| bounds.get(index) == codes.get(index).copied()));
                 let around = codes.iter().flat_map(|&code| [code - 1, code, code.saturating_add(1)]);
                 for code in around.chain([0, 1, u32::MAX - 1, u32::MAX]) {

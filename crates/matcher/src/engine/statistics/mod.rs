@@ -228,8 +228,12 @@ impl Histogram {
             let share = indexes.iter().filter(|&&index| index <= last).count() as f32 / total as f32;
             (share - self.probability(1, self.number(last))).abs() > 0.2
         };
-        let buckets = self.bounds.len() + 1;
-        if (1..4).map(|quarter| buckets * quarter / 4).filter(|&count| count > 0).any(|count| is_off(count - 1)) {
+        // The buckets of the landmarks beyond the sample are empty, and would hide a shift within it.
+        let first = self.index(self.least);
+        let buckets = self.index(self.greatest).saturating_sub(first) + 1;
+        let mut counts = (1..4).map(|quarter| buckets * quarter / 4).filter(|&count| count > 0);
+        let outside = indexes.iter().filter(|&&index| index < first || index >= first + buckets).count();
+        if 5 * outside > total || counts.any(|count| is_off(first + count - 1)) {
             return true;
         }
         // Frequent values start their buckets. If most values now start none, there are more distinct values than the
@@ -478,6 +482,19 @@ mod tests {
             assert_eq!(early.has_drifted(1.0, &all), values > 100, "{values}");
             assert!(!histogram_of(codes(&all, 256)).has_drifted(1.0, &all), "{values}");
         }
+    }
+
+    #[test]
+    fn landmarks_hide_no_shift_within_the_sample() {
+        let codes = |common: u32| (0..256).map(move |number| if number % 8 == 0 { 101 + number % 3 } else { common });
+        let sample = |common| {
+            let mut sample = Sample::default();
+            codes(common).for_each(|code| sample.add(code));
+            sample
+        };
+        let thresholds = Vec::from_iter((1..200).map(|number| 1_000 * number));
+        let histogram = Histogram::new(1, 1.0, codes(101).collect(), &thresholds);
+        assert_eq!([101, 103, 50_000].map(|common| histogram.has_drifted(1.0, &sample(common))), [false, true, true]);
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub struct Options {
         long,
         value_enum,
         value_delimiter = ',',
-        default_value = "work,index,descending,risen,fallen,subscriptions,set,remote"
+        default_value = "work,index,subscriptions,set,remote,descending,risen,fallen"
     )]
     measures: Vec<Measure>,
     /// Kinds of selective test that the shapes take in turn, separated by commas
