@@ -40,7 +40,7 @@ REGISTRIES = {
         --silent) [ "$REFUSED" != tag ] ;;
         view) if [ -e published/github ]; then echo false; else [ -e draft ]; echo true; fi ;;
         create) cat >/dev/null; [ ! -e draft ]; touch draft; upload files; upload github ;;
-        upload) [[ $* == *--clobber* ]]; upload files ;;
+        upload) [[ $* == *--clobber* ]]; rm -f published/files; upload files ;;
         edit) upload github ;;
     esac""",
 }
@@ -136,7 +136,7 @@ def test_a_release_has_every_artifact_and_its_checksum(repository):
     assert "FAILED" in error_of("publish", "v1.2.3")
 
 
-@pytest.mark.parametrize("refused", ["tag", *UPLOADS[:-1]])
+@pytest.mark.parametrize("refused", ["tag", *UPLOADS])
 def test_a_second_run_completes_a_release(repository: None, monkeypatch: pytest.MonkeyPatch, refused: str) -> None:
     for name, text in REGISTRIES.items():
         script(f"bin/{name}", UPLOAD + text)
