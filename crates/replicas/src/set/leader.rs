@@ -31,7 +31,7 @@ pub(super) struct Leading<'a> {
     deficits: Mutex<Deficits>,
     /// Halts the node of the latest tenure.
     halt: Mutex<CancellationToken>,
-    /// Held during a transfer of leadership, in which no tenure begins.
+    /// Held during a transfer of leadership, in which no tenure begins and this replica does not campaign.
     handover: tokio::sync::Mutex<()>,
 }
 
@@ -128,7 +128,11 @@ impl<'a> Leading<'a> {
         configs.first().is_some_and(|voters| voters.len() >= REPLICAS)
             && !self.replica.supervisor.stop.is_cancelled()
             && !self.replica.supervisor.view.own().disk_stalled
-            && self.handover.try_lock().is_ok()
+            && !self.is_handing_over()
+    }
+
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.handover.try_lock().is_err()
     }
 
     async fn wait_until(&self, condition: impl Fn(&RaftMetrics<Types>) -> bool) {
@@ -241,6 +245,8 @@ impl<'a> Leading<'a> {
     pub(super) async fn hand_over(&self) {
         let _exclusive = self.handover.lock().await;
         let Some(successor) = self.successor(&self.replica.metrics()) else { return };
+        // Raft would campaign again after one election timeout. The observer allows that when the handover is over.
+        self.replica.raft.runtime_config().elect(false);
         self.halt.lock().cancel();
         let transfer = async {
             if self.replica.raft.trigger().transfer_leader(successor).await.is_ok() {

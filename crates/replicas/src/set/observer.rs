@@ -124,7 +124,7 @@ impl<'a> Observer<'a> {
         let (lineage, log_end) = (machine.lineage(), store.raft.last().map(Into::into));
         let is_cautious = self.started.elapsed() < rollback::CAUTION_TIME;
         let required = rollback::longest_log(&supervisor.view, &lineage, others).filter(|_| is_cautious);
-        raft.runtime_config().elect(log_end >= required);
+        raft.runtime_config().elect(log_end >= required && !self.leading.is_handing_over());
         supervisor.server.require_log(required);
         supervisor.server.set_lineage(lineage.clone());
         supervisor.view.update(|own| (own.lineage, own.log_end) = (lineage.clone(), log_end));

@@ -146,7 +146,8 @@ impl VoteRequest {
     /// The request for a voter whose current vote is `own`.
     ///
     /// Raft lets a transfer end only the lease of the leader that has asked for it, but the message does not name that
-    /// leader. A successor stands for the term after its leader's, so that term identifies it.
+    /// leader. A successor stands for the term after its leader's, and a term can have several leaders. A transfer
+    /// therefore ends the lease of any leader of the preceding term.
     pub(super) fn for_voter(self, own: types::Vote) -> raft::VoteRequest<Types> {
         let vote = types::Vote::from(self.vote);
         let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);

@@ -128,6 +128,11 @@ impl Cluster {
         self.disks[machine].wipe();
     }
 
+    /// Asks a replica to shut down, without waiting for that.
+    pub(super) fn begin_stop(&self, machine: usize) {
+        self.processes[machine].as_ref().unwrap().stop.cancel();
+    }
+
     /// Shuts a replica down gracefully.
     pub(super) async fn stop(&mut self, machine: usize) {
         let process = self.processes[machine].take().unwrap();

@@ -250,6 +250,51 @@ async fn a_leader_that_shuts_down_hands_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_shuts_down_does_not_lead_again_if_its_successor_has_vanished() {
+    for seed in seeds(4) {
+        for follower in 0..2 {
+            let mut cluster = Cluster::formed(seed).await;
+            let leader = cluster.leader();
+            let term = cluster.report(leader).term;
+            cluster.isolate(cluster.followers()[follower]);
+            cluster.begin_stop(leader);
+            for _ in 0..200 {
+                pass(10).await;
+                let report = cluster.report(leader);
+                assert!(report.term == term || report.leadership.is_none(), "seed {seed}: {report:?}");
+            }
+            cluster.stop(leader).await;
+            cluster.start(leader);
+            cluster.check().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_handover_has_failed_campaigns_again() {
+    let mut cluster = Cluster::formed(1).await;
+    let (leader, followers) = (cluster.leader(), cluster.followers());
+    // The leader's log becomes the longest, so neither follower can be elected with its vote.
+    cluster.isolate(leader);
+    pass(100).await;
+    let monitor = cluster.disks[leader].disk().monitor.clone();
+    monitor.set_space(Some(crate::store::Space { available: 1 << 20, reserve: 1 << 20 }));
+    let halted = cluster.until("the halt", |cluster| cluster.tenures().last().unwrap().has_ended).await;
+    assert!(halted < Duration::from_millis(500), "{halted:?} suggests a lost majority instead of a handover");
+    for follower in followers {
+        cluster.kill(follower);
+    }
+    monitor.set_space(None);
+    pass(3000).await;
+    cluster.network.heal();
+    cluster.start(followers[0]);
+    cluster.publish(1).await;
+    assert_eq!(cluster.tenures().last().unwrap().machine, leader);
+    cluster.start_all();
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_with_a_full_disk_hands_over() {
     let mut cluster = Cluster::formed(1).await;
     let (leader, id) = (cluster.leader(), cluster.id(cluster.leader()));
