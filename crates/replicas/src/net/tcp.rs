@@ -51,9 +51,7 @@ impl Endpoint {
             bound => bound,
         }?;
         let bound = listener.local_addr()?;
-        let tls = SameKeyTls::new(keypair).map_err(io::Error::other)?;
-        let thread = HandshakeThread::start()?;
-        let acceptor = Acceptor { listener, tls, thread, handshakes: JoinSet::new(), unauthenticated: VecDeque::new() };
+        let acceptor = Acceptor::new(listener, keypair)?;
         let incoming = futures::stream::unfold(acceptor, |mut it| async move { Some((it.next().await, it)) });
         Ok((Endpoint { dialer: Dialer::tls(keypair)?, incoming: incoming.boxed() }, bound))
     }
@@ -96,7 +94,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-struct Acceptor {
+pub(super) struct Acceptor {
     listener: TcpListener,
     tls: SameKeyTls,
     thread: HandshakeThread,
@@ -106,6 +104,12 @@ struct Acceptor {
 }
 
 impl Acceptor {
+    pub(super) fn new(listener: TcpListener, keypair: &Keypair) -> io::Result<Acceptor> {
+        let tls = SameKeyTls::new(keypair).map_err(io::Error::other)?;
+        let thread = HandshakeThread::start()?;
+        Ok(Acceptor { listener, tls, thread, handshakes: JoinSet::new(), unauthenticated: VecDeque::new() })
+    }
+
     /// Returns the next connection whose peer has proved the key.
     async fn next(&mut self) -> Stream {
         loop {
@@ -119,7 +123,7 @@ impl Acceptor {
         }
     }
 
-    fn start_handshake(&mut self, socket: TcpStream) {
+    pub(super) fn start_handshake(&mut self, socket: TcpStream) {
         self.unauthenticated.retain(|handshake| !handshake.is_finished());
         let permit = BUDGET.try_take(Kind::Replica, 1);
         if (permit.is_none() || self.unauthenticated.len() >= MAX_UNAUTHENTICATED)

@@ -50,6 +50,23 @@ async fn both_ends_must_prove_the_key() {
 }
 
 #[tokio::test]
+async fn a_handshake_does_not_run_on_the_runtime_that_has_accepted_it() {
+    let key = Keypair::generate_ed25519();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let dialled = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (accepted, _) = listener.accept().await.unwrap();
+    let mut acceptor = tcp::Acceptor::new(listener, &key).unwrap();
+    // This stands for Raft's runtime, and never runs a task.
+    let raft = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let entered = raft.enter();
+    acceptor.start_handshake(accepted);
+    drop(entered);
+    raft.shutdown_background();
+    let handshake = SameKeyTls::new(&key).unwrap().connect(dialled.compat());
+    assert!(timeout(DEADLINE, handshake).await.unwrap().is_ok());
+}
+
+#[tokio::test]
 async fn idle_connections_do_not_lock_replicas_out() {
     enroute_node::replication::raise_open_file_limit();
     let key = Keypair::generate_ed25519();
