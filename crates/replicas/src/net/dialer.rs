@@ -45,9 +45,15 @@ impl Dialer {
 
     /// Opens a connection whose hello has been accepted. A connection for a voter follows it to its current address.
     pub(crate) async fn open(&self, address: &str, purpose: Purpose) -> io::Result<Stream> {
+        self.open_in_turn(address, purpose, ()).await
+    }
+
+    /// Like [`Dialer::open`], and drops `turn` as soon as the handshake is over.
+    pub(crate) async fn open_in_turn<T>(&self, address: &str, purpose: Purpose, turn: T) -> io::Result<Stream> {
         let current = purpose.target().and_then(|target| self.voters.lock().get(&target).cloned());
         let address = current.unwrap_or_else(|| address.to_owned());
         let mut stream = timeout(CONNECT_TIMEOUT, (self.connect)(address)).await??;
+        drop(turn);
         let lineage = purpose.target().map(|_| self.lineage.lock().clone()).unwrap_or_default();
         send_hello(&mut stream, purpose, lineage).await?;
         Ok(stream)

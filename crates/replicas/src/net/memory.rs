@@ -26,6 +26,7 @@ struct State {
     random: StdRng,
     max_delay: Duration,
     latency: Duration,
+    connect_time: Duration,
     /// The bytes per second that each connection carries to an address.
     rates: BTreeMap<String, u32>,
 }
@@ -41,6 +42,7 @@ impl MemoryNetwork {
             random,
             max_delay: Duration::ZERO,
             latency: Duration::ZERO,
+            connect_time: Duration::ZERO,
             rates: BTreeMap::new(),
         };
         MemoryNetwork { state: Arc::new(Mutex::new(state)), cuts: watch::Sender::default() }
@@ -83,7 +85,16 @@ impl MemoryNetwork {
         self.state.lock().latency = latency;
     }
 
+    /// Delays each new connection, as the handshakes of TCP and TLS do.
+    pub(crate) fn set_connect_time(&self, time: Duration) {
+        self.state.lock().connect_time = time;
+    }
+
     async fn connect(self, from: String, to: String) -> io::Result<Stream> {
+        let connect_time = self.state.lock().connect_time;
+        if !connect_time.is_zero() {
+            tokio::time::sleep(connect_time).await; // sleep: the handshakes
+        }
         self.wait_for_link(&from, &to).await;
         self.wait_for_link(&to, &from).await;
         let (dialled, near) = tokio::io::duplex(BUFFER_BYTES);

@@ -1,16 +1,18 @@
 //! Routes each accepted connection to the leader.
 
+use super::queue::Client;
 use super::view::{Leader, send_beacons};
 use super::{Incoming, Shared};
 use crate::net::protocol::{HELLO_TIMEOUT, read_json, write_json};
 use crate::net::{Purpose, Stream, accept};
 use enroute_session::descriptors::{BUDGET, Permit};
+use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
@@ -100,7 +102,9 @@ pub(super) async fn accept_replicas(shared: Arc<Shared>, mut streams: mpsc::Rece
 impl Shared {
     async fn serve_client(&self, port: usize, mut socket: TcpStream, client: SocketAddr, mut permit: Permit) {
         let (address, gateway) = (self.ports[port].address, self.ports[port].gateway);
-        let route = self.route(port, client).await;
+        let has_closed = || has_closed(&socket);
+        let route =
+            self.route(&Client { port, address: client, arrived: Instant::now(), has_closed: &has_closed }).await;
         if !matches!(route, Route::Remote { .. }) {
             permit.keep(1);
         }
@@ -133,13 +137,13 @@ impl Shared {
     }
 
     /// Finds a leader that takes the client. Nothing is read from the client before, so any leader can be tried.
-    pub(super) async fn route(&self, port: usize, client: SocketAddr) -> Route {
+    pub(super) async fn route(&self, client: &Client<'_>) -> Route {
         let mut view = self.view.subscribe();
-        let arrived = Instant::now();
+        let mut is_first_attempt = true;
         loop {
             let leader = view.borrow().leader();
             let attempt = async {
-                match self.try_leader(leader.clone(), port, client, arrived).await {
+                match self.try_leader(leader.clone(), client, is_first_attempt).await {
                     Some(route) => return Some(route),
                     None => tokio::time::sleep(RETRY_DELAY).await, // sleep: before trying again
                 }
@@ -150,33 +154,34 @@ impl Shared {
                 route = attempt => if let Some(route) = route { return route },
                 () = changed => {}
             }
-            if Instant::now() >= self.queue.deadline(port, arrived) {
+            is_first_attempt &= leader.is_none();
+            if self.queue.has_expired(client) {
                 return Route::Refused(NO_MAJORITY);
             }
         }
     }
 
-    async fn try_leader(
-        &self,
-        leader: Option<Leader>,
-        port: usize,
-        client: SocketAddr,
-        arrived: Instant,
-    ) -> Option<Route> {
+    async fn try_leader(&self, leader: Option<Leader>, client: &Client<'_>, is_first_attempt: bool) -> Option<Route> {
+        let port = client.port;
         let Leader::Remote { address, incarnation } = leader? else { return self.enter(port).await.map(Route::Local) };
         let name = &self.ports[port].name;
         let ask = async {
-            let _turn = self.queue.turn(port).await.map_err(io::Error::other)?;
-            let mut stream = self.link.dialer.open(&address, Purpose::Proxy).await?;
-            write_json(&mut stream, &Request::Connect { port: name.clone(), client }).await?;
+            let turn = self.queue.turn(port, is_first_attempt, (self.link.round_trip)()).await;
+            let turn = turn.map_err(io::Error::other)?;
+            let mut stream = self.link.dialer.open_in_turn(&address, Purpose::Proxy, turn).await?;
+            write_json(&mut stream, &Request::Connect { port: name.clone(), client: client.address }).await?;
             Ok::<_, io::Error>((read_json(&mut stream, LEADER_TIMEOUT).await?, stream))
         };
         let answer = tokio::select! {
             // A client whose time is over opens no connection.
             biased;
-            () = self.queue.expired(port, arrived) => return None,
+            () = self.queue.expired(client) => return None,
             answer = ask => answer,
         };
+        // The bytes of a client that has just given up must not reach the broker after those of its next connection.
+        if self.queue.has_expired(client) {
+            return None;
+        }
         let route = match answer {
             Ok((Verdict::Accepted, stream)) => Route::Remote { stream, address, incarnation },
             Ok((Verdict::NoSuchPort, _)) => Route::Refused(NO_SUCH_PORT),
@@ -222,6 +227,11 @@ impl Shared {
         }
         Ok(())
     }
+}
+
+/// Whether the peer has closed at least its sending side. This reads nothing.
+pub(super) fn has_closed(socket: &TcpStream) -> bool {
+    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
 
 /// Returns a permit for each large buffer that fits into a total.

@@ -49,6 +49,8 @@ pub struct ProxyLink {
     keypair: Keypair,
     /// The `host:port` of each replica, including this one.
     addresses: watch::Receiver<Vec<String>>,
+    /// Returns the typical round trip to the most distant replica.
+    round_trip: Arc<dyn Fn() -> Duration + Send + Sync>,
     /// Has a permit for each buffer that may still become large.
     large_buffers: Arc<Semaphore>,
 }
@@ -58,10 +60,12 @@ impl ProxyLink {
         server: &Server,
         keypair: Keypair,
         addresses: watch::Receiver<Vec<String>>,
+        round_trip: impl Fn() -> Duration + Send + Sync + 'static,
         limits: Limits,
     ) -> ProxyLink {
         let large_buffers = Arc::new(forward::large_buffers(limits.proxy_bytes));
-        ProxyLink { dialer: server.dialer(), slot: server.proxy_slot(), keypair, addresses, large_buffers }
+        let round_trip = Arc::new(round_trip);
+        ProxyLink { dialer: server.dialer(), slot: server.proxy_slot(), keypair, addresses, round_trip, large_buffers }
     }
 }
 

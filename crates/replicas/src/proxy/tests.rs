@@ -1,10 +1,10 @@
 //! Tests of proxies with real public ports, which reach each other over a network in memory.
 
 use super::forward::{LEADER_TIMEOUT, NO_MAJORITY, NO_SUCH_PORT, Route};
-use super::queue::MAX_UNANSWERED;
+use super::queue::{Client, MAX_FIRST_ATTEMPTS, MAX_TURN_PERMITS};
 use super::view::Leader;
 use super::*;
-use crate::net::MemoryNetwork;
+use crate::net::{MAX_UNAUTHENTICATED, MemoryNetwork};
 use enroute_testkit::reserve_port;
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const REPLICAS: [&str; 3] = ["a:1", "b:1", "c:1"];
+/// The clients that connect to a near leader at a time, once they take turns.
+const NEAR_TURNS: usize = MAX_UNAUTHENTICATED / MAX_TURN_PERMITS as usize;
 
 struct Member {
     proxy: Proxy,
@@ -24,9 +26,14 @@ struct Member {
 impl Member {
     /// Starts a proxy with one port, which refuses a client by writing the reason.
     fn start(network: &MemoryNetwork, name: &str, scheme: &'static str) -> Member {
+        Member::start_at(Duration::ZERO, network, name, scheme)
+    }
+
+    fn start_at(round_trip: Duration, network: &MemoryNetwork, name: &str, scheme: &'static str) -> Member {
         let server = Server::start(network.endpoint(name), |request| std::future::ready(request).boxed());
         let addresses = watch::channel(REPLICAS.map(String::from).to_vec()).1;
-        let link = ProxyLink::new(&server, Keypair::generate_ed25519(), addresses, Limits::new(None));
+        let link =
+            ProxyLink::new(&server, Keypair::generate_ed25519(), addresses, move || round_trip, Limits::new(None));
         let address = SocketAddr::from(([127, 0, 0, 1], reserve_port().unwrap()));
         let refuse = |mut it: Incoming, reason: &'static str| {
             async move { it.stream.write_all(reason.as_bytes()).await.unwrap() }.boxed()
@@ -39,13 +46,17 @@ impl Member {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// Routes many clients at once, without sockets.
-    fn burst(&self, clients: usize) -> JoinSet<Route> {
-        let route = |_| {
-            let (shared, client) = (Arc::clone(&self.proxy.shared), self.address);
-            async move { shared.route(0, client).await }
-        };
-        (0..clients).map(route).collect()
+    /// Routes a client without a socket, and also returns how long that took.
+    fn route(&self, has_closed: bool) -> impl Future<Output = (Route, Duration)> + use<> {
+        let (shared, address) = (Arc::clone(&self.proxy.shared), self.address);
+        async move {
+            let client = Client { port: 0, address, arrived: Instant::now(), has_closed: &move || has_closed };
+            (shared.route(&client).await, client.arrived.elapsed())
+        }
+    }
+
+    fn burst(&self, clients: usize) -> JoinSet<(Route, Duration)> {
+        (0..clients).map(|_| self.route(false)).collect()
     }
 
     async fn wait_for_leader(&self, address: &str, incarnation: u64) {
@@ -114,23 +125,83 @@ async fn a_client_is_told_why_it_is_refused() {
     assert_eq!(read_all(leader.connect().await).await, NO_MAJORITY);
 }
 
+/// Returns a follower whose leader takes every client. Only connecting takes time.
+async fn follower_at(round_trip: Duration, connect_time: Duration) -> Member {
+    let network = MemoryNetwork::new(0);
+    let [leader, follower, _] = REPLICAS.map(|name| Member::start_at(round_trip, &network, name, "http"));
+    tokio::spawn(async move {
+        let (_serving, mut incoming) = leader.proxy.serve_incarnation(1);
+        while incoming.recv().await.is_some() {}
+        drop(leader);
+    });
+    follower.wait_for_leader("a:1", 1).await;
+    network.set_connect_time(connect_time);
+    follower
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_burst_is_accepted_in_turns_although_that_takes_longer_than_the_timeout() {
-    let network = MemoryNetwork::new(0);
-    network.set_latency(Duration::from_millis(200));
-    let [leader, follower, _] = REPLICAS.map(|name| Member::start(&network, name, "http"));
-    let (_serving, mut incoming) = leader.proxy.serve_incarnation(1);
-    follower.wait_for_leader("a:1", 1).await;
-    let started = Instant::now();
-    let burst = follower.burst(10 * MAX_UNANSWERED);
-    let mut arrivals = BTreeMap::<Duration, usize>::new();
-    for _ in 0..burst.len() {
-        tokio::time::timeout(LEADER_TIMEOUT, incoming.recv()).await.unwrap();
-        *arrivals.entry(started.elapsed()).or_default() += 1;
+    let connect_time = Duration::from_millis(900);
+    for (round_trip, turns) in [(Duration::ZERO, NEAR_TURNS), (Duration::from_millis(30), MAX_UNAUTHENTICATED)] {
+        let follower = follower_at(round_trip, connect_time).await;
+        let mut arrivals = BTreeMap::<Duration, usize>::new();
+        for (route, waited) in follower.burst(MAX_FIRST_ATTEMPTS + 6 * turns).join_all().await {
+            assert!(matches!(route, Route::Remote { .. }));
+            *arrivals.entry(waited).or_default() += 1;
+        }
+        assert!(*arrivals.last_key_value().unwrap().0 > LEADER_TIMEOUT);
+        assert_eq!(
+            Vec::from_iter(arrivals.into_values()),
+            [MAX_FIRST_ATTEMPTS + turns, turns, turns, turns, turns, turns]
+        );
     }
-    assert!(burst.join_all().await.iter().all(|route| matches!(route, Route::Remote { .. })));
-    assert!(arrivals.values().all(|count| *count <= MAX_UNANSWERED), "{arrivals:?}");
-    assert!(started.elapsed() > LEADER_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_client_waits_for_a_turn_at_the_rate_that_the_leader_can_take() {
+    let round_trip = Duration::from_millis(100);
+    let follower = follower_at(round_trip, 2 * round_trip).await;
+    let mut clients = JoinSet::new();
+    for _ in 0..8 {
+        clients.extend((0..256).map(|_| follower.route(false)));
+        tokio::time::sleep(round_trip).await; // sleep: time is paused
+    }
+    for (route, waited) in clients.join_all().await {
+        assert!(matches!(route, Route::Remote { .. }));
+        assert_eq!(waited, 2 * round_trip);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_has_closed_waits_only_for_the_plain_timeout() {
+    let follower = follower_at(Duration::ZERO, Duration::from_millis(900)).await;
+    let clients: JoinSet<_> = (0..MAX_FIRST_ATTEMPTS + 8 * NEAR_TURNS).map(|_| follower.route(true)).collect();
+    let mut refused = 0;
+    for (route, waited) in clients.join_all().await {
+        if !matches!(route, Route::Remote { .. }) {
+            assert_eq!(waited.as_secs(), LEADER_TIMEOUT.as_secs());
+            refused += 1;
+        }
+    }
+    assert_eq!(refused, 4 * NEAR_TURNS);
+}
+
+#[tokio::test]
+async fn a_close_is_seen_behind_unread_bytes() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (socket, _) = listener.accept().await.unwrap();
+    client.write_all(b"request").await.unwrap();
+    socket.readable().await.unwrap();
+    assert!(!forward::has_closed(&socket));
+    client.shutdown().await.unwrap();
+    let closed = async {
+        while !forward::has_closed(&socket) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), closed).await.unwrap();
+    assert_eq!(read_all(socket).await, "request");
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,19 +211,20 @@ async fn a_whole_burst_is_refused_in_time_if_the_leader_takes_no_more_clients() 
     let (_serving, _never_read) = leader.proxy.serve_incarnation(1);
     follower.wait_for_leader("a:1", 1).await;
     let started = Instant::now();
-    let routes = follower.burst(QUEUE_LENGTH + 10 * MAX_UNANSWERED).join_all().await;
-    let refused = routes.iter().filter(|route| matches!(route, Route::Refused(NO_MAJORITY)));
-    assert_eq!(refused.count(), 10 * MAX_UNANSWERED);
+    let routes = follower.burst(QUEUE_LENGTH + 10 * NEAR_TURNS).join_all().await;
+    let refused = routes.iter().filter(|(route, _)| matches!(route, Route::Refused(NO_MAJORITY)));
+    assert_eq!(refused.count(), 10 * NEAR_TURNS);
     assert_eq!(started.elapsed().as_secs(), LEADER_TIMEOUT.as_secs());
 }
 
 #[test]
 fn a_burst_at_one_port_does_not_hold_up_another() {
     let queue = Queue::new(2);
-    let mut turns: Vec<_> = (0..MAX_UNANSWERED).map(|_| queue.turn(0).now_or_never().unwrap()).collect();
-    let mut waiting: Vec<_> = [0, 0, 0, 1].map(|port| queue.turn(port).boxed()).into();
+    let mut turns: Vec<_> =
+        (0..NEAR_TURNS).map(|_| queue.turn(0, false, Duration::ZERO).now_or_never().unwrap()).collect();
+    let mut waiting: Vec<_> = [0, 0, 0, 1].map(|port| queue.turn(port, false, Duration::ZERO).boxed()).into();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
-    turns.truncate(MAX_UNANSWERED - 2);
+    turns.truncate(NEAR_TURNS - 2);
     let outcomes: Vec<_> = waiting.iter_mut().map(FutureExt::now_or_never).collect();
     assert_eq!(outcomes.iter().map(Option::is_some).collect::<Vec<_>>(), [true, false, false, true]);
 }

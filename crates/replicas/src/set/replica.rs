@@ -201,7 +201,10 @@ async fn run(
         Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
         opened => opened,
     };
-    let proxy_link = ProxyLink::new(&supervisor.server, key.clone(), view.watch_addresses(), supervisor.disk.limits);
+    let weak_view = Arc::downgrade(&supervisor.view);
+    let round_trip = move || weak_view.upgrade().map_or(Duration::ZERO, |view| view.round_trip());
+    let proxy_link =
+        ProxyLink::new(&supervisor.server, key.clone(), view.watch_addresses(), round_trip, supervisor.disk.limits);
     let _ = started.send(Started { local_addr, proxy_link });
     supervisor.run(opened).await
 }
