@@ -13,6 +13,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// The most clients that connect without a turn. Connecting takes two round trips, of which the leader sees one.
 pub(super) const MAX_FIRST_ATTEMPTS: usize = 2 * MAX_UNAUTHENTICATED;
+/// A first attempt takes a permit for each round trip that fits into this time. That allows for 10,000 handshakes a
+/// second, which is more than the leader's thread can do. Further attempts would only abort each other.
+const FIRST_ATTEMPT_TIME: Duration = Duration::from_millis(25);
 /// A turn takes a permit for each round trip to the leader that fits into this time, and at least one. The handshakes at
 /// a near leader wait for its processor, so more of them would not be faster. Those at a distant one wait for the network.
 const TURN_TIME: Duration = Duration::from_millis(50);
@@ -61,10 +64,12 @@ impl Queue {
         is_first_attempt: bool,
         round_trip: Duration,
     ) -> Result<SemaphorePermit<'_>, AcquireError> {
-        if is_first_attempt && let Ok(permit) = self.first_attempts.try_acquire() {
+        let round_trips_in = |time: Duration| (time.div_duration_f64(round_trip) as u32).max(1);
+        let permits = round_trips_in(FIRST_ATTEMPT_TIME).min(MAX_FIRST_ATTEMPTS as u32);
+        if is_first_attempt && let Ok(permit) = self.first_attempts.try_acquire_many(permits) {
             return Ok(permit);
         }
-        let permits = (TURN_TIME.div_duration_f64(round_trip) as u32).clamp(1, MAX_TURN_PERMITS);
+        let permits = round_trips_in(TURN_TIME).min(MAX_TURN_PERMITS);
         let _front = self.ports[port].front.lock().await;
         self.turns.acquire_many(permits).await
     }

@@ -142,18 +142,17 @@ async fn follower_at(round_trip: Duration, connect_time: Duration) -> Member {
 #[tokio::test(start_paused = true)]
 async fn a_burst_is_accepted_in_turns_although_that_takes_longer_than_the_timeout() {
     let connect_time = Duration::from_millis(900);
-    for (round_trip, turns) in [(Duration::ZERO, NEAR_TURNS), (Duration::from_millis(30), MAX_UNAUTHENTICATED)] {
-        let follower = follower_at(round_trip, connect_time).await;
+    for (round_trip, first_attempts, turns) in
+        [(0, 1, NEAR_TURNS), (1, 20, NEAR_TURNS), (30, MAX_FIRST_ATTEMPTS, MAX_UNAUTHENTICATED)]
+    {
+        let follower = follower_at(Duration::from_millis(round_trip), connect_time).await;
         let mut arrivals = BTreeMap::<Duration, usize>::new();
-        for (route, waited) in follower.burst(MAX_FIRST_ATTEMPTS + 6 * turns).join_all().await {
+        for (route, waited) in follower.burst(first_attempts + 6 * turns).join_all().await {
             assert!(matches!(route, Route::Remote { .. }));
             *arrivals.entry(waited).or_default() += 1;
         }
         assert!(*arrivals.last_key_value().unwrap().0 > LEADER_TIMEOUT);
-        assert_eq!(
-            Vec::from_iter(arrivals.into_values()),
-            [MAX_FIRST_ATTEMPTS + turns, turns, turns, turns, turns, turns]
-        );
+        assert_eq!(Vec::from_iter(arrivals.into_values()), [first_attempts + turns, turns, turns, turns, turns, turns]);
     }
 }
 
@@ -175,7 +174,7 @@ async fn no_client_waits_for_a_turn_at_the_rate_that_the_leader_can_take() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_has_closed_waits_only_for_the_plain_timeout() {
     let follower = follower_at(Duration::ZERO, Duration::from_millis(900)).await;
-    let clients: JoinSet<_> = (0..MAX_FIRST_ATTEMPTS + 8 * NEAR_TURNS).map(|_| follower.route(true)).collect();
+    let clients: JoinSet<_> = (0..=8 * NEAR_TURNS).map(|_| follower.route(true)).collect();
     let mut refused = 0;
     for (route, waited) in clients.join_all().await {
         if !matches!(route, Route::Remote { .. }) {
