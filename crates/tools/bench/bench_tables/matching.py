@@ -78,7 +78,7 @@ def other_engines(run: Runner) -> list[str]:
 
 @table()
 def thresholds(run: Runner) -> list[str]:
-    others = "naive,naive-rows,counting,enindex,enindex-letter,ppsmtboad,k-index,be-tree,opindex,rein"
+    others = "naive,naive-rows,counting,enindex,enindex-letter,ppsmtboad,k-index,be-tree,opindex,rein,carzaniga"
     rows = []
     for workload in ["thresholds", "thresholds-steady", "thresholds-risen"]:
         results = engines(run, workload, run.size("10000", "500"), ["enroute", *others.split(",")])
