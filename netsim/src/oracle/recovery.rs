@@ -4,6 +4,10 @@
 //! 2. No delivery is late at a broker that the fault has not affected.
 //! 3. A limited link carries at most two copies of an event for the brokers that were cut off together, and one for
 //!    each other broker that delivers it. The rule applies to the sum over all events.
+//!
+//! These rules judge the first delivery of an event at each broker. If they **cover replays**, rule 1 judges the delivery
+//! to each reader, and rule 2 those to plain subscribers. In rule 3, all replays and leaves of a core broker then share
+//! one further copy. An uplink carries two copies for each leaf beyond it, or three for a nested leaf or below an archive.
 
 use crate::World;
 use enroute_broker::output::Output;
@@ -23,6 +27,7 @@ pub(crate) struct RecoveryRules {
     pub(crate) together: BTreeSet<usize>,
     pub(crate) unaffected: BTreeSet<usize>,
     pub(crate) exempt: BTreeSet<usize>,
+    pub(crate) covers_replays: bool,
 }
 
 /// The measurements since a `measure-recovery` step.
@@ -41,13 +46,11 @@ pub(crate) struct Recovery {
     copies: BTreeMap<usize, usize>,
 }
 
-impl Recovery {
-    fn allowed_copies(&self) -> usize {
-        let allowed = |receivers: &BTreeSet<usize>| {
-            let sharing = receivers.intersection(&self.rules.together).count();
-            sharing.min(SHARED_COPIES) + receivers.len() - sharing
-        };
-        self.receivers.values().map(allowed).sum()
+impl RecoveryRules {
+    /// The copies of one event that the cursors of some brokers may take.
+    fn copies_for_cursors(&self, receivers: &BTreeSet<usize>) -> usize {
+        let sharing = receivers.intersection(&self.together).count();
+        sharing.min(SHARED_COPIES) + receivers.len() - sharing
     }
 }
 
@@ -57,18 +60,20 @@ impl World {
         self.oracle.recovery = Some(Recovery { rules, started_at: self.now, ..Recovery::default() });
     }
 
-    /// Measures the first delivery of an event at a broker.
+    /// Measures a delivery.
     pub(crate) fn time_recovery(&mut self, host: usize, output: &Output) {
         let Some(recovery) = &mut self.oracle.recovery else { return };
         let (Output::Deliver { delivery, .. } | Output::DeliverDurably { delivery, .. }) = output else { return };
         let Ok(event) = Event::from_bytes(delivery.event.clone(), &Limits::default()) else { return };
         let Some((number, published)) = self.metrics.latency.publication(&event) else { return };
         recovery.last_publication = recovery.last_publication.max(published);
-        if !recovery.receivers.entry(number).or_default().insert(host) {
+        let is_first = recovery.receivers.entry(number).or_default().insert(host);
+        if !is_first && !recovery.rules.covers_replays {
             return;
         }
         let latency = self.now.since(published);
-        if recovery.rules.unaffected.contains(&host) {
+        let may_catch_up = recovery.rules.covers_replays && matches!(output, Output::DeliverDurably { .. });
+        if recovery.rules.unaffected.contains(&host) && !may_catch_up {
             recovery.longest_unaffected = recovery.longest_unaffected.max(Some((latency, host)));
         } else if latency > recovery.rules.late && !recovery.rules.exempt.contains(&host) {
             recovery.last_late = Some((self.now, host));
@@ -76,8 +81,10 @@ impl World {
     }
 
     pub(crate) fn count_recovery_copy(&mut self, link: usize, frame: &EventFrame) {
+        let edge = &self.net.edges[link];
+        // Only a `slow` step can limit a single uplink.
         if let Some(recovery) = &mut self.oracle.recovery
-            && self.net.edges[link].bandwidth.is_some()
+            && (edge.bandwidth.is_some() || recovery.rules.covers_replays && edge.impairments.bandwidth.is_some())
             && event_of(&frame.event, &Limits::default()).is_some()
         {
             *recovery.copies.entry(link).or_default() += 1;
@@ -97,15 +104,36 @@ impl World {
                 self.complain(format!("the fault of another broker delayed an event by {latency:.1?} at {name}"));
             }
         }
-        let allowed = recovery.allowed_copies();
-        for (&link, &copies) in &recovery.copies {
-            if copies > allowed && !recovery.rules.together.is_empty() {
+        let rules = &recovery.rules;
+        for (&link, &copies) in recovery.copies.iter().filter(|_| rules.covers_replays || !rules.together.is_empty()) {
+            let allowed =
+                recovery.receivers.values().map(|receivers| self.allowed_copies(link, receivers, rules)).sum();
+            if copies > allowed {
                 let name = self.link_name(link);
                 self.complain(format!(
                     "a catch-up was not shared: {copies} events crossed {name}, which needed {allowed}"
                 ));
             }
         }
+    }
+
+    /// The copies of one event that may cross a link, by rule 3.
+    fn allowed_copies(&self, link: usize, receivers: &BTreeSet<usize>, rules: &RecoveryRules) -> usize {
+        if !rules.covers_replays {
+            return rules.copies_for_cursors(receivers);
+        }
+        let edge = &self.net.edges[link];
+        let chains = receivers.iter().map(|host| self.net.chain(*host));
+        if !edge.uplink {
+            let cores = BTreeSet::from_iter(chains.filter_map(|chain| chain.last().copied()));
+            return rules.copies_for_cursors(&cores) + cores.len();
+        }
+        let for_leaf = |chain: Vec<usize>| {
+            let needs_further_copy = chain.len() > 2 || chain.iter().any(|host| self.hosts[*host].has_archive);
+            SHARED_COPIES + usize::from(needs_further_copy)
+        };
+        // The event may also travel up the link.
+        chains.filter(|chain| chain.contains(&edge.hosts[0])).map(for_leaf).sum::<usize>().max(SHARED_COPIES)
     }
 
     /// Checks a measurement that no `check-recovery` step has ended.

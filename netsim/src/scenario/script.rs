@@ -377,7 +377,7 @@ impl Script {
             }
             Step::MeasureLinks {} => simulator_only(World::measure_links),
             Step::CheckLinks {} => simulator_only(World::check_links),
-            Step::MeasureRecovery { within_ms, late_ms, together, unaffected, exempt } => {
+            Step::MeasureRecovery { within_ms, late_ms, together, unaffected, exempt, replays } => {
                 let hosts = |names: Vec<String>| names.iter().map(|it| self.names.broker(it)).collect::<Result<_, _>>();
                 let rules = RecoveryRules {
                     within: Duration::from_millis(within_ms.into()),
@@ -385,6 +385,7 @@ impl Script {
                     together: hosts(together)?,
                     unaffected: hosts(unaffected)?,
                     exempt: hosts(exempt)?,
+                    covers_replays: replays,
                 };
                 simulator_only(move |world| world.measure_recovery(rules))
             }

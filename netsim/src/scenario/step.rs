@@ -505,6 +505,9 @@ pub enum StepExt {
         /// The brokers whose deliveries may always be late.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         exempt: Vec<String>,
+        /// Whether the rules also cover each replay and each leaf's feed, which must share their copies.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        replays: bool,
     },
     /// Stops measuring, and checks the latencies and the copies on links with a limited bandwidth. Use it after `settle`.
     #[non_exhaustive]

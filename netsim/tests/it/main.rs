@@ -36,6 +36,7 @@ mod retries;
 mod scenarios;
 mod seek;
 mod shared_filters;
+mod shared_replays;
 mod spoofing;
 mod warm_start;
 mod wide_filters;

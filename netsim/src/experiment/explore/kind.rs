@@ -2,6 +2,7 @@
 
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
+use super::replays::replay_schedule;
 use super::schedule::{archive_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
 use super::slow_links::slow_link_schedule;
 use crate::{Scenario, ScenarioError};
@@ -28,10 +29,12 @@ pub enum ScheduleKind {
     Recovery,
     /// Four to eight hubs with archives, in regions.
     Hubs,
+    /// Many replays, feeds and relays behind a limited link, which fall behind while publishing continues.
+    Replays,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Ordinary,
         Self::General,
         Self::SlowLinks,
@@ -40,6 +43,7 @@ impl ScheduleKind {
         Self::Archives,
         Self::Recovery,
         Self::Hubs,
+        Self::Replays,
     ];
 
     /// The kinds that a seed runs by default, in order.
@@ -49,6 +53,7 @@ impl ScheduleKind {
             Self::Sets => seed % 4 == 2,
             Self::Recovery => seed.is_multiple_of(16),
             Self::Hubs => seed % 16 == 8,
+            Self::Replays => seed % 16 == 12,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -63,6 +68,7 @@ impl ScheduleKind {
             Self::Archives => archive_schedule(seed, brokers),
             Self::Recovery => Ok(recovery_schedule(seed)),
             Self::Hubs => hub_schedule(seed),
+            Self::Replays => Ok(replay_schedule(seed)),
         }
     }
 
@@ -76,6 +82,7 @@ impl ScheduleKind {
             Self::Archives => "archives",
             Self::Recovery => "recovery",
             Self::Hubs => "hubs",
+            Self::Replays => "replays",
         }
     }
 }

@@ -11,6 +11,7 @@ mod operations;
 mod ordinary;
 mod races;
 mod recovery;
+mod replays;
 mod requests;
 mod schedule;
 mod shrink;

@@ -195,6 +195,7 @@ impl Generator {
             together: if together.len() > 2 { together.to_vec() } else { Vec::new() },
             unaffected: if is_alone { others.to_vec() } else { Vec::new() },
             exempt: if is_slow { first.to_vec() } else { Vec::new() },
+            replays: false,
         }
     }
 

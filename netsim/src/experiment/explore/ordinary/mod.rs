@@ -196,7 +196,7 @@ fn client(broker: &str, number: usize) -> ClientPlan {
     ClientPlan { name: format!("{broker}-{number}"), broker: broker.into(), subscribe, advertise }
 }
 
-fn default_configuration(broker: String) -> Step {
+pub(super) fn default_configuration(broker: String) -> Step {
     Step::Configure {
         broker,
         keep_unwanted_local: false,
