@@ -60,6 +60,8 @@ pub(crate) enum Capability {
     SharedCatchUp = 23,
     /// The marks of events whose ages are unknown, and a core broker's time in its answer to a leaf's statement.
     UnknownAges = 25,
+    /// Frames that carry one event to several replays, feeds or relays of one broker.
+    SharedReplays = 26,
     /// A source's reports to a reader whose events keep waiting.
     LagReports = 27,
 }

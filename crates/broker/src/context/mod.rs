@@ -150,6 +150,7 @@ impl Context {
                 .with(Capability::StoredPositions)
                 .with(Capability::Clearances)
                 .with(Capability::SharedCatchUp)
+                .with(Capability::SharedReplays)
         } else {
             own
         }

@@ -58,9 +58,9 @@ pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Inquiry, LagReport, Missed, Recheck, Reported, Request, Signal};
 pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{
-    Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, SharedResponse, Stream,
-    StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,
-    predecessor_of,
+    Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, SharedReplay, SharedResponse,
+    Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed,
+    max_event_bytes, predecessor_of,
 };
 pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping};
 pub use test_marks::restore_tests;

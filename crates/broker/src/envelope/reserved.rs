@@ -16,7 +16,7 @@
 //! | 192 to 200 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later; from 197 only where a summary allows it |
 //! | 190, 191 | [stored sessions](session_kind) |
 //! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
-//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kind 79 has only this form |
+//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kinds 70, 71 and 79 have only this form |
 //!
 //! # Numbers that no event or client has
 //!
@@ -69,6 +69,9 @@ pub(super) mod stream_kind {
     pub(crate) const OFFER: u8 = 13;
     pub(crate) const PROXY_ENDED: u8 = 14;
     pub(crate) const SHARED_LIVE: u8 = 15;
+    /// These two are always packed. Otherwise they would have the numbers of other protocols.
+    pub(crate) const SHARED_REPLAY_RESPONSES: u8 = 70;
+    pub(crate) const SHARED_FEED_EVENTS: u8 = 71;
     pub(crate) const FEED: u8 = 72;
     pub(crate) const FEED_EVENT: u8 = 73;
     pub(crate) const FEED_GAP: u8 = 74;

@@ -18,9 +18,15 @@
 //! | offer | prompt, head |
 //! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
 //! | feed event, shared feed event | feed, number, microseconds |
+//! | shared replay responses | at, incarnation of the predecessors XOR that of `at`; then the members |
+//! | shared feed events | 1 if it is also the plain copy; then the members |
 //! | feed gap | feed, after, number; in a relay also the microseconds of the lost events' least age |
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
+//!
+//! The **members** of a [`SharedReplay`] are the incarnation of their ids, microseconds and their count. Each then has
+//! the number of its id minus that of the member before it, and the number of its predecessor or its message XOR that
+//! of the member before it.
 //!
 //! A prompt and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
 //! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that. Likewise, a feed
@@ -41,9 +47,11 @@
 
 mod fields;
 mod shared;
+mod shared_replay;
 
 pub(super) use fields::Numbers;
 pub(crate) use shared::{SharedResponse, predecessor_of};
+pub(crate) use shared_replay::SharedReplay;
 
 use super::ArchiveMessage;
 use super::reserved::CONTROL_MARKER;
@@ -375,6 +383,7 @@ pub(crate) enum StreamMessage {
     },
     /// One message of the response to a replay's fetch.
     ReplayResponse(FetchResponse),
+    SharedReplay(SharedReplay),
     /// A leaf broker has a stream with events up to `head`. Its proxy numbers prompts starting from `prompt`.
     Offer {
         prompt: Position,
@@ -435,6 +444,7 @@ impl StreamMessage {
             StreamMessage::Live { event, .. }
             | StreamMessage::SharedLive { event, .. }
             | StreamMessage::SharedResponse(SharedResponse { event, .. })
+            | StreamMessage::SharedReplay(SharedReplay { event, .. })
             | StreamMessage::FeedEvent { event, .. }
             | StreamMessage::SharedFeedEvent { event, .. } => Some(event),
             StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => Some(&mut part.event),
@@ -490,6 +500,7 @@ impl StreamMessage {
                 head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &for_request(filter).to_bytes())
             }
             StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
+            StreamMessage::SharedReplay(shared) => Header { is_packed: true, ..head }.write_shared_replay(shared),
             StreamMessage::Offer { prompt, head: upto, scope } => {
                 head.write(OFFER, &[*prompt, *upto], [], &RunScope::write(scope.as_deref()))
             }
@@ -557,6 +568,8 @@ impl StreamMessage {
                 StreamMessage::SharedLive { previous, others: numbers.predecessors(previous)?, event: numbers.rest }
             }
             SHARED_RESPONSE => StreamMessage::SharedResponse(numbers.shared_response()?),
+            SHARED_REPLAY_RESPONSES if is_packed => StreamMessage::SharedReplay(numbers.shared_replay_responses()?),
+            SHARED_FEED_EVENTS if is_packed => StreamMessage::SharedReplay(numbers.shared_feed_events()?),
             kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
             kind @ REPLAY_RESPONSE..OFFER => StreamMessage::ReplayResponse(numbers.response(kind - REPLAY_RESPONSE)?),
             ACK => StreamMessage::Ack { upto: numbers.position()? },

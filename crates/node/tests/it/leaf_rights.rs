@@ -5,7 +5,7 @@ use crate::support::{
 };
 use enroute_node::{Client, Invitation, Invited, Keypair, LinkProfile, Mode, Node, NodeBuilder, Options, Settings};
 use enroute_session::consumer::Consumer;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A network's key, and the key of a site.
 pub(crate) struct Fleet {
@@ -108,6 +108,26 @@ async fn the_backlogs_of_a_leaf_without_rights_wait_until_it_has_them() {
             [consume(&mut readings, 2).await, consume(&mut commands, 2).await],
             [[1 + round, 5], [11 + round, 15]]
         );
+    }
+}
+
+#[tokio::test]
+async fn a_frame_that_several_replays_share_brings_a_leaf_no_event_that_it_may_not_read() {
+    let fleet = Fleet::new();
+    let rules = Rules::new(&rule("*", "").replace("subscribe = 'TRUE'", "subscribe = 'n < 10'"));
+    let hub = start(rules.apply_to(fleet.hub(|_| ())).data_dir(directory("shares-hub"))).await;
+    let site = attached(fleet.site(&hub, &fleet.invitation(now()), |_| ()).data_dir(directory("shares-site"))).await;
+    let mut readers = vec![durable(&site, "all", "n > 0").await];
+    for _ in 0..3 {
+        let replay = client(&site).await.consumer(filter("n > 0")).since(Duration::from_secs(60));
+        readers.push(within("replay", replay.into_future()).await.unwrap());
+    }
+    // The first round makes all readers live, so the second shares every frame.
+    for round in [[1, 11, 2], [3, 12, 4]] {
+        publish(&hub, Mode::Durable, round).await;
+        for reader in &mut readers {
+            assert_eq!(consume(reader, 2).await, [round[0], round[2]]);
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::streams::roster::send_goodbye_down;
 use crate::streams::shared::{core_of, event_id};
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
-use crate::{BrokerId, EventFrame, LinkId, Position};
+use crate::{BrokerId, EventFrame, EventId, LinkId, Position};
 use enroute_filter::Event;
 
 impl Streams {
@@ -92,20 +92,22 @@ impl Streams {
             self.leaf_streams.release_audits(&self.sources, net);
         }
         let own = net.cx.own_stream(stream);
-        let message = match message {
-            StreamMessage::SharedFeedEvent { feed, number, age, event } => {
-                self.on_copy_from_parent(stream, frame.id, event.clone(), None, local, net);
-                StreamMessage::FeedEvent { feed, number, age, event }
-            }
-            other => other,
-        };
         match message {
             StreamMessage::Live { event, previous } if named.is_none() => {
                 self.on_copy_from_parent(stream, frame.id, event, chain_of_copy(previous), local, net)
             }
-            StreamMessage::FeedEvent { feed, number, age, event } => {
-                let item = FeedItem::of_event(FeedKind::of(feed), net.cx.identity.id, frame.id, age, event);
-                self.on_feed_item(feed, number, item, net)
+            StreamMessage::FeedEvent { .. } => self.on_feed_event(frame.id, message, net),
+            StreamMessage::SharedFeedEvent { feed, number, age, event } => {
+                self.on_copy_from_parent(stream, frame.id, event.clone(), None, local, net);
+                self.on_feed_event(frame.id, StreamMessage::FeedEvent { feed, number, age, event }, net)
+            }
+            StreamMessage::SharedReplay(shared) => {
+                if shared.is_plain_copy() {
+                    self.on_copy_from_parent(stream, frame.id, shared.event.clone(), None, local, net);
+                }
+                for message in shared.messages() {
+                    self.on_feed_event(frame.id, message, net);
+                }
             }
             StreamMessage::FeedGap { feed, number, after, age, lost } => {
                 self.on_feed_item(feed, number, FeedItem::of_gap(FeedGap { after, until: frame.id, age, lost }), net)
@@ -151,6 +153,15 @@ impl Streams {
             }
             _ => net.cx.counters.strays += 1,
         }
+    }
+
+    fn on_feed_event(&mut self, id: EventId, message: StreamMessage, net: &mut Network) {
+        let StreamMessage::FeedEvent { feed, number, age, event } = message else {
+            net.cx.counters.strays += 1;
+            return;
+        };
+        let item = FeedItem::of_event(FeedKind::of(feed), net.cx.identity.id, id, age, event);
+        self.on_feed_item(feed, number, item, net)
     }
 
     fn on_feed_item(&mut self, feed: Position, number: u64, item: FeedItem, net: &mut Network) {

@@ -257,8 +257,14 @@ impl Streams {
                     net,
                 );
             }
-            StreamMessage::ReplayResponse(part) => {
-                Fetchers { replays: &mut self.replays, auditor: &mut self.auditor }.on_response(part, base!(self), net)
+            StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
+            StreamMessage::SharedReplay(shared) => {
+                for message in shared.messages() {
+                    match message {
+                        StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
+                        _ => net.cx.counters.strays += 1,
+                    }
+                }
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
@@ -280,6 +286,10 @@ impl Streams {
             | StreamMessage::RelayAck { .. }
             | StreamMessage::RelayStatus { .. } => net.cx.counters.strays += 1,
         }
+    }
+
+    fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
+        Fetchers { replays: &mut self.replays, auditor: &mut self.auditor }.on_response(part, base!(self), net)
     }
 
     /// Handles a signal. One from a requester concerns the stream `requested`, and one from a source `theirs`.

@@ -13,7 +13,7 @@
 
 use super::membership::ConvoyId;
 use super::multicast::{LiveEvent, Predecessors, can_list};
-use super::{Destination, Drained, FRAME_OVERHEAD_BYTES, Flow, Outbox, Outgoing, Pacer, Waiting};
+use super::{Destination, Drained, FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
 use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, SharedResponse, StreamMessage};
@@ -22,9 +22,9 @@ use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 
 /// Lags that differ by less count as equal. Rule 4 applies beyond twice the least lag.
-const LAG_TOLERANCE: Duration = Duration::from_secs(2);
+pub(super) const LAG_TOLERANCE: Duration = Duration::from_secs(2);
 /// Rule 5 takes one of this many turns.
-const LIGHT_TURN_INTERVAL: u64 = 16;
+pub(super) const LIGHT_TURN_INTERVAL: u64 = 16;
 
 /// The next event of a member.
 #[derive(Clone, Copy, Debug)]
@@ -62,10 +62,15 @@ impl Next {
     }
 }
 
+/// The longest lag that need not wait under rule 4.
+pub(super) fn longest_near_lag(least_lag: Duration) -> Duration {
+    least_lag.saturating_mul(2).saturating_add(LAG_TOLERANCE)
+}
+
 /// Applies rules 2, 4 and 5.
 fn choose(candidates: &[Next], turn: u64) -> Option<Next> {
     let least_lag = candidates.iter().map(|it| it.lag).min()?;
-    let near = candidates.iter().filter(|it| it.lag.saturating_sub(LAG_TOLERANCE) / 2 <= least_lag);
+    let near = candidates.iter().filter(|it| it.lag <= longest_near_lag(least_lag));
     match turn % LIGHT_TURN_INTERVAL {
         0 => candidates.iter().min_by_key(|it| it.served).copied(),
         _ => near.min_by_key(|it| it.at).copied(),
@@ -228,7 +233,7 @@ impl Pacer {
     /// Gives a member's next flow a turn, unless the driver's turns serve it too. The convoy can keep the member's
     /// window overdrawn, which would stop its replays and its live events of other sources.
     fn serve_other_flow(&mut self, member: Destination, driver: BrokerId, drained: &mut Drained, net: &mut Network) {
-        let Some(flow) = self.outbox_mut(member).and_then(Outbox::next_flow) else { return };
+        let Some(flow) = self.outbox_mut(member).and_then(|outbox| outbox.next_flow(net.cx.now)) else { return };
         match self.convoys.shared_by(member, flow) {
             Some(convoy) if Some(convoy) == self.convoys.shared_by((driver, member.1), flow) => {}
             Some(convoy) => _ = self.advance_convoy(convoy, drained, net),

@@ -12,6 +12,10 @@ impl Pacer {
                     outbox.window.is_consistent(),
                     "the window for {broker} has confirmed bytes that it has not sent"
                 );
+                ensure!(
+                    outbox.fronts.lists(outbox.queues.keys().copied().filter(|flow| flow.is_replay())),
+                    "the outbox for {broker} has not indexed exactly the replays that wait"
+                );
                 for (&flow, queue) in &outbox.queues {
                     ensure!(!queue.is_empty(), "the outbox for {broker} has an empty queue for {flow:?}");
                     ensure!(

@@ -6,19 +6,24 @@
 //!
 //! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
 //! get their events without a window. A new event crosses each link only [once](multicast), and the readers that are
-//! behind share a [second copy](convoy).
+//! behind share a [second copy](convoy). So do the [replays] of one receiver.
 
 mod convoy;
+mod fronts;
 mod invariants;
 mod lag_reports;
 mod membership;
 mod multicast;
+mod outbox;
+mod replays;
 #[cfg(test)]
 mod tests;
 mod window;
 
 pub(super) use convoy::resume_soon;
 pub(super) use multicast::{LiveEvent, Predecessors};
+pub(super) use outbox::Outbox;
+pub(super) use replays::can_share_replays;
 
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Timer;
@@ -27,15 +32,16 @@ use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use membership::Convoys;
+use outbox::Waiting;
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::Arc;
 use std::time::Duration;
 use window::SendWindow;
 
 /// The size of an event frame without its body.
 const FRAME_OVERHEAD_BYTES: usize = 45;
+/// A shared frame takes little of the window for the work that it causes. Other inputs get a turn after this many members.
+const MAX_SHARED_MESSAGES: usize = 4_096;
 /// The longest delay of an acknowledgement while its receiver sends probes, which show it that the path works.
 pub(super) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
 
@@ -50,12 +56,21 @@ pub(super) type Drained = SmallVec<[(BrokerId, Flow); 1]>;
 pub(crate) enum Flow {
     /// All messages to a reader of this source's stream.
     Stream(BrokerId),
+    /// The archive, for a hub that follows it.
+    Archive,
     /// The response to a replay's fetch.
     Replay(Position),
     /// A feed or a relay.
     Feed(Position),
-    /// The archive, for a hub that follows it.
-    Archive,
+}
+
+impl Flow {
+    /// The flows from this one on follow the rules of [replays].
+    const FIRST_REPLAY: Flow = Flow::Replay(Position { incarnation: 0, number: 0 });
+
+    fn is_replay(self) -> bool {
+        self >= Flow::FIRST_REPLAY
+    }
 }
 
 /// A message and its addressing.
@@ -66,90 +81,6 @@ pub(crate) struct Outgoing {
     pub(super) flow: Flow,
     pub(super) id: EventId,
     pub(super) message: StreamMessage,
-}
-
-/// A message in an outbox.
-#[derive(Debug)]
-struct Waiting {
-    outgoing: Outgoing,
-    since: Time,
-    /// For a new event, the readers behind the same link for which it waits.
-    companions: Option<Arc<[BrokerId]>>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    window: SendWindow,
-    /// See [`lag_reports`].
-    lag_checked_at: Option<Time>,
-    /// No queue is empty.
-    queues: BTreeMap<Flow, VecDeque<Waiting>>,
-    last_served: Option<Flow>,
-    /// See [`multicast`].
-    is_straggler: bool,
-}
-
-impl Outbox {
-    /// Whether the receiver has answered a probe.
-    pub(super) fn has_echo(&self) -> bool {
-        self.window.latest().is_some()
-    }
-
-    pub(super) fn has_queued(&self, flow: Flow) -> bool {
-        self.queues.contains_key(&flow)
-    }
-
-    /// The waiting messages of a flow, which its receiver cannot have yet, whatever it acknowledges.
-    pub(super) fn queued(&self, flow: Flow) -> impl Iterator<Item = &StreamMessage> {
-        self.queues.get(&flow).into_iter().flatten().map(|waiting| &waiting.outgoing.message)
-    }
-
-    /// The waiting messages of the longest flow. Several responses can have the same events, so a sum would be too high.
-    pub(super) fn queued_count(&self) -> usize {
-        self.queues.values().map(VecDeque::len).max().unwrap_or(0)
-    }
-
-    /// The time since which the oldest message waits.
-    pub(super) fn waiting_since(&self) -> Option<Time> {
-        self.queues.values().filter_map(|queue| Some(queue.front()?.since)).min()
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        !self.queues.is_empty()
-    }
-
-    pub(super) fn has_room(&self) -> bool {
-        self.window.has_room()
-    }
-
-    /// Whether a message is waiting although the window has room.
-    pub(super) fn can_send(&self) -> bool {
-        self.is_busy() && self.has_room()
-    }
-
-    fn push(&mut self, waiting: Waiting) {
-        self.queues.entry(waiting.outgoing.flow).or_default().push_back(waiting);
-    }
-
-    /// Passes the turn to the next flow.
-    fn next_flow(&mut self) -> Option<Flow> {
-        let later = self.last_served.and_then(|last| self.queues.range((Excluded(last), Unbounded)).next());
-        self.last_served = Some(*later.or(self.queues.first_key_value())?.0);
-        self.last_served
-    }
-
-    fn front(&self, flow: Flow) -> Option<&Waiting> {
-        self.queues.get(&flow)?.front()
-    }
-
-    fn pop_from(&mut self, flow: Flow) -> Option<Waiting> {
-        let queue = self.queues.get_mut(&flow)?;
-        let next = queue.pop_front();
-        if queue.is_empty() {
-            self.queues.remove(&flow);
-        }
-        next
-    }
 }
 
 /// A broker that echoes probes.
@@ -208,7 +139,7 @@ impl Pacer {
     /// Discards the unsent part of a flow.
     pub(super) fn drop_flow(&mut self, destination: Destination, flow: Flow) {
         if let Some(outbox) = self.outbox_mut(destination) {
-            outbox.queues.remove(&flow);
+            outbox.drop_flow(flow);
         }
         self.convoys.leave(destination, flow);
     }
@@ -285,19 +216,35 @@ impl Pacer {
 
     /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
     pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
-        let Outgoing { to, origin, flow, id, .. } = outgoing;
-        let has_event = outgoing.message.is_bulk();
-        match self.outbox_mut((to, origin.1)) {
-            Some(outbox) if outbox.has_queued(flow) || has_event && (outbox.is_busy() || !outbox.has_room()) => {
-                if let StreamMessage::Live { event, .. } = &mut outgoing.message {
-                    // The bytes may be a slice of a much larger read buffer, which they would keep alive.
-                    *event = Bytes::copy_from_slice(event);
-                }
-                outbox.push(Waiting { outgoing, since: net.cx.now, companions: None });
+        let destination = (outgoing.to, outgoing.origin.1);
+        let is_open = |outbox: &&Outbox| !outbox.is_busy() && outbox.has_room();
+        match self.outbox(destination).filter(is_open).filter(|_| outgoing.message.is_bulk()) {
+            // The responses that have shared the last frame may get this event too, later in this input.
+            Some(outbox) if outbox.is_sharing && matches!(outgoing.flow, Flow::Replay(_)) => {
+                resume_soon(destination, net);
+                self.queue_event(outgoing, net);
             }
-            Some(_) if has_event => self.send_in_window(&outgoing, net),
-            _ => _ = self.send_to_one(to, id, origin, &outgoing.message, net),
+            Some(_) => self.send_in_window(&outgoing, net),
+            None => self.queue_event(outgoing, net),
         }
+    }
+
+    /// Queues a message for a paced receiver, unless it has neither an event nor an earlier message to wait for.
+    fn queue_event(&mut self, mut outgoing: Outgoing, net: &mut Network) {
+        let Outgoing { to, origin, flow, id, .. } = outgoing;
+        let outbox = self.outbox_mut((to, origin.1)).filter(|it| outgoing.message.is_bulk() || it.has_queued(flow));
+        let Some(outbox) = outbox else {
+            self.send_to_one(to, id, origin, &outgoing.message, net);
+            return;
+        };
+        if let StreamMessage::Live { event, .. } = &mut outgoing.message {
+            // The bytes may be a slice of a much larger read buffer, which they would keep alive.
+            *event = Bytes::copy_from_slice(event);
+        }
+        if flow.is_replay() && !outbox.has_queued(flow) {
+            outbox.can_share = can_share_replays(to, net);
+        }
+        outbox.push(Waiting { outgoing, since: net.cx.now, companions: None });
     }
 
     /// Sends a message without an event to the reader of a stream, after all earlier ones.
@@ -306,10 +253,15 @@ impl Pacer {
         self.send_in_order(Outgoing { to, origin, flow: Flow::Stream(origin.0), id, message }, net);
     }
 
-    fn send_in_window(&mut self, Outgoing { to, origin, id, message, .. }: &Outgoing, net: &mut Network) {
+    fn send_in_window(&mut self, Outgoing { to, origin, flow, id, message }: &Outgoing, net: &mut Network) {
         self.measure_base((*to, origin.1), net);
         let bytes = self.send_to_one(*to, *id, *origin, message, net);
         self.count_sent((*to, origin.1), bytes, net);
+        if flow.is_replay()
+            && let Some(outbox) = self.outbox_mut((*to, origin.1))
+        {
+            outbox.yield_to_streams(bytes + FRAME_OVERHEAD_BYTES);
+        }
     }
 
     /// Sends a probe if the window needs one ahead of its events.
@@ -432,7 +384,7 @@ impl Pacer {
     /// Starts a new window. Without a route, the waiting messages are dropped too.
     pub(super) fn restart_window(&mut self, destination: Destination, has_route: bool) {
         match self.outbox_mut(destination) {
-            Some(outbox) if has_route => outbox.window = SendWindow::default(),
+            Some(outbox) if has_route => outbox.restart_window(),
             Some(outbox) => {
                 *outbox = Outbox::default();
                 self.convoys.leave_all(destination);
@@ -449,7 +401,13 @@ impl Pacer {
 
     /// Sends a waiting message for the flow whose turn it is, if the window has room.
     pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<Drained> {
-        let flow = self.outbox_mut(destination).filter(|outbox| outbox.has_room())?.next_flow()?;
+        let outbox = self.outbox_mut(destination).filter(|outbox| outbox.can_send())?;
+        if outbox.shared_messages >= MAX_SHARED_MESSAGES {
+            outbox.shared_messages = 0;
+            resume_soon(destination, net);
+            return None;
+        }
+        let flow = outbox.next_flow(net.cx.now)?;
         let mut drained = Drained::new();
         match self.convoys.shared_by(destination, flow) {
             Some(convoy) => self.drive_convoy(convoy, destination.0, &mut drained, net),
@@ -460,6 +418,9 @@ impl Pacer {
 
     /// Sends the first waiting message of a flow.
     fn send_front(&mut self, destination: Destination, flow: Flow, drained: &mut Drained, net: &mut Network) {
+        if flow.is_replay() {
+            return self.send_replayed(destination, flow, drained, net);
+        }
         let Some(mut waiting) = self.take_front(destination, flow, drained) else { return };
         if waiting.companions.is_some() {
             self.send_waiting_live(waiting, net);

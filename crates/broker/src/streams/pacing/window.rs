@@ -188,6 +188,11 @@ impl SendWindow {
         self.own.estimates = [u64::MAX; 4];
     }
 
+    /// All bytes so far, including the ceded ones.
+    pub(super) fn sent(&self) -> u64 {
+        self.total.sent
+    }
+
     pub(super) fn on_sent(&mut self, bytes: usize) {
         self.own.sent += bytes as u64;
         self.on_ceded(bytes);

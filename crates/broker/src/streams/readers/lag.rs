@@ -6,10 +6,11 @@
 //! 3. The events of one burst also arrive later and later, although the reader makes headway. A lag is therefore a problem
 //!    only while the **backlog** grows too, which is the distance from the cursor to the reported head.
 //! 4. Feeds and older sources have no reports. Their late events must have been published over more than a minute.
+//! 5. Each replay has a trend of its own. Its backlog grows while more new events match it than it receives.
 
 use super::Readers;
 use crate::envelope::{LagReport, Origin};
-use crate::{Position, Problem, Time};
+use crate::{BrokerId, Problem, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,11 +26,29 @@ const MAX_SHORT_BURST_TIME: Duration = Duration::from_secs(10);
 /// See rule 4.
 const MAX_BURST_TIME: Duration = Duration::from_secs(60);
 
+const REMEDY: &str = "give the narrowest link on the route from that broker more bandwidth, publish less, or narrow the \
+                      filters beyond that link; if no link is full, check this broker's CPU and disk";
+const REPLAY_REMEDY: &str = "to shed the replays, close the pages with server-sent events and the subscriptions with \
+                             `since` that are behind, and open them again at the present";
+
 /// The streams that have recently been late.
 #[derive(Debug, Default)]
 pub(crate) struct Lags {
     streams: BTreeMap<Origin, Trend>,
     pruned_at: Time,
+}
+
+/// The lag of one replay, while it is late.
+#[derive(Debug, Default)]
+pub(crate) struct ReplayLag(Option<Box<ReplayTrend>>);
+
+#[derive(Debug)]
+struct ReplayTrend {
+    /// The source of the peak.
+    source: BrokerId,
+    trend: Trend,
+    /// The change of the backlog, in events.
+    backlog: i128,
 }
 
 #[derive(Debug)]
@@ -73,23 +92,32 @@ impl Lags {
             self.pruned_at = now;
         }
         let sample = Sample { lag, at: now };
-        let trend = self.streams.entry(origin).or_insert_with(|| Trend::starting_at(sample));
-        if lag <= trend.low.lag || !is_recent(trend.peak.at, now) {
-            *trend = Trend::starting_at(sample);
-        } else if lag > trend.peak.lag {
-            trend.peak = sample;
-        }
+        self.streams.entry(origin).or_insert_with(|| Trend::starting_at(sample)).note(sample);
     }
 
-    /// One problem for all growing lags, which names the source of the largest.
-    pub(crate) fn problem(&self, now: Time) -> Option<Problem> {
-        let growing = || self.streams.iter().filter(|(_, trend)| trend.is_problem(now));
-        let ((source, _), Trend { low, peak, .. }) = growing().max_by_key(|(_, trend)| trend.peak.lag)?;
-        let sources: BTreeSet<_> = growing().map(|((source, _), _)| source).collect();
-        let others = match sources.len() - 1 {
+    pub(crate) fn is_late(&self, origin: Origin, now: Time) -> bool {
+        self.streams.get(&origin).is_some_and(|trend| is_recent(trend.peak.at, now))
+    }
+
+    /// One problem for all growing lags. It names the source of the largest, and counts the replays that fall behind.
+    pub(crate) fn problem<'a>(&self, replays: impl Iterator<Item = &'a ReplayLag>, now: Time) -> Option<Problem> {
+        let replays = Vec::from_iter(replays.filter_map(|lag| lag.0.as_deref()).filter(|it| it.trend.is_growing(now)));
+        let streams = self.streams.iter().filter(|(_, trend)| trend.is_problem(now));
+        let streams = streams.map(|((source, _), trend)| (*source, trend));
+        let overloaded = replays.iter().filter(|it| it.trend.has_growing_backlog(now));
+        let growing = Vec::from_iter(streams.chain(overloaded.map(|it| (it.source, &it.trend))));
+        let (source, Trend { low, peak, .. }) = growing.iter().max_by_key(|(_, trend)| trend.peak.lag)?;
+        let others = match BTreeSet::from_iter(growing.iter().map(|(source, _)| source)).len() - 1 {
             0 => String::new(),
             1 => "; the lag of one other source is growing too".to_owned(),
             more => format!("; the lags of {more} other sources are growing too"),
+        };
+        let (of_replays, remedy) = match replays.len() {
+            0 => (String::new(), REMEDY.to_owned()),
+            count => (
+                format!("; the cause is the further copies for replays, of which {count} cannot catch up"),
+                format!("{REMEDY}; {REPLAY_REMEDY}"),
+            ),
         };
         let seconds = peak.lag.as_secs();
         let minutes = peak.at.since(low.at).as_secs() / 60;
@@ -97,11 +125,40 @@ impl Lags {
             "lag_growing",
             format!(
                 "the events of broker {source} arrive {seconds} s late, and that lag has grown for {minutes} \
-                 minutes{others}"
+                 minutes{others}{of_replays}"
             ),
-            "give the narrowest link on the route from that broker more bandwidth, publish less, or narrow the filters \
-             beyond that link; if no link is full, check this broker's CPU and disk",
+            remedy,
         ))
+    }
+}
+
+impl ReplayLag {
+    /// Counts a new event that matches the replay, and that its own fetch or relay has yet to bring.
+    pub(crate) fn note_new_event(&mut self) {
+        if let Some(late) = &mut self.0 {
+            late.backlog += 1;
+        }
+    }
+
+    /// Records the age of an event that has arrived.
+    pub(crate) fn note(&mut self, source: BrokerId, lag: Duration, now: Time) {
+        let sample = Sample { lag, at: now };
+        // A prompt source must not hide a late one.
+        let is_decisive = self.0.as_deref().is_none_or(|late| {
+            late.source == source || lag > late.trend.peak.lag || !is_recent(late.trend.peak.at, now)
+        });
+        if is_decisive && lag < NORMAL_LAG {
+            self.0 = None;
+            return;
+        }
+        let new = || Box::new(ReplayTrend { source, trend: Trend::starting_at(sample), backlog: 0 });
+        let late = self.0.get_or_insert_with(new);
+        if is_decisive {
+            late.source = source;
+            late.trend.note(sample);
+        }
+        late.backlog -= 1;
+        late.trend.note_backlog(Default::default(), late.backlog, now);
     }
 }
 
@@ -110,9 +167,15 @@ impl Trend {
         Trend { low: sample, peak: sample, backlog: None }
     }
 
-    fn note_backlog(&mut self, cursor: Position, head: Position, now: Time) {
-        let incarnations = [cursor.incarnation, head.incarnation];
-        let size = i128::from(head.number) - i128::from(cursor.number);
+    fn note(&mut self, sample: Sample) {
+        if sample.lag <= self.low.lag || !is_recent(self.peak.at, sample.at) {
+            *self = Trend::starting_at(sample);
+        } else if sample.lag > self.peak.lag {
+            self.peak = sample;
+        }
+    }
+
+    fn note_backlog(&mut self, incarnations: [u64; 2], size: i128, now: Time) {
         let first = Backlog { incarnations, size, grown_at: None, reported_at: now };
         self.backlog = Some(match self.backlog.filter(|known| known.incarnations == incarnations) {
             Some(known) if size > known.size => Backlog { grown_at: Some(now), ..first },
@@ -121,17 +184,29 @@ impl Trend {
         });
     }
 
+    /// The time from the lowest lag to the peak, and the growth in that time.
+    fn rise(&self) -> (Duration, Duration) {
+        (self.peak.at.since(self.low.at), self.peak.lag - self.low.lag)
+    }
+
+    fn is_growing(&self, now: Time) -> bool {
+        let (time, growth) = self.rise();
+        is_recent(self.peak.at, now) && time >= MIN_GROWTH_TIME && growth >= MIN_GROWTH
+    }
+
+    fn has_growing_backlog(&self, now: Time) -> bool {
+        self.backlog.and_then(|backlog| backlog.grown_at).is_some_and(|at| is_recent(at, now))
+    }
+
+    /// Applies rules 2 to 4 to a stream.
     fn is_problem(&self, now: Time) -> bool {
-        let time = self.peak.at.since(self.low.at);
-        let growth = self.peak.lag - self.low.lag;
+        let (time, growth) = self.rise();
         let publishing_time = time.saturating_sub(growth);
-        let is_overloaded = match self.backlog.filter(|backlog| is_recent(backlog.reported_at, now)) {
-            Some(backlog) => {
-                publishing_time > MAX_SHORT_BURST_TIME && backlog.grown_at.is_some_and(|at| is_recent(at, now))
-            }
-            None => publishing_time > MAX_BURST_TIME,
+        let is_overloaded = match self.backlog.is_some_and(|backlog| is_recent(backlog.reported_at, now)) {
+            true => publishing_time > MAX_SHORT_BURST_TIME && self.has_growing_backlog(now),
+            false => publishing_time > MAX_BURST_TIME,
         };
-        is_recent(self.peak.at, now) && time >= MIN_GROWTH_TIME && growth >= MIN_GROWTH && is_overloaded
+        self.is_growing(now) && is_overloaded
     }
 }
 
@@ -142,7 +217,8 @@ impl Readers {
             self.lags.note(origin, lag, now);
         }
         if let Some(trend) = self.lags.streams.get_mut(&origin) {
-            trend.note_backlog(cursor.offset, report.head, now);
+            let size = i128::from(report.head.number) - i128::from(cursor.offset.number);
+            trend.note_backlog([cursor.offset.incarnation, report.head.incarnation], size, now);
         }
     }
 }

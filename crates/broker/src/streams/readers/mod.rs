@@ -21,6 +21,7 @@ mod unreachable;
 pub(crate) use accept::{FollowUp, Moved, Prompted, Skipped};
 pub(crate) use cursor::{Cursor, Start};
 pub(crate) use interruptions::DETECTION_MARGIN;
+pub(crate) use lag::ReplayLag;
 pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::{GivenUp, Supply};
 

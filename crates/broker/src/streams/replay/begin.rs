@@ -8,6 +8,7 @@ use crate::common::{PeerFilter, Room, Window};
 use crate::envelope::{PositionKind, Trail, from_bookmark, is_bookmark, is_same_run};
 use crate::interest::{Network, Requester};
 use crate::streams::base::Base;
+use crate::streams::readers::ReplayLag;
 use crate::streams::shared::FOREVER;
 use crate::{BrokerId, RequestId};
 use enroute_filter::Filter;
@@ -133,6 +134,7 @@ impl Replays {
             downtime: Duration::ZERO,
             unknown_ages: None,
             dropped: 0,
+            lag: ReplayLag::default(),
         };
         self.behind.extend((!replay.is_caught_up).then(|| key.clone()));
         if let Some(replaced) = self.replays.insert(key.clone(), replay) {

@@ -1,19 +1,17 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
 use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, Target};
-use crate::capabilities::{Capabilities, Capability};
+use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
+use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
 use crate::streams::journal::Journal;
-use crate::streams::pacing::{Outgoing, Pacer};
+use crate::streams::pacing::Pacer;
 use crate::streams::shared::{drop_starts, event_id};
 use crate::streams::signals::IMPLIED_MARGIN;
-use crate::{BrokerId, EventId, LinkId, Position};
-use std::collections::BTreeMap;
+use crate::{BrokerId, Position};
 use std::time::Duration;
 
 /// The key of a leaf's feed among the replays.
@@ -55,43 +53,6 @@ impl Replays {
             }
             self.resend_read_ahead(&key, leaf, net);
             self.resume_replay(&key, base, net);
-        }
-    }
-
-    /// Sends the unsent feed messages. One with the event `id` replaces the plain copy that has just been output for
-    /// the same leaf, if no earlier message of its feed would then be overtaken.
-    pub(super) fn share_plain_copies(&mut self, id: EventId, pacer: &mut Pacer, net: &mut Network) {
-        let mut copies: BTreeMap<LinkId, usize> = BTreeMap::new();
-        for (index, output) in net.cx.out.iter().enumerate().rev() {
-            match output {
-                Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
-                    copies.insert(*link, index);
-                }
-                Output::Forward { frame, .. }
-                    if frame.id != id && Capabilities::of_control_frame(frame.id).is_none() =>
-                {
-                    break;
-                }
-                _ => {}
-            }
-        }
-        for outgoing in std::mem::take(&mut self.unsent) {
-            let Outgoing { to, flow, .. } = outgoing;
-            // A dead link can still be listed after its leaf has moved below another one.
-            let link =
-                net.interest.leaves.link_to(to).filter(|link| net.interest.leaves.link_to_source(to) == Some(*link));
-            let is_next = pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
-            match (outgoing.message, link.and_then(|link| copies.remove(&link))) {
-                (StreamMessage::FeedEvent { feed, number, age, event }, Some(index))
-                    if is_next && outgoing.id == id =>
-                {
-                    let message = StreamMessage::SharedFeedEvent { feed, number, age, event };
-                    if let Output::Forward { frame, .. } = &mut net.cx.out[index] {
-                        frame.event = message.encode(Stream::Durable, Some(to), true);
-                    }
-                }
-                (message, _) => pacer.send_in_order(Outgoing { message, ..outgoing }, net),
-            }
         }
     }
 
@@ -166,8 +127,6 @@ impl Replays {
 
     /// Passes the messages of feeds and relays to their outboxes.
     pub(crate) fn send_unsent(&mut self, pacer: &mut Pacer, net: &mut Network) {
-        for outgoing in std::mem::take(&mut self.unsent) {
-            pacer.send_in_order(outgoing, net);
-        }
+        pacer.send_to_feeds(std::mem::take(&mut self.unsent), net);
     }
 }

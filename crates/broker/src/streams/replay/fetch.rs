@@ -284,6 +284,7 @@ impl Replays {
                 && self.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
             {
                 self.deliver(&key, id, &event, true, age, net);
+                self.note_lag(&key, source, age.running, net.cx.now);
                 delivered = Some((event, age));
             }
             if part.status != FetchStatus::Gap && source != net.cx.identity.id {

@@ -19,7 +19,9 @@ mod fetch;
 mod fetching_from_leaves;
 mod invariants;
 mod key;
+mod live;
 mod options;
+mod plain_copies;
 mod read_ahead;
 mod relay;
 mod relaying;
@@ -44,6 +46,7 @@ use super::fetch::Fetch;
 use super::gaps::{Audience, Cause, report};
 use super::journal::Journal;
 use super::pacing::{Flow, Outgoing};
+use super::readers::ReplayLag;
 use super::roster::{concerns, state_bound};
 use super::shared::{event_id, gap_of, unknown_age_mark};
 use super::signals::Margin;
@@ -195,6 +198,7 @@ pub(super) struct Replay {
     unknown_ages: Option<EventRange>,
     /// Events that were dropped while a relay held them back, and have not been reported yet.
     dropped: u64,
+    lag: ReplayLag,
 }
 
 impl Replay {
@@ -554,70 +558,6 @@ impl Replays {
     pub(super) fn replays_of(&self, namespace: Namespace) -> impl Iterator<Item = &Key> {
         let from_first = self.replays.range((namespace, "".into())..);
         from_first.map(|(key, _)| key).take_while(move |key| key.0 == namespace)
-    }
-
-    /// Delivers a new event to the matching replays for which its source is live. Returns the number of matching
-    /// replays.
-    pub(super) fn deliver_to_replays(
-        &mut self,
-        id: EventId,
-        stream: Option<Stream>,
-        event: &Event,
-        age: Age,
-        base: &mut Base,
-        net: &mut Network,
-    ) -> usize {
-        let mut keys = self.index.matches(event);
-        let replays = &self.replays;
-        let is_durable = stream == Some(Stream::Durable);
-        if is_durable && self.archive.covers(id.origin) {
-            self.unarchived.insert(id.origin);
-        }
-        let takes = |target| match target {
-            Target::Local(_) => true,
-            Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,
-            Target::Archive => is_durable && self.archive.covers(id.origin),
-            Target::Audit(_) | Target::RollCall(_) => false,
-        };
-        keys.retain(|key| replays.get(key).is_some_and(|replay| takes(replay.target)));
-        if stream == Some(Stream::Reliable) {
-            // A reliable event is not history. The client may have had an earlier one before it reconnected.
-            let latest = net.cx.latest_publish_time(age.running);
-            keys.retain(|key| replays[key].options.takes_earlier_reliable || replays[key].created <= latest);
-        }
-        let (mut late, unsent_before) = (Vec::new(), self.unsent.len());
-        for key in &keys {
-            let Some(replay) = self.replays.get_mut(key) else { continue };
-            if is_durable && !replay.asks(id.origin, &self.archive) {
-                replay.sources.entry(id.origin).and_modify(|progress| progress.is_live = false);
-                continue;
-            }
-            let has_room = !is_durable || replay.can_receive();
-            if is_durable {
-                let progress = replay.sources.entry(id.origin).or_insert(Progress::by_time());
-                if !progress.is_live {
-                    late.push(key);
-                    continue;
-                }
-                if Position::from(id) <= progress.offset {
-                    continue;
-                }
-                progress.is_live = has_room;
-                if has_room {
-                    progress.offset = id.into();
-                }
-            }
-            if has_room {
-                self.deliver(key, id, event, is_durable, age, net);
-            }
-        }
-        if self.unsent.len() > unsent_before {
-            self.share_plain_copies(id, base.pacer, net);
-        }
-        for key in late {
-            self.fetch_for_replay(key, id.origin, base, net);
-        }
-        keys.len()
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.

@@ -8,7 +8,7 @@
 //! are then delivered **early**, as they pass, and a later relay skips them. Those from the core wait for that relay,
 //! unless the path cannot relay at all.
 
-use super::{AsksLeaves, Key, Reach, Replays};
+use super::{AsksLeaves, Key, Reach, Replay, Replays};
 use crate::capabilities::Capability;
 use crate::common::Charge;
 use crate::context::Context;
@@ -379,6 +379,7 @@ impl Replays {
                     && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
                 {
                     self.deliver(key, id, &event, true, age, net);
+                    self.note_lag(key, id.origin, age.running, net.cx.now);
                 }
             }
             FeedItem::Position(id) => _ = relay.advance(id, false),
@@ -535,7 +536,8 @@ impl Replays {
         let bytes = event.as_bytes().len() + size_of::<(EventId, Event)>();
         let mut shared_copy = None;
         for key in &keys {
-            let Some(relay) = self.relay(key) else { continue };
+            let Some(Replay { relay: Some(relay), lag, .. }) = self.replays.get_mut(key) else { continue };
+            lag.note_new_event();
             match relay.state {
                 RelayState::Refused | RelayState::Unsupported => self.deliver_early(key, id, event, net),
                 RelayState::Running | RelayState::CaughtUp | RelayState::Paused => {

@@ -1,6 +1,7 @@
 //! The problem of a broker whose events arrive later and later.
 
-use crate::support::{SECOND, SETTLE_TIME, World};
+use super::durable::acknowledge_all;
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 
@@ -26,10 +27,19 @@ struct Pair {
     source: BrokerId,
     reader: BrokerId,
     path: Path,
+    /// The clients that acknowledge their replays every second.
+    pages: Vec<u64>,
 }
 
 impl Pair {
     fn new(path: Path) -> Pair {
+        let mut pair = Pair::without_subscribers(path);
+        pair.world.subscribe_durably(pair.reader, 2);
+        pair.publish(1, 10);
+        pair
+    }
+
+    fn without_subscribers(path: Path) -> Pair {
         let mut world = World::new();
         world.config_ext.name = "mill".into();
         let source = world.start_with_log("source");
@@ -37,12 +47,21 @@ impl Pair {
         let reader =
             if path == Path::Feed { world.start_leaf_with_log("reader") } else { world.start_with_log("reader") };
         world.slow_down(source, reader, 64, SECOND / 10);
-        let mut pair = Pair { world, source, reader, path };
+        let mut pair = Pair { world, source, reader, path, pages: Vec::new() };
         pair.connect();
         pair.world.advance(3 * SETTLE_TIME);
-        pair.world.subscribe_durably(reader, 2);
-        pair.publish(1, 10);
         pair
+    }
+
+    /// Starts a replay of all earlier events.
+    fn replay(&mut self, client: u64, filter: &str) {
+        let command = Command::Replay { name: "past".into(), filter: parse(filter), since: HOUR, after: vec![] };
+        self.world.command(self.reader, client, command);
+    }
+
+    fn open_page(&mut self, client: u64, filter: &str) {
+        self.replay(client, filter);
+        self.pages.push(client);
     }
 
     fn connect(&mut self) {
@@ -77,6 +96,9 @@ impl Pair {
                 self.world.publish_as(self.source, 9, Purpose::Event(mode), event.clone());
             }
             self.world.advance(SECOND);
+            for page in &self.pages {
+                acknowledge_all(&mut self.world, self.reader, *page);
+            }
             degraded += u32::from(self.problem().is_some());
         }
         degraded
@@ -128,5 +150,60 @@ fn unwanted_events_do_not_turn_a_burst_into_a_problem() {
             pair.world.publish_as(pair.source, 9, Purpose::Event(Mode::Durable), unwanted.clone());
         }
         assert_eq!(pair.publish(0, 1), 0);
+    }
+}
+
+/// At a core broker, and at a leaf.
+const REPLAY_PATHS: [Path; 2] = [Path::Live(Mode::Durable), Path::Feed];
+
+#[test]
+fn a_replay_that_falls_behind_is_a_problem_beside_a_prompt_one() {
+    let alert = Event::builder().attribute("alert", 1).build().expect("an event");
+    for path in REPLAY_PATHS {
+        let mut pair = Pair::without_subscribers(path);
+        pair.open_page(3, "alert = 1");
+        pair.publish(5, 30);
+        // The link has room for the new events, but not for a second copy.
+        pair.open_page(4, "x > 0");
+        let mut degraded = Vec::new();
+        for _ in 0..300 {
+            pair.world.publish_as(pair.source, 9, Purpose::Event(Mode::Durable), alert.clone());
+            // The page's own broker is a prompt source.
+            pair.world.publish_in(Mode::Durable, pair.reader, 1);
+            degraded.push(pair.publish(5, 1));
+        }
+        assert!(degraded[..110] == [0; 110] && degraded[150..] == [1; 150], "{path:?}: {degraded:?}");
+        let cause = pair.problem().expect("a problem").cause;
+        assert!(cause.contains("replays, of which") && cause.contains(&pair.source.to_string()), "{cause}");
+        pair.publish(1, 70);
+        assert_eq!(pair.publish(1, 60), 0, "{path:?}");
+    }
+}
+
+#[test]
+fn a_long_replay_that_makes_headway_is_no_problem() {
+    for path in REPLAY_PATHS {
+        let mut pair = Pair::without_subscribers(path);
+        // This part of the history was published faster than the link can carry it, so its ages grow.
+        pair.publish(15, 120);
+        pair.open_page(3, "x > 0");
+        assert_eq!(pair.publish(1, 420), 0, "{path:?}");
+        assert!(pair.world.consumed(pair.reader, 3).len() > 2_200, "{path:?}");
+    }
+}
+
+#[test]
+fn a_slow_client_is_no_problem() {
+    for path in REPLAY_PATHS {
+        let mut pair = Pair::without_subscribers(path);
+        pair.world.slow_down(pair.source, pair.reader, 100_000, SECOND / 10);
+        pair.replay(3, "x > 0");
+        for second in 0..400 {
+            assert_eq!(pair.publish(50, 1), 0, "{path:?} after {second} s");
+            let delivered = &pair.world.inboxes[&(pair.reader, ClientId(3))].durable;
+            let upto = delivered[(20 * second).min(delivered.len() - 1)].0;
+            pair.world.command(pair.reader, 3, Command::Acknowledge { name: "past".into(), upto });
+        }
+        assert!(pair.world.consumed(pair.reader, 3).len() < 17_000, "{path:?}");
     }
 }

@@ -30,6 +30,7 @@ mod replay;
 mod replay_gaps;
 mod retrieval;
 mod shared;
+mod shared_replays;
 mod skipping;
 mod slow_links;
 mod small_disks;

@@ -1,0 +1,73 @@
+//! Lets the plain copy of a new event serve the feed and the relays of its leaf too, if they are up to date.
+
+use super::Replays;
+use crate::capabilities::Capabilities;
+use crate::envelope::{SharedReplay, Stream, is_durable_copy};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::streams::pacing::{Outgoing, Pacer, can_share_replays};
+use crate::{BrokerId, EventId, LinkId};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+impl Replays {
+    /// Sends the unsent feed messages. Those with the event `id` replace the plain copy that has just been output for
+    /// the same leaf, if no earlier message of their flows would then be overtaken.
+    pub(super) fn share_plain_copies(&mut self, id: EventId, pacer: &mut Pacer, net: &mut Network) {
+        let copies = plain_copies(id, &net.cx.out);
+        let mut frames = BTreeMap::new();
+        let mut rest = Vec::new();
+        let mut flows_in_rest = BTreeSet::new();
+        for outgoing in std::mem::take(&mut self.unsent) {
+            let Outgoing { to, flow, .. } = outgoing;
+            let is_next = outgoing.id == id
+                && !flows_in_rest.contains(&(to, flow))
+                && pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
+            let copy = direct_link(to, net).and_then(|link| copies.get(&link)).filter(|_| is_next);
+            if !copy.is_some_and(|index| join(frames.entry((*index, to)), &outgoing, net)) {
+                flows_in_rest.insert((to, flow));
+                rest.push(outgoing);
+            }
+        }
+        for ((index, to), shared) in frames {
+            if let Output::Forward { frame, .. } = &mut net.cx.out[index] {
+                frame.event = shared.into_plain_copy().encode(Stream::Durable, Some(to), true);
+            }
+        }
+        pacer.send_to_feeds(rest, net);
+    }
+}
+
+/// The index of the output with the plain copy of the latest event, for each link.
+fn plain_copies(id: EventId, outputs: &[Output]) -> BTreeMap<LinkId, usize> {
+    let mut copies = BTreeMap::new();
+    for (index, output) in outputs.iter().enumerate().rev() {
+        match output {
+            Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
+                copies.insert(*link, index);
+            }
+            Output::Forward { frame, .. } if frame.id != id && Capabilities::of_control_frame(frame.id).is_none() => {
+                break;
+            }
+            _ => {}
+        }
+    }
+    copies
+}
+
+/// The link to a child. A dead one can still be listed after its leaf has moved below another leaf.
+fn direct_link(leaf: BrokerId, net: &Network) -> Option<LinkId> {
+    let leaves = &net.interest.leaves;
+    leaves.link_to(leaf).filter(|link| leaves.link_to_source(leaf) == Some(*link))
+}
+
+/// Adds a message to the frame for its leaf, and returns whether that was possible.
+fn join(frame: Entry<(usize, BrokerId), SharedReplay>, outgoing: &Outgoing, net: &Network) -> bool {
+    match frame {
+        Entry::Vacant(frame) => SharedReplay::of(&outgoing.message).map(|shared| frame.insert(shared)).is_some(),
+        Entry::Occupied(mut frame) => {
+            can_share_replays(outgoing.to, net) && frame.get_mut().add(&outgoing.message, Duration::ZERO)
+        }
+    }
+}
