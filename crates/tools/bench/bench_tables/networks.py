@@ -91,6 +91,12 @@ def region_recovery(run: Runner) -> list[str]:
     return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}"))
 
 
+@table()
+def shared_replays(run: Runner) -> list[str]:
+    command = "python3 crates/tools/bench/regions --replays"
+    return table_in(run.output(command, f"--enroute={run.programs / 'enroute'}"))
+
+
 @table("ss")
 def many_hubs(run: Runner) -> list[str]:
     sizes = ["--hubs=4", "--sites=1", "--seconds=3"] if run.is_quick else []

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import recovery
+import replays
 from systems import Enroute, Event, Nats, Network, Subscriber, wait_for
 from wan import Wan
 
@@ -138,13 +139,16 @@ def main() -> None:
     parser.add_argument("--enroute", default="target/release/enroute", help="the program")
     parser.add_argument("--brokers", type=int, default=8, choices=range(4, 51), metavar="4..50", help="in each region")
     parser.add_argument("--events", type=int, default=300, help="for each figure of copies")
-    parser.add_argument("--recovery", action="store_true", help="instead, measure the recovery behind a narrow link")
+    other = parser.add_mutually_exclusive_group()
+    other.add_argument("--recovery", action="store_true", help="instead, measure the recovery behind a narrow link")
+    other.add_argument("--replays", action="store_true", help="instead, measure many pages and leaves behind one link")
     options = parser.parse_args()
     Enroute.program = str(Path(options.enroute).resolve(strict=True))
-    if options.recovery:
+    if options.recovery or options.replays:
         if any(getattr(options, name) != parser.get_default(name) for name in ("brokers", "events")):
-            parser.error("--recovery takes neither --brokers nor --events")
-        recovery.print_table(ROUND_TRIP)
+            parser.error("--recovery and --replays take neither --brokers nor --events")
+        print_results = recovery.print_table if options.recovery else replays.print_table
+        print_results(ROUND_TRIP)
         return
     wan = Wan(REGIONS, ROUND_TRIP)
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:

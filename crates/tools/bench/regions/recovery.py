@@ -26,9 +26,12 @@ GIVE_UP_SECONDS = 60
 class Stream:
     """Durable events on a fixed schedule, so that the time for which the publisher is blocked counts as lag."""
 
-    def __init__(self, network: Enroute) -> None:
+    def __init__(self, network: Enroute, arrivals: list[dict[int, float]], per_second: float, event_bytes: int) -> None:
         self.network = network
-        self.subscribers = [network.subscribe(place, "n >= 0")[0] for place in network.remote]
+        # The events that have reached each subscriber.
+        self.arrivals = arrivals
+        self.per_second = per_second
+        self.event_bytes = event_bytes
         # The first event that has not reached every subscriber.
         self.missing = 0
         # With a producer id, the publisher repeats the events that a restart has left unconfirmed.
@@ -39,16 +42,16 @@ class Stream:
         threading.Thread(target=self.feed, args=[publish, stop], daemon=True).start()
 
     def age(self, number: int) -> float:
-        return time.monotonic() - self.start - number / EVENTS_PER_SECOND
+        return time.monotonic() - self.start - number / self.per_second
 
     def feed(self, publish: Callable[[Event], None], stop: threading.Event) -> None:
         number = 0
         while not stop.wait(max(0, -self.age(number))):
-            publish({"n": number, "text": "x" + random.randbytes(EVENT_BYTES // 2).hex()})
+            publish({"n": number, "text": "x" + random.randbytes(self.event_bytes // 2).hex()})
             number += 1
 
     def lag(self) -> float:
-        while all(self.missing in subscriber.arrivals for subscriber in self.subscribers):
+        while all(self.missing in arrivals for arrivals in self.arrivals):
             self.missing += 1
         return max(0, self.age(self.missing))
 
@@ -93,7 +96,8 @@ def new_stream(wan: Wan, is_cold: bool) -> Iterator[Stream]:
         gateway = network.place_of(active_link(network)[0])
         network.source = next(place for place in reversed(near) if place != gateway)
         wan.rate = LINK_BYTES_PER_SECOND if is_cold else None
-        stream = Stream(network)
+        arrivals = [network.subscribe(place, "n >= 0")[0].arrivals for place in network.remote]
+        stream = Stream(network, arrivals, EVENTS_PER_SECOND, EVENT_BYTES)
         if not is_cold:
             wait_for("live readers", lambda: stream.highest_lag(3) < TOLERANCE)
             wan.rate = LINK_BYTES_PER_SECOND
