@@ -10,17 +10,21 @@ const DISJOINT: &[&str] = &["topic = 't0'", "topic = 't1'", "topic = 't2'"];
 const CORE_LINK: &str = "['source', 'hub']";
 const UPLINK: &str = "['l0', 'hub']";
 
-/// A source that fills 30 % of one limited link, a hub with twelve leaves, and a device below the first leaf.
+/// A source that fills a part of one limited link, a hub with twelve leaves, and a device below the first leaf.
 #[derive(Clone, Copy)]
 struct Setup {
     link: &'static str,
     publisher: &'static str,
     padding: u64,
+    /// The bytes per second of that link, and of one copy of the events.
+    bandwidth: u64,
+    rate: u64,
     /// The steps that come first.
     settings: &'static str,
 }
 
-const USUAL: Setup = Setup { link: CORE_LINK, publisher: "source", padding: 2_000, settings: "" };
+const USUAL: Setup =
+    Setup { link: CORE_LINK, publisher: "source", padding: 2_000, bandwidth: 100_000, rate: 30_000, settings: "" };
 const SITE: Setup = Setup { link: UPLINK, publisher: "hub", ..USUAL };
 
 fn wait(seconds: u64) -> String {
@@ -54,8 +58,8 @@ fn consumers_at_leaves() -> String {
 impl Setup {
     /// Starts some readers, and publishes for ten seconds before the steps and for `seconds` beside them.
     fn violations(self, name: &str, readers: &str, seconds: u64, steps: &str) -> Vec<String> {
-        let Setup { link, publisher, padding, settings } = self;
-        let gap_ms = (padding + 180) / 30;
+        let Setup { link, publisher, padding, bandwidth, rate, settings } = self;
+        let gap_ms = (padding + 180) * 1_000 / rate;
         let interval_ms = 3 * gap_ms;
         let count = (10 + seconds) * 1_000 / interval_ms;
         let publishers = String::from_iter((0..3).map(|topic| {
@@ -71,7 +75,7 @@ impl Setup {
             client = [{{ name = 'p', broker = '{publisher}' }}]
             step = [
                 {settings}
-                {{ do = 'slow', link = {link}, control_us = 40_000, events_us = 40_000, bandwidth = 100_000 }},
+                {{ do = 'slow', link = {link}, control_us = 40_000, events_us = 40_000, bandwidth = {bandwidth} }},
                 {{ do = 'settle' }}, {readers} {{ do = 'settle' }}, {publishers} {} {steps} {}
                 {{ do = 'settle', within_ms = 36_000_000 }}, {{ do = 'check-readers' }},
             ]",
@@ -127,6 +131,14 @@ fn the_readers_at_a_leaf_share_its_uplink_whether_they_are_up_to_date_or_behind(
         let readers = pages(20, broker, ALL) + &reader("consumer", broker, "durable", ALL[0]);
         setup.passes(name, &readers, 40, &(restart("l0") + &measure(30, "")));
     }
+}
+
+/// The list of readers would fill the uplink, although the events do not.
+#[test]
+fn many_pages_with_small_events_do_not_delay_a_plain_subscriber_at_their_leaf() {
+    let readers = reader("plain", "l0", "plain", ALL[0]) + &pages(200, "l0", ALL);
+    let steps = measure(5, "unaffected = ['l0'], exempt = ['l0'],");
+    Setup { padding: 0, bandwidth: 12_000, rate: 4_800, ..SITE }.passes("long lists", &readers, 10, &steps);
 }
 
 #[test]

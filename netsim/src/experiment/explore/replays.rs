@@ -200,8 +200,8 @@ impl Generator {
     }
 
     fn publishers(&mut self, duration_ms: u64) -> Vec<Step> {
-        // An archive takes a further copy.
-        let percent = self.random.random_range(10..=if self.has_archives { 20 } else { 30 });
+        let needs_third_copy = self.has_archives || self.place == Place::Device;
+        let percent = self.random.random_range(10..=if needs_third_copy { 20 } else { 30 });
         let padding = one_of(&mut self.random, &[1_000, 2_000, 4_000]);
         let gap_us = (padding + FRAME_BYTES) * 100_000_000 / (self.bandwidth * percent);
         let interval_ms = (gap_us * TOPICS * self.sources.len() as u64).div_ceil(1_000);

@@ -6,10 +6,12 @@ use crate::Position;
 use crate::envelope::reserved::stream_kind::{SHARED_FEED_EVENTS, SHARED_REPLAY_RESPONSES};
 use bytes::Bytes;
 use enroute_tables::Order;
+use smallvec::{SmallVec, smallvec};
 use std::time::Duration;
 
-/// The most bytes that a member takes. Most take two or three.
+/// The most bytes that a member takes, and the usual number.
 const MAX_MEMBER_BYTES: usize = 20;
+const MEMBER_BYTES: usize = 3;
 
 /// Stands for one message of each of its members. Those messages have the same event, and get the same age.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +19,7 @@ pub(crate) struct SharedReplay {
     kind: Kind,
     /// The incarnation of all the members' ids.
     incarnation: u64,
-    members: Vec<Member>,
+    members: SmallVec<[Member; 1]>,
     age: Duration,
     pub(crate) event: Bytes,
 }
@@ -70,7 +72,7 @@ impl SharedReplay {
     /// Begins with one member. Returns `None` for a message that cannot be shared.
     pub(crate) fn of(message: &StreamMessage) -> Option<SharedReplay> {
         let Part { kind, id, place, age, event } = Part::of(message)?;
-        let members = vec![Member { id: id.number, place }];
+        let members = smallvec![Member { id: id.number, place }];
         Some(SharedReplay { kind, incarnation: id.incarnation, members, age, event: event.clone() })
     }
 
@@ -84,8 +86,8 @@ impl SharedReplay {
         let Some(Part { kind, id, place, age, event }) = Part::of(message) else { return false };
         let has_room = self.event.len() + MAX_MEMBER_BYTES * (self.members.len() + 1) <= max_event_bytes();
         // A restored source can use one id for two events.
-        let has_same_event = std::ptr::eq(&**event, &*self.event) || *event == self.event;
-        let fits = has_room && has_same_event && kind == self.kind && id.incarnation == self.incarnation;
+        let has_same_event = || std::ptr::eq(&**event, &*self.event) || *event == self.event;
+        let fits = has_room && kind == self.kind && id.incarnation == self.incarnation && has_same_event();
         if fits {
             self.members.push(Member { id: id.number, place });
             // An age that is too long would withhold the event from a new subscription.
@@ -96,6 +98,11 @@ impl SharedReplay {
 
     pub(crate) fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    /// The usual size of a list with this many members.
+    pub(crate) fn list_bytes(&self) -> usize {
+        MEMBER_BYTES * self.members.len()
     }
 
     /// The message to send. A single member gets its own, which every release reads.
@@ -143,7 +150,7 @@ impl SharedReplay {
 
 impl Header {
     pub(super) fn write_shared_replay(&self, shared: &SharedReplay) -> Bytes {
-        let mut rest = Vec::with_capacity(3 * shared.members.len() + shared.event.len());
+        let mut rest = Vec::with_capacity(shared.list_bytes() + shared.event.len());
         let mut last = Member { id: 0, place: 0 };
         for &member in &shared.members {
             self.put(member.id.wrapping_sub(last.id), &mut rest);
@@ -179,10 +186,10 @@ impl Numbers {
     fn shared_replay(mut self, kind: Kind) -> Option<SharedReplay> {
         let incarnation = self.number()?;
         let age = self.duration()?;
-        // The length of the body limits this allocation.
-        let mut members = Vec::new();
+        let count = self.number().filter(|count| *count <= (max_event_bytes() / MAX_MEMBER_BYTES) as u64)?;
+        let mut members = SmallVec::new();
         let mut last = Member { id: 0, place: 0 };
-        for _ in 0..self.number()? {
+        for _ in 0..count {
             last.id = last.id.wrapping_add(self.number()?);
             last.place ^= self.number()?;
             members.push(last);

@@ -30,8 +30,9 @@ pub(crate) struct Outbox {
     pub(super) is_straggler: bool,
     /// The next messages of the [replays](super::replays).
     pub(super) fronts: Fronts,
-    /// Whether the receiver reads shared frames, and whether the last frame from a replay's queue was one.
+    /// Whether the receiver reads shared frames.
     pub(super) can_share: bool,
+    /// Whether the last frame from a replay's queue was shared.
     pub(super) is_sharing: bool,
     /// The messages that have joined the frame of another since the last pause.
     pub(super) shared_messages: usize,

@@ -6,7 +6,8 @@
 //! 3. The events of one burst also arrive later and later, although the reader makes headway. A lag is therefore a problem
 //!    only while the **backlog** grows too, which is the distance from the cursor to the reported head.
 //! 4. Feeds and older sources have no reports. Their late events must have been published over more than a minute.
-//! 5. Each replay has a trend of its own. Its backlog grows while more new events match it than it receives.
+//! 5. Each replay has a trend of its own. Its backlog grows while more new events match it than it receives. If
+//!    a relay only passes on the late events of its hub, that backlog stays the same, and rule 4 applies.
 
 use super::Readers;
 use crate::envelope::{LagReport, Origin};
@@ -21,6 +22,8 @@ const MIN_GROWTH_TIME: Duration = Duration::from_secs(120);
 const MIN_GROWTH: Duration = Duration::from_secs(5);
 /// A lag or a backlog has stopped growing when its peak is this old.
 const PEAK_LIFETIME: Duration = Duration::from_secs(60);
+/// A stream that is late has a sample at least this often, because it gets a report every ten seconds.
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(20);
 /// The backlog includes unwanted events, so its growth alone does not tell a short burst from an overload.
 const MAX_SHORT_BURST_TIME: Duration = Duration::from_secs(10);
 /// See rule 4.
@@ -47,14 +50,17 @@ struct ReplayTrend {
     /// The source of the peak.
     source: BrokerId,
     trend: Trend,
-    /// The change of the backlog, in events.
+    /// The change of the backlog in events, its lowest value, and the last time at which it may have fallen that low.
     backlog: i128,
+    least_backlog: i128,
+    shrunk_at: Time,
 }
 
 #[derive(Debug)]
 struct Trend {
     low: Sample,
     peak: Sample,
+    noted_at: Time,
     backlog: Option<Backlog>,
 }
 
@@ -95,8 +101,9 @@ impl Lags {
         self.streams.entry(origin).or_insert_with(|| Trend::starting_at(sample)).note(sample);
     }
 
+    /// Whether a cursor is behind. Its events then do not show how fast the backlog of a replay grows.
     pub(crate) fn is_late(&self, origin: Origin, now: Time) -> bool {
-        self.streams.get(&origin).is_some_and(|trend| is_recent(trend.peak.at, now))
+        self.streams.get(&origin).is_some_and(|trend| now.since(trend.noted_at) < SAMPLE_LIFETIME)
     }
 
     /// One problem for all growing lags. It names the source of the largest, and counts the replays that fall behind.
@@ -104,7 +111,7 @@ impl Lags {
         let replays = Vec::from_iter(replays.filter_map(|lag| lag.0.as_deref()).filter(|it| it.trend.is_growing(now)));
         let streams = self.streams.iter().filter(|(_, trend)| trend.is_problem(now));
         let streams = streams.map(|((source, _), trend)| (*source, trend));
-        let overloaded = replays.iter().filter(|it| it.trend.has_growing_backlog(now));
+        let overloaded = replays.iter().filter(|it| it.is_overloaded(now));
         let growing = Vec::from_iter(streams.chain(overloaded.map(|it| (it.source, &it.trend))));
         let (source, Trend { low, peak, .. }) = growing.iter().max_by_key(|(_, trend)| trend.peak.lag)?;
         let others = match BTreeSet::from_iter(growing.iter().map(|(source, _)| source)).len() - 1 {
@@ -112,20 +119,23 @@ impl Lags {
             1 => "; the lag of one other source is growing too".to_owned(),
             more => format!("; the lags of {more} other sources are growing too"),
         };
-        let (of_replays, remedy) = match replays.len() {
-            0 => (String::new(), REMEDY.to_owned()),
-            count => (
-                format!("; the cause is the further copies for replays, of which {count} cannot catch up"),
-                format!("{REMEDY}; {REPLAY_REMEDY}"),
-            ),
+        let of_replays = match replays.len() {
+            0 => String::new(),
+            count if replays.iter().any(|it| it.trend.has_growing_backlog(now)) => {
+                format!("; the cause is the further copies for replays, of which {count} cannot catch up")
+            }
+            count => {
+                format!("; so has that of replays, of which {count} cannot catch up, and their copies may be the cause")
+            }
         };
+        let remedy = if replays.is_empty() { REMEDY.to_owned() } else { format!("{REMEDY}; {REPLAY_REMEDY}") };
         let seconds = peak.lag.as_secs();
         let minutes = peak.at.since(low.at).as_secs() / 60;
         Some(Problem::new(
             "lag_growing",
             format!(
                 "the events of broker {source} arrive {seconds} s late, and that lag has grown for {minutes} \
-                 minutes{others}{of_replays}"
+                 minutes{of_replays}{others}"
             ),
             remedy,
         ))
@@ -140,8 +150,8 @@ impl ReplayLag {
         }
     }
 
-    /// Records the age of an event that has arrived.
-    pub(crate) fn note(&mut self, source: BrokerId, lag: Duration, now: Time) {
+    /// Records the age of an event that has arrived. It counts for the backlog if the new events of its source do.
+    pub(crate) fn note(&mut self, source: BrokerId, lag: Duration, is_counted: bool, now: Time) {
         let sample = Sample { lag, at: now };
         // A prompt source must not hide a late one.
         let is_decisive = self.0.as_deref().is_none_or(|late| {
@@ -151,23 +161,37 @@ impl ReplayLag {
             self.0 = None;
             return;
         }
-        let new = || Box::new(ReplayTrend { source, trend: Trend::starting_at(sample), backlog: 0 });
+        let trend = Trend::starting_at(sample);
+        let new = || Box::new(ReplayTrend { source, trend, backlog: 0, least_backlog: 0, shrunk_at: now });
         let late = self.0.get_or_insert_with(new);
         if is_decisive {
             late.source = source;
             late.trend.note(sample);
         }
-        late.backlog -= 1;
+        late.backlog -= i128::from(is_counted);
+        if late.backlog < late.least_backlog || !is_counted || late.trend.backlog.is_none() {
+            late.least_backlog = late.backlog;
+            late.shrunk_at = now;
+        }
         late.trend.note_backlog(Default::default(), late.backlog, now);
+    }
+}
+
+impl ReplayTrend {
+    /// Applies rule 5.
+    fn is_overloaded(&self, now: Time) -> bool {
+        let makes_headway = is_recent(self.shrunk_at, now);
+        self.trend.has_growing_backlog(now) || !makes_headway && self.trend.publishing_time() > MAX_BURST_TIME
     }
 }
 
 impl Trend {
     fn starting_at(sample: Sample) -> Trend {
-        Trend { low: sample, peak: sample, backlog: None }
+        Trend { low: sample, peak: sample, noted_at: sample.at, backlog: None }
     }
 
     fn note(&mut self, sample: Sample) {
+        self.noted_at = sample.at;
         if sample.lag <= self.low.lag || !is_recent(self.peak.at, sample.at) {
             *self = Trend::starting_at(sample);
         } else if sample.lag > self.peak.lag {
@@ -189,6 +213,12 @@ impl Trend {
         (self.peak.at.since(self.low.at), self.peak.lag - self.low.lag)
     }
 
+    /// The time in which the events of the rise were published.
+    fn publishing_time(&self) -> Duration {
+        let (time, growth) = self.rise();
+        time.saturating_sub(growth)
+    }
+
     fn is_growing(&self, now: Time) -> bool {
         let (time, growth) = self.rise();
         is_recent(self.peak.at, now) && time >= MIN_GROWTH_TIME && growth >= MIN_GROWTH
@@ -200,8 +230,7 @@ impl Trend {
 
     /// Applies rules 2 to 4 to a stream.
     fn is_problem(&self, now: Time) -> bool {
-        let (time, growth) = self.rise();
-        let publishing_time = time.saturating_sub(growth);
+        let publishing_time = self.publishing_time();
         let is_overloaded = match self.backlog.is_some_and(|backlog| is_recent(backlog.reported_at, now)) {
             true => publishing_time > MAX_SHORT_BURST_TIME && self.has_growing_backlog(now),
             false => publishing_time > MAX_BURST_TIME,

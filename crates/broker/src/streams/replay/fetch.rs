@@ -284,7 +284,8 @@ impl Replays {
                 && self.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
             {
                 self.deliver(&key, id, &event, true, age, net);
-                self.note_lag(&key, source, age.running, net.cx.now);
+                let is_counted = !base.readers.lags.is_late((source, Stream::Durable), net.cx.now);
+                self.note_lag(&key, source, age.running, is_counted, net.cx.now);
                 delivered = Some((event, age));
             }
             if part.status != FetchStatus::Gap && source != net.cx.identity.id {

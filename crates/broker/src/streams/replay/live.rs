@@ -37,7 +37,6 @@ impl Replays {
             let latest = net.cx.latest_publish_time(age.running);
             keys.retain(|key| replays[key].options.takes_earlier_reliable || replays[key].created <= latest);
         }
-        // The events of a cursor that is catching up do not show how fast a replay's backlog grows.
         let is_new = !keys.is_empty() && !base.readers.lags.is_late((id.origin, Stream::Durable), net.cx.now);
         let mut late = Vec::new();
         let unsent_before = self.unsent.len();

@@ -1,15 +1,21 @@
 //! Lets the plain copy of a new event serve the feed and the relays of its leaf too, if they are up to date.
+//!
+//! A plain copy does not wait for the window. A long list of readers could therefore fill the uplink, and delay the plain
+//! subscribers. Such a list needs room in the window, and without room its readers get a paced copy.
 
 use super::Replays;
 use crate::capabilities::Capabilities;
 use crate::envelope::{SharedReplay, Stream, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::pacing::{Outgoing, Pacer, can_share_replays};
+use crate::streams::pacing::{Outbox, Outgoing, Pacer, can_share_replays};
 use crate::{BrokerId, EventId, LinkId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// A list is short if its event is this many times larger.
+const SHORT_LIST_RATIO: usize = 8;
 
 impl Replays {
     /// Sends the unsent feed messages. Those with the event `id` replace the plain copy that has just been output for
@@ -21,16 +27,19 @@ impl Replays {
         let mut flows_in_rest = BTreeSet::new();
         for outgoing in std::mem::take(&mut self.unsent) {
             let Outgoing { to, flow, .. } = outgoing;
-            let is_next = outgoing.id == id
-                && !flows_in_rest.contains(&(to, flow))
-                && pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
-            let copy = direct_link(to, net).and_then(|link| copies.get(&link)).filter(|_| is_next);
-            if !copy.is_some_and(|index| join(frames.entry((*index, to)), &outgoing, net)) {
+            let is_next = outgoing.id == id && !flows_in_rest.contains(&(to, flow));
+            let outbox = pacer.outbox((to, Stream::Durable)).filter(|outbox| is_next && !outbox.has_queued(flow));
+            let copy = direct_link(to, net).and_then(|link| copies.get(&link)).zip(outbox);
+            if !copy.is_some_and(|(index, outbox)| join(frames.entry((*index, to)), &outgoing, outbox, net)) {
                 flows_in_rest.insert((to, flow));
                 rest.push(outgoing);
             }
         }
         for ((index, to), shared) in frames {
+            if has_long_list(&shared) {
+                pacer.measure_base((to, Stream::Durable), net);
+                pacer.count_sent((to, Stream::Durable), shared.list_bytes(), net);
+            }
             if let Output::Forward { frame, .. } = &mut net.cx.out[index] {
                 frame.event = shared.into_plain_copy().encode(Stream::Durable, Some(to), true);
             }
@@ -62,12 +71,17 @@ fn direct_link(leaf: BrokerId, net: &Network) -> Option<LinkId> {
     leaves.link_to(leaf).filter(|link| leaves.link_to_source(leaf) == Some(*link))
 }
 
+fn has_long_list(shared: &SharedReplay) -> bool {
+    shared.member_count() > 1 && SHORT_LIST_RATIO * shared.list_bytes() > shared.event.len()
+}
+
 /// Adds a message to the frame for its leaf, and returns whether that was possible.
-fn join(frame: Entry<(usize, BrokerId), SharedReplay>, outgoing: &Outgoing, net: &Network) -> bool {
+fn join(frame: Entry<(usize, BrokerId), SharedReplay>, outgoing: &Outgoing, outbox: &Outbox, net: &Network) -> bool {
     match frame {
         Entry::Vacant(frame) => SharedReplay::of(&outgoing.message).map(|shared| frame.insert(shared)).is_some(),
         Entry::Occupied(mut frame) => {
-            can_share_replays(outgoing.to, net) && frame.get_mut().add(&outgoing.message, Duration::ZERO)
+            let has_room = outbox.has_room() || !has_long_list(frame.get());
+            has_room && can_share_replays(outgoing.to, net) && frame.get_mut().add(&outgoing.message, Duration::ZERO)
         }
     }
 }

@@ -379,7 +379,7 @@ impl Replays {
                     && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
                 {
                     self.deliver(key, id, &event, true, age, net);
-                    self.note_lag(key, id.origin, age.running, net.cx.now);
+                    self.note_lag(key, id.origin, age.running, true, net.cx.now);
                 }
             }
             FeedItem::Position(id) => _ = relay.advance(id, false),

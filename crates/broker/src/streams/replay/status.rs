@@ -16,12 +16,12 @@ impl Replays {
         self.replays.values().map(|replay| &replay.lag)
     }
 
-    /// Records the age of an event that a response or a relay has just brought to a replay.
-    pub(super) fn note_lag(&mut self, key: &Key, source: BrokerId, lag: Duration, now: Time) {
+    /// Records the age of an event that a response or a relay has just brought to a replay. See [`ReplayLag::note`].
+    pub(super) fn note_lag(&mut self, key: &Key, source: BrokerId, lag: Duration, is_counted: bool, now: Time) {
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.target.has_subscribers()) else { return };
         // A replay without room waits for its receiver, whose slowness is no problem of this broker.
         match replay.can_read() {
-            true => replay.lag.note(source, lag, now),
+            true => replay.lag.note(source, lag, is_counted, now),
             false => replay.lag = ReplayLag::default(),
         }
     }

@@ -207,3 +207,21 @@ fn a_slow_client_is_no_problem() {
         assert!(pair.world.consumed(pair.reader, 3).len() < 17_000, "{path:?}");
     }
 }
+
+#[test]
+fn a_page_at_a_leaf_is_late_but_no_cause_if_its_hub_falls_behind() {
+    let mut pair = Pair::without_subscribers(Path::Response(Mode::Durable));
+    let hub = pair.reader;
+    let leaf = pair.world.start_leaf_with_log("leaf");
+    pair.world.attach(leaf, hub);
+    pair.reader = leaf;
+    pair.open_page(3, "x > 0");
+    pair.publish(1, 20);
+    pair.world.cut(pair.source, hub);
+    pair.publish(10, 3);
+    pair.world.link(hub, pair.source);
+    pair.publish(10, 150);
+    assert_eq!(pair.publish(10, 100), 100);
+    let cause = pair.problem().expect("a problem").cause;
+    assert!(!cause.contains("the cause is"), "{cause}");
+}
