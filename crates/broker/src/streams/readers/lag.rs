@@ -31,8 +31,8 @@ const MAX_BURST_TIME: Duration = Duration::from_secs(60);
 
 const REMEDY: &str = "give the narrowest link on the route from that broker more bandwidth, publish less, or narrow the \
                       filters beyond that link; if no link is full, check this broker's CPU and disk";
-const REPLAY_REMEDY: &str = "to shed the replays, close the pages with server-sent events and the subscriptions with \
-                             `since` that are behind, and open them again at the present";
+const REPLAY_REMEDY: &str = "until the link has room for a second copy, close the streams of server-sent events and the \
+                             subscriptions with `since`, which are replays";
 
 /// The streams that have recently been late.
 #[derive(Debug, Default)]
@@ -119,27 +119,30 @@ impl Lags {
             1 => "; the lag of one other source is growing too".to_owned(),
             more => format!("; the lags of {more} other sources are growing too"),
         };
-        let of_replays = match replays.len() {
-            0 => String::new(),
-            count if replays.iter().any(|it| it.trend.has_growing_backlog(now)) => {
-                format!("; the cause is the further copies for replays, of which {count} cannot catch up")
-            }
-            count => {
-                format!("; so has that of replays, of which {count} cannot catch up, and their copies may be the cause")
-            }
-        };
+        let of_replays = describe_replays(&replays, now);
+        let whom = if self.streams.values().any(|trend| trend.is_problem(now)) { "" } else { " at replays" };
         let remedy = if replays.is_empty() { REMEDY.to_owned() } else { format!("{REMEDY}; {REPLAY_REMEDY}") };
         let seconds = peak.lag.as_secs();
         let minutes = peak.at.since(low.at).as_secs() / 60;
         Some(Problem::new(
             "lag_growing",
             format!(
-                "the events of broker {source} arrive {seconds} s late, and that lag has grown for {minutes} \
-                 minutes{of_replays}{others}"
+                "the events of broker {source} arrive {seconds} s late{whom}, and that lag has grown for {minutes} \
+                 minutes{others}{of_replays}"
             ),
             remedy,
         ))
     }
+}
+
+/// The part of a problem that names the replays whose lag is growing.
+fn describe_replays(replays: &[&ReplayTrend], now: Time) -> String {
+    let Some(seconds) = replays.iter().map(|it| it.trend.peak.lag.as_secs()).max() else { return String::new() };
+    let verb = if replays.iter().any(|it| it.trend.has_growing_backlog(now)) { "are" } else { "may be" };
+    let count = replays.len();
+    format!(
+        "; further copies for replays {verb} the cause: at least {count} cannot catch up, with a lag of up to {seconds} s"
+    )
 }
 
 impl ReplayLag {

@@ -174,7 +174,7 @@ fn a_replay_that_falls_behind_is_a_problem_beside_a_prompt_one() {
         }
         assert!(degraded[..110] == [0; 110] && degraded[150..] == [1; 150], "{path:?}: {degraded:?}");
         let cause = pair.problem().expect("a problem").cause;
-        assert!(cause.contains("replays, of which") && cause.contains(&pair.source.to_string()), "{cause}");
+        assert!(cause.contains("copies for replays") && cause.contains(&pair.source.to_string()), "{cause}");
         pair.publish(1, 70);
         assert_eq!(pair.publish(1, 60), 0, "{path:?}");
     }
@@ -223,5 +223,5 @@ fn a_page_at_a_leaf_is_late_but_no_cause_if_its_hub_falls_behind() {
     pair.publish(10, 150);
     assert_eq!(pair.publish(10, 100), 100);
     let cause = pair.problem().expect("a problem").cause;
-    assert!(!cause.contains("the cause is"), "{cause}");
+    assert!(cause.contains("late at replays") && !cause.contains("are the cause"), "{cause}");
 }
