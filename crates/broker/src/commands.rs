@@ -65,6 +65,7 @@ impl Broker {
         net.interest.drop_waits_of_client(client, &mut net.cx);
         streams.durables.on_client_disconnected(client, &mut streams.journal, net);
         streams.end_replays(client, net);
+        streams.cancel_upload_calls(client, net);
         net.cx.delays.forget_client(client);
         local.groups.leave_groups(client, &mut local.requests, net);
         if local.clients.remove_client(client, net) {
@@ -154,7 +155,7 @@ impl Broker {
         let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();
         let expenses = expenses.chain(self.streams.durables.expenses());
         status.most_expensive = expenses.max_by_key(|it| it.steps).map(|it| it.into_status());
-        self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
+        self.streams.add_storage_status(&mut status, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
         status.problems.extend(self.local.clients.problem(&self.net.cx));
         status.problems.extend(self.retained.problem(&self.net.cx));

@@ -186,6 +186,7 @@ impl Broker {
             | Timer::ReviewForest
             | Timer::ReportBacklog
             | Timer::AskStored
+            | Timer::UploadDeadline
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
             | Timer::ReviewPartition

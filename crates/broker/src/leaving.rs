@@ -4,6 +4,10 @@
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
 //! both have taken effect, or for [`MAX_LEAVING_TIME`]. It also stays until the reachable brokers have acknowledged its
 //! reliable events, for as long as the driver allows. The driver then sends `Stopping`, and closes the other links.
+//!
+//! Within [`MAX_LEAVING_TIME`], a broker also sends the reliable and durable events that it has accepted since its
+//! start, and the driver finishes its first dial for that. Those events are all that a broker waits for if it had
+//! neither a neighbour in the core nor a leaf.
 
 use crate::broker::Broker;
 use crate::context::Timer;
@@ -26,11 +30,28 @@ impl Broker {
         self.net.router.leaving_since().is_some() && !self.net.cx.timers.is_running(Timer::CheckDeparture)
     }
 
+    /// Whether reliable or durable events that the broker has accepted since its start can still be sent. A broker that
+    /// has some must leave before it stops, even if no other relies on it. Only this project's drivers use it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub fn has_events_to_send(&self) -> bool {
+        self.streams.has_events_to_send(&self.net)
+    }
+
+    /// Whether such events wait for [`Input::PeersTried`](crate::Input), so that a driver which stops has to go on
+    /// dialling. Only this project's drivers use it, and it may change.
+    #[doc(hidden)]
+    pub fn needs_first_dial(&self) -> bool {
+        !self.net.router.has_tried_peers() && self.has_events_to_send()
+    }
+
     pub(super) fn on_leaving(&mut self) {
         self.net.router.begin_departure(&self.net.cx);
         self.streams.on_leaving(&mut self.net);
         let is_alone = self.net.router.neighbours().next().is_none() && self.net.interest.leaves.is_empty();
-        self.net.cx.timers.set(Timer::CheckDeparture, (!is_alone).then_some(self.net.cx.now + CHECK_INTERVAL));
+        self.left_alone = is_alone;
+        let waits = !is_alone || self.has_events_to_send();
+        self.net.cx.timers.set(Timer::CheckDeparture, waits.then_some(self.net.cx.now + CHECK_INTERVAL));
     }
 
     pub(super) fn check_departure(&mut self) {
@@ -43,17 +64,26 @@ impl Broker {
                 self.on_leaf_gone(link);
             }
         }
+        let is_done = (self.left_alone || self.has_withdrawn()) && !self.has_events_to_send();
+        // A change of route can make a reader fetch at any time, and only this process has the events.
+        let has_unacknowledged_events = self.streams.unacknowledging_readers(&self.net).next().is_some();
+        let waits = match elapsed < MAX_LEAVING_TIME {
+            true => has_unacknowledged_events || !is_done,
+            false => has_unacknowledged_events && !self.left_alone,
+        };
+        if waits {
+            self.net.cx.timers.set(Timer::CheckDeparture, Some(self.net.cx.now + CHECK_INTERVAL));
+        }
+    }
+
+    /// Whether no other broker sends events to this one or through it any more.
+    fn has_withdrawn(&mut self) -> bool {
         let net = &mut self.net;
         let has_no_subscribers = net.interest.leaves.is_empty() && !net.cx.timers.is_running(Timer::Cleanup);
-        let is_done = has_no_subscribers
+        has_no_subscribers
             && net.interest.finish_withdrawal(&mut net.router, &mut net.cx)
             && net.router.is_bypassed(&net.cx)
-            && (self.waiting.is_empty() || net.cx.config.leaf);
-        // A change of route can make a reader fetch at any time, and only this process has the events.
-        let has_unacknowledged_events = self.streams.unacknowledging_readers(net).next().is_some();
-        if has_unacknowledged_events || !is_done && elapsed < MAX_LEAVING_TIME {
-            net.cx.timers.set(Timer::CheckDeparture, Some(net.cx.now + CHECK_INTERVAL));
-        }
+            && (self.waiting.is_empty() || net.cx.config.leaf)
     }
 
     pub(super) fn on_stopping(&mut self) {

@@ -118,6 +118,7 @@ impl Handles {
             memory: self.status.memory.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             stopping: self.tasks.stopping.clone(),
+            dials_ended: self.tasks.dials_ended.clone(),
             closing: self.tasks.closing.clone(),
         }
     }

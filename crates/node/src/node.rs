@@ -278,8 +278,11 @@ impl Node {
     }
 
     /// Shuts down gracefully: handles the pending requests of in-process clients, ends the clients, forwards events until
-    /// the other brokers have changed their routes, and drains and closes the links. Returns when every task has ended,
-    /// which takes at most about fifteen seconds, or longer while a
+    /// the other brokers have changed their routes, and drains and closes the links. If reliable or durable events that
+    /// the node has accepted since its start are still unsent, it first spends up to five seconds on finishing its first
+    /// dial and sending them. Only [`Client::wait_uploaded`] confirms that they have arrived.
+    ///
+    /// Returns when every task has ended, which takes at most about twenty seconds, or longer while a
     /// link drains a backlog within [`Settings::shutdown_timeout`](crate::Settings::shutdown_timeout).
     pub async fn shutdown(&self) {
         let pending = std::mem::take(&mut *self.pending.lock());

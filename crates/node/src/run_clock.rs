@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The margins of the core and of the links cover a shorter suspend.
+pub(crate) const MIN_SUSPEND: Duration = Duration::from_secs(2);
+
 /// Measures the time since a broker's start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunClock {

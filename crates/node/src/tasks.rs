@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use tokio::task::JoinError;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
@@ -16,15 +17,24 @@ pub(crate) struct Tasks {
     pub(crate) open_links: TaskTracker,
     /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
     pub(crate) stopping: CancellationToken,
+    /// Ends the dials. That follows `stopping` at once, unless accepted events wait for the first dial.
+    pub(crate) dials_ended: CancellationToken,
     /// The broker has left, so no other link takes the events of one that ends.
     pub(crate) closing: CancellationToken,
     /// Ends the tasks that are still draining.
     pub(crate) halt: CancellationToken,
     /// The internal error that stopped the node, if one did.
     pub(crate) failure: OnceLock<String>,
+    stopping_since: OnceLock<Instant>,
 }
 
 impl Tasks {
+    /// Waits until the shutdown begins, and returns the time of that.
+    pub(crate) async fn stopping_since(&self) -> Instant {
+        self.stopping.cancelled().await;
+        *self.stopping_since.get_or_init(Instant::now)
+    }
+
     /// Spawns a task that a shutdown waits for, and cancels after its timeout.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));

@@ -93,6 +93,8 @@ pub(crate) enum Timer {
     ReportBacklog,
     /// This leaf asks again how far its durable events are stored.
     AskStored,
+    /// A client has waited long enough for this leaf's durable events to be stored.
+    UploadDeadline,
     /// A hub that follows the archive is asked for its position, or gets the positions that were put off.
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.

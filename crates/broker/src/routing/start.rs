@@ -26,11 +26,20 @@ impl Router {
         self.peers_tried = true;
     }
 
-    /// Whether the start phase can end: every configured peer has been dialled, and every link is in sync and in the
-    /// topology. Until the neighbour lists a link too, publications would not wait for the brokers behind it.
-    pub(crate) fn is_ready_to_start(&self) -> bool {
+    pub(crate) fn has_tried_peers(&self) -> bool {
+        self.peers_tried
+    }
+
+    /// Whether a configured peer has yet to be dialled, or a link is not yet in sync and in the topology. Until the
+    /// neighbour lists a link too, publications would not wait for the brokers behind it.
+    pub(crate) fn is_joining(&self) -> bool {
         let stands = |link: &Link| link.in_sync() && self.topology.route(link.neighbour.broker).is_some();
-        self.starting && self.peers_tried && self.links.iter().all(|(_, link)| stands(link))
+        !(self.peers_tried && self.links.iter().all(|(_, link)| stands(link)))
+    }
+
+    /// Whether the start phase can end.
+    pub(crate) fn is_ready_to_start(&self) -> bool {
+        self.starting && !self.is_joining()
     }
 
     /// Ends the start phase. Returns false if it had ended already.

@@ -130,7 +130,7 @@ impl Services {
             tracing::warn!("{warning}");
         }
         if neighbours::link_limits(local).is_some() {
-            let watch = neighbours::watch(core.clone(), swarm.clone(), tasks.stopping.clone(), file_writer);
+            let watch = neighbours::watch(core.clone(), swarm.clone(), tasks.dials_ended.clone(), file_writer);
             tasks.spawn_critical("the task that chooses neighbours", watch);
         }
     }
@@ -147,7 +147,9 @@ impl Services {
         let stop = CancellationToken::new();
         let task = tokio::spawn(task.run(listeners, swarm_commands, stop.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
-        tokio::spawn(supervise(tasks.clone(), task, stop, finished_sender).in_current_span());
+        tokio::spawn(
+            supervise(tasks.clone(), local.settings.shutdown_timeout(), task, stop, finished_sender).in_current_span(),
+        );
         tracing::info!(id = %local.broker, name = local.settings.display_name(), peer = %local.peer, incarnation, "broker node started");
         Node { handles, clients, finished, pending: Default::default() }
     }
@@ -156,13 +158,14 @@ impl Services {
 /// Waits for the stop signal, and then for all tasks to end. The swarm task ends last.
 async fn supervise(
     tasks: Arc<Tasks>,
+    shutdown_timeout: Duration,
     mut swarm_task: tokio::task::JoinHandle<()>,
     swarm_stop: CancellationToken,
     finished: watch::Sender<Option<StopReason>>,
 ) {
     const SWARM: &str = "the swarm's task";
     let swarm_ended = tokio::select! {
-        () = tasks.stopping.cancelled() => false,
+        _ = tasks.stopping_since() => false,
         ended = &mut swarm_task => {
             tasks.on_critical_task_ended(SWARM, ended);
             true
@@ -170,6 +173,9 @@ async fn supervise(
     };
     tracing::info!("broker node stopping");
     tasks.tracker.close();
+    // The first link may come up while the broker is leaving.
+    let has_left = tasks.halt.run_until_cancelled(tasks.closing.cancelled());
+    let _ = tokio::time::timeout(shutdown_timeout / 2, has_left).await;
     // Links limit their own time for draining.
     tasks.open_links.close();
     tasks.open_links.wait().await;

@@ -97,7 +97,10 @@ impl EventLoop {
                     self.broker.use_handles(client);
                 }
             }
-            ControlInput::PeersTried => self.handle(Input::PeersTried),
+            ControlInput::PeersTried => {
+                self.handle(Input::PeersTried);
+                self.end_needless_dials();
+            }
             ControlInput::Status(answer) => drop(answer.send(self.status())),
             ControlInput::StatusExt(answer) => {
                 self.handle(Input::Timer);

@@ -28,7 +28,7 @@ use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
 use crate::queues::outbox::Budget;
 use crate::queues::taken::TakenDeliveries;
-use crate::run_clock::RunClock;
+use crate::run_clock::{MIN_SUSPEND, RunClock};
 use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
@@ -61,8 +61,6 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The core's margins cover a shorter suspend.
-const MIN_SUSPEND: Duration = Duration::from_secs(2);
 
 /// The handles that the event loop needs.
 pub(crate) struct LoopContext {
@@ -75,6 +73,7 @@ pub(crate) struct LoopContext {
     pub(crate) memory: Arc<Memory>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     pub(crate) stopping: CancellationToken,
+    pub(crate) dials_ended: CancellationToken,
     pub(crate) closing: CancellationToken,
 }
 

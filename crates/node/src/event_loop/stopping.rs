@@ -1,5 +1,6 @@
 //! The two phases of a shutdown. The broker first **leaves**: it ends its clients and leaves, and keeps forwarding
-//! while the other brokers change their routes. It then closes the remaining links, and logs what still arrives.
+//! while the other brokers change their routes. If it has accepted events that are still unsent, it also finishes its
+//! first dial and sends them. It then closes the remaining links, and logs what still arrives.
 
 use super::EventLoop;
 use crate::channels::event_loop::{ControlInput, Traffic};
@@ -9,15 +10,16 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
 impl EventLoop {
-    /// Handles the requests that have arrived, and begins to leave. Without a link that others rely on, that is all.
+    /// Handles the requests that have arrived, and begins to leave if others rely on a link or events are unsent.
     pub(super) fn begin_leaving(&mut self, control: &mut Receiver<ControlInput>, traffic: &mut Receiver<Traffic>) {
         self.finish_traffic(control, traffic);
-        if self.links.values().all(|link| link.neighbour.role == Role::Parent) {
+        if self.links.values().all(|link| link.neighbour.role == Role::Parent) && !self.broker.has_events_to_send() {
             self.leaves_until = Some(Instant::now());
             return;
         }
         // The other half is for the backlogs of the links.
         self.leaves_until = Some(Instant::now() + self.context.local.settings.shutdown_timeout() / 2);
+        self.end_needless_dials();
         self.finish_clients();
         let clients = Vec::from_iter(self.clients.keys().copied());
         self.handle_ext(InputExt::Dismissed(clients.clone()));
@@ -27,6 +29,12 @@ impl EventLoop {
         self.handle_ext(InputExt::Leaving);
         for link in self.links.values().filter(|link| link.neighbour.role == Role::Leaf) {
             link.close(Goodbye::ShuttingDown);
+        }
+    }
+
+    pub(super) fn end_needless_dials(&self) {
+        if self.leaves_until.is_some() && !self.broker.needs_first_dial() {
+            self.context.dials_ended.cancel();
         }
     }
 
@@ -55,6 +63,7 @@ impl EventLoop {
     /// Stops the core, and closes all links and clients gracefully. Returns when their queues have been drained.
     pub(super) async fn close_all(mut self, mut control: Receiver<ControlInput>, mut traffic: Receiver<Traffic>) {
         self.finish_traffic(&mut control, &mut traffic);
+        self.context.dials_ended.cancel();
         self.context.closing.cancel();
         self.handle_ext(InputExt::Stopping);
         if let events @ 1.. = self.broker.waiting_to_go_up().count() {
@@ -91,7 +100,9 @@ impl EventLoop {
     /// Closes a link or a client that has connected during the shutdown. Returns any other input.
     pub(super) fn turn_away(&mut self, input: ControlInput) -> Option<ControlInput> {
         match input {
-            ControlInput::LinkUp(link) => {
+            ControlInput::LinkUp(link)
+                if self.context.dials_ended.is_cancelled() || link.neighbour.role == Role::Leaf =>
+            {
                 link.close(Goodbye::ShuttingDown);
                 self.closing.insert(link.id, link);
             }

@@ -54,6 +54,7 @@ fn event_loop_of(core: Config, bound: usize, policy: SlowSubscriber, filter: &st
         memory: Arc::default(),
         lost_at_shutdown: Arc::default(),
         stopping: CancellationToken::new(),
+        dials_ended: CancellationToken::new(),
         closing: CancellationToken::new(),
     };
     let identity = Identity {

@@ -122,14 +122,14 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         loop {
             let before = std::mem::replace(&mut suspended, clock.suspended());
             self.peers.note_suspend(suspended - before, Instant::now());
-            if !self.context.tasks.stopping.is_cancelled() {
+            if !self.context.tasks.dials_ended.is_cancelled() {
                 self.dial_due();
             }
             self.report_when_tried();
             self.report_fixed_costs();
             let check = self.peers.waits_after_refusal().then(|| Instant::now() + SUSPEND_CHECK_INTERVAL);
             let due = self.peers.next_due().into_iter().chain(check).min();
-            let due = due.filter(|_| !self.context.tasks.stopping.is_cancelled());
+            let due = due.filter(|_| !self.context.tasks.dials_ended.is_cancelled());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = commands.recv() => self.on_command(command),
@@ -313,7 +313,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             let dial = async { handshake::dial(&context, connection.ok_or(HandshakeError::Ended)?, spare).await };
             let established = tokio::select! {
                 established = dial => established,
-                () = context.tasks.stopping.cancelled() => return,
+                () = context.tasks.dials_ended.cancelled() => return,
             };
             match established {
                 Ok(established) => links::run(context, established, Some(target)).await,

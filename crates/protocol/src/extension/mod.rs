@@ -179,6 +179,12 @@ pub enum CommandExt {
         /// The rejection.
         nack: Nack,
     },
+    /// Waits until the core brokers have stored the durable events that a leaf has accepted. The reply is `Stored`.
+    #[doc(hidden)]
+    WaitUploaded {
+        /// The time after which the broker refuses with [`RejectionKind::NotUploaded`].
+        timeout_ms: u64,
+    },
 }
 
 impl CommandExt {
@@ -214,7 +220,7 @@ impl CommandExt {
             },
             CommandExt::RetireBroker { broker } => broker,
             CommandExt::State(name, _) => name,
-            CommandExt::Age | CommandExt::AwaitSources(_) => "",
+            CommandExt::Age | CommandExt::AwaitSources(_) | CommandExt::WaitUploaded { .. } => "",
             CommandExt::ListSessions { after } | CommandExt::ListFleet { after } => {
                 after.as_deref().unwrap_or_default()
             }

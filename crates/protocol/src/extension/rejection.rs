@@ -43,9 +43,11 @@ pub enum RejectionKind {
     KeyReused,
     /// A reason that this release does not know.
     Unknown,
+    /// The hubs have not confirmed in time that they have stored a leaf's durable events.
+    NotUploaded,
 }
 
-const CODES: [(RejectionKind, &str); 10] = [
+const CODES: [(RejectionKind, &str); 11] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -56,6 +58,7 @@ const CODES: [(RejectionKind, &str); 10] = [
     (RejectionKind::NotOwner, "not-owner"),
     (RejectionKind::HomeUnreachable, "home-unreachable"),
     (RejectionKind::KeyReused, "key-reused"),
+    (RejectionKind::NotUploaded, "not-uploaded"),
 ];
 
 impl RejectionKind {

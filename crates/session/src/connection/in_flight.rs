@@ -29,6 +29,8 @@ pub(crate) struct Window {
     /// `None` for a request that has its reply. The first entry is never `None`.
     waiters: VecDeque<Option<Waiter>>,
     unanswered: usize,
+    /// The number of those that a close has found it need not wait for.
+    dispensable: usize,
 }
 
 /// The unfinished requests of a connection that has ended.
@@ -45,9 +47,9 @@ impl InFlight {
         InFlight { state: Mutex::new(state), max_requests, answered: Notify::new() }
     }
 
-    /// Waits until every request has its reply.
+    /// Waits until every request has its reply, apart from those that only wait.
     pub(crate) async fn settled(&self) {
-        while self.lock().unanswered > 0 {
+        while !self.lock().settle() {
             self.answered.notified().await;
         }
     }
@@ -88,7 +90,7 @@ impl InFlight {
             let unasked = || ClientError::protocol(format!("a reply to the unknown request {}", request.0));
             each(request, waiter.ok_or_else(unasked)?);
         }
-        if was_full || sent.unanswered == 0 {
+        if was_full || sent.unanswered <= sent.dispensable {
             self.answered.notify_one();
         }
         Ok(())
@@ -116,6 +118,13 @@ impl InFlight {
 }
 
 impl Window {
+    /// Returns whether a close can go on.
+    fn settle(&mut self) -> bool {
+        let is_dispensable = |waiter: &&Waiter| matches!(waiter, Waiter::Extension { is_only_waiting: true, .. });
+        self.dispensable = self.waiters.iter().flatten().filter(is_dispensable).count();
+        self.unanswered == self.dispensable
+    }
+
     /// The number of the next request.
     pub(crate) fn next(&self) -> RequestId {
         RequestId(self.first + self.waiters.len() as u64)

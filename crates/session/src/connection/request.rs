@@ -87,7 +87,9 @@ impl Request {
                 Waiter::Publish { ticket: outgoing.ticket, again: outgoing.is_numbered().then(|| Box::new(outgoing)) }
             }
             Request::Status { event: _, answer } => Waiter::Status { answer },
-            Request::Extension { command: _, answer } => Waiter::Extension { answer },
+            Request::Extension { command, answer } => {
+                Waiter::Extension { answer, is_only_waiting: matches!(*command, CommandExt::WaitUploaded { .. }) }
+            }
             Request::Reattach { command } => Waiter::Reattach { name: command.name().into() },
             Request::Claim { claim: _, answer } => Waiter::Claim { answer },
             Request::Close { .. } | Request::Batch(_) => unreachable!("the caller handles these"),
@@ -104,6 +106,8 @@ pub(crate) enum Waiter {
     },
     Extension {
         answer: oneshot::Sender<Result<Response, ClientError>>,
+        /// Whether the command changes nothing and can take long, so that a close does not wait for its reply.
+        is_only_waiting: bool,
     },
     Reattach {
         name: Arc<str>,
@@ -128,7 +132,7 @@ impl Waiter {
             Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
             Waiter::Command { answer: Some(answer), .. } => drop(answer.send(Err(error))),
             Waiter::Status { answer } => drop(answer.send(Err(error))),
-            Waiter::Extension { answer } => drop(answer.send(Err(error))),
+            Waiter::Extension { answer, .. } => drop(answer.send(Err(error))),
             Waiter::Claim { answer } => drop(answer.send(Err(error))),
             Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
         }

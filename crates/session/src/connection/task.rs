@@ -361,7 +361,7 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
         (Waiter::Status { answer }, ServerFrame::Reply { reply: Reply::Refused(refusal), .. }) => {
             drop(answer.send(Err(refusal.into())));
         }
-        (Waiter::Extension { answer }, frame) => drop(answer.send(Response::read(frame))),
+        (Waiter::Extension { answer, .. }, frame) => drop(answer.send(Response::read(frame))),
         (Waiter::Reattach { name }, ServerFrame::Reply { reply, .. }) => {
             if let Some(refusal) = lasting_refusal(&reply) {
                 session.end_consumer(&name, refusal.clone().into());

@@ -8,6 +8,7 @@ pub(crate) mod offline_buffer;
 pub(crate) mod producer;
 pub(crate) mod receipts;
 pub(crate) mod request_reply;
+mod upload;
 
 use crate::client::{Confinement, expect_withdrawn};
 use crate::connection::request::Request;

@@ -7,12 +7,13 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Pressure;
 use crate::streams::base::base;
+use crate::streams::durable::is_catching_up;
 use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Namespace, ReplayRequest};
 use crate::streams::statements::state_if_needed;
 use crate::{
     BrokerId, ClientId, CommandExt, ConsumerLimits, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
-    RequestId, Time,
+    RequestId, StatusExt, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,16 @@ impl Streams {
 
     pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {
         self.sources.backlog_problem(&self.pacer, &self.journal, net)
+    }
+
+    pub(crate) fn cancel_upload_calls(&mut self, client: ClientId, net: &mut Network) {
+        self.sources.cancel_calls(client, &self.journal, net);
+    }
+
+    pub(crate) fn add_storage_status(&self, status: &mut StatusExt, net: &Network) {
+        let is_catching_up =
+            is_catching_up(&self.leaf_streams, &self.replays, &self.readers, &self.sources, &self.pacer, net);
+        self.durables.add_storage_status(status, is_catching_up, &self.journal, net);
     }
 
     pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
@@ -199,6 +210,10 @@ impl Streams {
             }
             CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
             CommandExt::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
+            CommandExt::WaitUploaded { timeout_ms } => {
+                let timeout = Duration::from_millis(timeout_ms);
+                self.sources.on_wait_uploaded(caller, timeout, &mut self.pacer, &mut self.journal, net)
+            }
             CommandExt::FollowRetained => {
                 local.clients.follow_retained(caller.0);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);

@@ -69,11 +69,16 @@ impl Streams {
     /// Sends the leaves their latest bookmarks and the end of the reliable stream, before their links close.
     pub(crate) fn on_leaving(&mut self, net: &mut Network) {
         self.sources.request_acknowledgements(&mut self.pacer, net);
+        self.sources.ask_before_stop(&mut self.pacer, &mut self.journal, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = self.goodbye(net);
         if !net.cx.config.leaf && goodbye.heads[Stream::Reliable as usize].is_entry() {
             send_goodbye_down(net.cx.next_control_id(), goodbye, net);
         }
+    }
+
+    pub(crate) fn has_events_to_send(&self, net: &Network) -> bool {
+        self.sources.has_events_to_send(&self.pacer, &self.journal, net)
     }
 
     pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {

@@ -144,6 +144,7 @@ impl Streams {
             Timer::ReviewForest => self.roster.exchange.review_forest(&self.journal, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::AskStored => self.sources.on_question_due(&mut self.pacer, &mut self.journal, net),
+            Timer::UploadDeadline => self.sources.on_calls_due(&self.pacer, &self.journal, net),
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => {
                 self.replays.archive.on_follower_due(hub, &mut self.pacer, &mut self.journal, net)
@@ -301,7 +302,7 @@ impl Streams {
                     self.sources.release((from, stream), outlets!(self), net);
                 }
                 if is_leaf && stream == Stream::Durable {
-                    self.sources.on_durable_echo(number, &mut self.journal, net);
+                    self.sources.on_durable_echo(number, &self.pacer, &mut self.journal, net);
                 }
                 if is_leaf {
                     self.publish_queued(local, net);

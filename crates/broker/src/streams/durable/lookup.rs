@@ -115,7 +115,10 @@ impl Lookups {
         net: &mut Network,
     ) {
         let timeout = lookup_timeout(net);
-        let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
+        // A leaf that has the subscription needs no network to say so.
+        let is_at_leaf = net.interest.uplink.is_some() && journal.ledger().subscriptions.contains_key(&name);
+        let waits_for_start = net.router.is_starting() && !is_at_leaf;
+        let starting = if waits_for_start { net.cx.config.starting } else { Duration::ZERO };
         let until = net.cx.now + starting + timeout;
         let lookup = Lookup {
             client,
@@ -134,7 +137,7 @@ impl Lookups {
         let number = self.last;
         self.open.insert(number, lookup);
         net.cx.timers.start(Timer::LookupDeadline, until);
-        if !net.router.is_starting() {
+        if !waits_for_start {
             self.query_all(number, journal, net);
         }
     }

@@ -22,10 +22,8 @@ pub(crate) struct Lower<'a> {
 }
 
 impl Lower<'_> {
-    /// Whether a backlog of durable events is known to be on its way.
     pub(super) fn is_catching_up(&self, net: &Network) -> bool {
-        self.leaf_streams.is_catching_up(self.readers, self.sources, self.pacer, net)
-            || self.replays.archive.is_catching_up()
+        is_catching_up(self.leaf_streams, self.replays, self.readers, self.sources, self.pacer, net)
     }
 
     /// This broker's offset in the durable stream of each source.
@@ -43,6 +41,18 @@ impl Lower<'_> {
     pub(super) fn has_earlier_runs(&self) -> bool {
         decode_position(self.journal.recovered_upto()).is_some()
     }
+}
+
+/// Whether a backlog of durable events is known to be on its way.
+pub(crate) fn is_catching_up(
+    leaf_streams: &LeafStreams,
+    replays: &Replays,
+    readers: &Readers,
+    sources: &Sources,
+    pacer: &Pacer,
+    net: &Network,
+) -> bool {
+    leaf_streams.is_catching_up(readers, sources, pacer, net) || replays.archive.is_catching_up()
 }
 
 /// The log and the messages use position 0.0 for no position.

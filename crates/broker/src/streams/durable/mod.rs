@@ -65,7 +65,7 @@ mod tables;
 pub(crate) use consumers::StoredEvent;
 pub(crate) use dispatch::{Arrival, Durables};
 pub(crate) use homes::announce_home;
-pub(crate) use lower::Lower;
+pub(crate) use lower::{Lower, is_catching_up};
 pub(crate) use memory::check_subscriber_memory;
 pub(crate) use retained::Urgency;
 pub(crate) use retention::Pressure;

@@ -9,6 +9,7 @@ mod compat;
 mod invariants;
 mod leaf_fetch;
 mod leaf_proxy;
+mod leaving;
 mod lineage;
 mod lower_readers;
 mod needs;
@@ -23,6 +24,7 @@ mod storage_poll;
 mod tests;
 mod unconfirmed;
 mod upload;
+mod upload_calls;
 mod upstream;
 mod waiting;
 

@@ -9,11 +9,14 @@
 //!    `refuse`, it asks on every new path, because a proxy needs an answer of each broker before it can
 //!    [answer for it](super::needs).
 //! 4. The log records the position, so that a leaf which restarts offline can still make room.
+//! 5. A [call](super::upload_calls) or a [stop](super::leaving) makes the wait **urgent**. The leaf then asks right
+//!    behind the last event of the target.
 //!
 //! A proxy of an earlier release cannot be asked, so the leaf [estimates](super::compat::Backlogs) its answer.
 
 use super::Sources;
 use super::compat::Backlogs;
+use super::upload_calls::UploadCalls;
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{AskStored, Awaited, Origin, Signal, Stored, Stream, StreamMessage};
@@ -31,7 +34,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 /// goes to all readers, so one per second would take a fifth of the slowest links.
 const PROGRESS_DELAY_DIVISOR: u32 = 4;
 const MAX_PROGRESS_DELAY: Duration = Duration::from_secs(8);
-/// The longest delay while a segment waits for its deletion.
+/// The longest delay while a segment waits for its deletion, or a client for its call.
 const MAX_URGENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The status names the awaited broker after this time without progress.
 const HOLDUP_ALERT_DELAY: Duration = Duration::from_secs(60);
@@ -47,7 +50,23 @@ pub(super) struct Upload {
     offer: Option<Position>,
     /// Set while the leaf has a path, and has not reached its target.
     wait: Option<Wait>,
+    /// Set while the leaf has a path: the end of the events that were waiting when that began.
+    backlog_end: Option<Position>,
+    /// Whether the proxy of the last offer has turned out to be one that cannot be asked.
+    is_estimated: bool,
     pub(super) backlogs: Backlogs,
+    pub(super) calls: UploadCalls,
+}
+
+impl Upload {
+    /// Whether the proxy on the current path cannot be asked.
+    pub(super) fn has_old_proxy(&self) -> bool {
+        self.is_estimated && self.offer.is_some()
+    }
+
+    fn is_urgent(&self, net: &Network) -> bool {
+        !self.calls.is_empty() || net.router.leaving_since().is_some()
+    }
 }
 
 /// A leaf's wait for its target.
@@ -58,6 +77,8 @@ struct Wait {
     since: Time,
     retry_delay: Duration,
     awaited: Option<Awaited>,
+    /// The last event that had been sent upstream at the last question.
+    asked_behind: Position,
 }
 
 /// The reason why a leaf's events are not known to be stored, for messages.
@@ -69,7 +90,13 @@ pub(crate) struct Holdup {
 
 impl Wait {
     fn since(since: Time) -> Wait {
-        Wait { began_at: since, since, retry_delay: FIRST_RETRY_DELAY, awaited: None }
+        Wait {
+            began_at: since,
+            since,
+            retry_delay: FIRST_RETRY_DELAY,
+            awaited: None,
+            asked_behind: Position::default(),
+        }
     }
 
     fn delay_after_progress(&self, now: Time) -> Duration {
@@ -80,6 +107,16 @@ impl Wait {
 /// Whether the path of this leaf ends at a proxy that answers its questions.
 fn can_ask(net: &Network) -> bool {
     net.supports(core_of(net), Capability::StoredPositions)
+}
+
+fn refuses(cx: &Context) -> bool {
+    cx.config_ext.retention == RetentionPolicy::Refuse
+}
+
+/// The name of an offer in the questions that also wait for absent brokers. A proxy repeats the name in its answers, so
+/// a leaf that asks both kinds of question can tell those apart.
+fn strict_name(offer: Position, cx: &Context) -> Position {
+    if refuses(cx) { offer } else { Position { number: offer.number.wrapping_add(1), ..offer } }
 }
 
 impl Sources {
@@ -93,15 +130,31 @@ impl Sources {
 
     /// Whether this leaf has events up to a position that are not known to be stored elsewhere.
     pub(crate) fn lacks_upload(&self, upto: Position, journal: &Journal, cx: &Context) -> bool {
+        self.has_events_between(self.upload.uploaded, upto, journal, cx)
+    }
+
+    /// Whether a reader at `after` may need durable events of this broker up to a position.
+    pub(super) fn has_events_between(&self, after: Position, upto: Position, journal: &Journal, cx: &Context) -> bool {
         // The stream reaches an event only when the event is committed.
         let is_uncommitted = journal.last_stored() < upto && upto <= journal.last_appended();
         let end = if is_uncommitted { upto } else { upto.min(self.head(cx.own_stream(Stream::Durable))) };
-        self.upload.uploaded < end && !journal.has_nothing_published(self.upload.uploaded, upto)
+        after < end && !journal.has_nothing_published(after, upto)
     }
 
     /// Whether such events may be among the entries up to a position, and not only the record of a restore.
     pub(crate) fn has_unstored_events(&self, upto: Position, journal: &Journal, cx: &Context) -> bool {
         self.lacks_upload(upto, journal, cx) && journal.may_have_published(self.upload.uploaded, upto)
+    }
+
+    /// Whether events are not known to be stored although they are older than the path. Without a path, all are.
+    pub(super) fn has_older_events(&self, journal: &Journal, cx: &Context) -> bool {
+        self.has_unstored_events(self.upload.backlog_end.unwrap_or(journal.last_stored()), journal, cx)
+    }
+
+    /// Notes which events are waiting when a path begins.
+    pub(super) fn note_backlog(&mut self, journal: &Journal, cx: &Context) {
+        let end = Some(journal.last_appended()).filter(|end| self.has_unstored_events(*end, journal, cx));
+        self.upload.backlog_end = Some(end.unwrap_or_default());
     }
 
     /// Handles the offer of the durable stream up to `head`.
@@ -114,7 +167,12 @@ impl Sources {
         net: &mut Network,
     ) {
         self.upload.offer = Some(offer);
+        self.upload.is_estimated = false;
         self.upload.backlogs.on_offer(self.upload.uploaded, head, net.cx.now);
+        if self.upload.is_urgent(net) && self.extend_target(journal, &net.cx) {
+            // The question follows the first pushes, because a reader ignores a second one until it has answered.
+            return net.cx.timers.set(Timer::AskStored, Some(net.cx.now));
+        }
         self.ask_about_whole_log(pacer, journal, net);
         if self.upload.wait.is_none() {
             self.ask_without_waiting(pacer, journal, net);
@@ -180,10 +238,47 @@ impl Sources {
     }
 
     fn ask_about_whole_log(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        self.upload.target = self.upload.target.max(journal.last_appended());
-        if self.upload.offer.is_some() && self.lacks_upload(self.upload.target, journal, &net.cx) {
-            self.upload.wait.get_or_insert(Wait::since(net.cx.now));
+        if self.extend_target(journal, &net.cx) {
             self.ask_stored(pacer, journal, net);
+        }
+    }
+
+    /// Makes the end of the log the target. Returns whether the leaf has a path, and now waits for that.
+    fn extend_target(&mut self, journal: &Journal, cx: &Context) -> bool {
+        self.upload.target = self.upload.target.max(journal.last_appended());
+        let waits = self.upload.offer.is_some() && !self.is_target_reached(journal, cx);
+        if waits {
+            self.upload.wait.get_or_insert(Wait::since(cx.now));
+        }
+        waits
+    }
+
+    fn is_target_reached(&self, journal: &Journal, cx: &Context) -> bool {
+        self.upload.calls.is_empty() && !self.lacks_upload(self.upload.target, journal, cx)
+    }
+
+    pub(super) fn end_wait_if_reached(&mut self, journal: &Journal, cx: &mut Context) {
+        if self.is_target_reached(journal, cx) {
+            self.upload.wait = None;
+            cx.timers.set(Timer::AskStored, None);
+        }
+    }
+
+    /// Asks about the whole log now, because the wait has become urgent.
+    pub(super) fn hasten_upload(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if let Some(wait) = &mut self.upload.wait {
+            wait.retry_delay = FIRST_RETRY_DELAY;
+        }
+        self.ask_about_whole_log(pacer, journal, net);
+    }
+
+    /// Applies rule 5 after an event has been pushed or skipped.
+    pub(super) fn note_pushed(&self, net: &mut Network) {
+        let Some(wait) = self.upload.wait.as_ref().filter(|_| self.upload.is_urgent(net)) else { return };
+        let source = &self.streams[net.cx.own_stream(Stream::Durable)];
+        let target = self.upload.target.min(source.head());
+        if wait.asked_behind < target && target <= source.sent_up {
+            net.cx.timers.hasten(Timer::AskStored, net.cx.now);
         }
     }
 
@@ -198,14 +293,15 @@ impl Sources {
 
     /// Asks on a new path although all events are stored. The proxy may not know that.
     fn ask_without_waiting(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        if net.cx.config_ext.retention == RetentionPolicy::Refuse && can_ask(net) {
+        if refuses(&net.cx) && can_ask(net) {
             self.ask_stored(pacer, journal, net);
         }
     }
 
     pub(crate) fn on_question_due(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        let longest = if self.upload.is_urgent(net) { MAX_URGENT_RETRY_DELAY } else { MAX_RETRY_DELAY };
         if let Some(wait) = &mut self.upload.wait {
-            wait.retry_delay = (2 * wait.retry_delay).min(MAX_RETRY_DELAY);
+            wait.retry_delay = (2 * wait.retry_delay).min(longest);
         }
         self.ask_stored(pacer, journal, net);
     }
@@ -217,11 +313,16 @@ impl Sources {
         let retry = self.upload.wait.as_ref().map(|wait| self.time_of_retry(wait.retry_delay, net));
         net.cx.timers.set(Timer::AskStored, retry);
         self.report_skipped_events(target, pacer, net);
+        if let Some(wait) = &mut self.upload.wait {
+            wait.asked_behind = self.streams[own].sent_up;
+        }
         if can_ask(net) {
-            let refuses = net.cx.config_ext.retention == RetentionPolicy::Refuse;
+            let refuses = refuses(&net.cx) || !self.upload.calls.is_empty();
+            let offer = if refuses { strict_name(offer, &net.cx) } else { offer };
             let question = Signal::AskStored(AskStored { offer, target, refuses });
             pacer.send_message(core_of(net), own, &StreamMessage::Signal(question), net);
         } else if let Some(position) = self.ask_by_probe(pacer, net) {
+            self.note_old_proxy(journal, net);
             self.set_uploaded(position, journal, net);
         }
     }
@@ -233,26 +334,44 @@ impl Sources {
 
     /// Handles an answer of the proxy.
     pub(crate) fn on_stored_above(&mut self, answer: Stored, journal: &mut Journal, net: &mut Network) {
-        if self.upload.offer != Some(answer.offer) {
+        let Some(offer) = self.upload.offer else { return };
+        let is_strict = answer.offer == strict_name(offer, &net.cx);
+        if !is_strict && answer.offer != offer {
             return;
         }
         // A position beyond this log belongs to another copy of it.
         if let Some(position) = answer.position.filter(|it| *it <= journal.last_appended()) {
             // A gap leads a reader to the end of a segment, which can lie beyond the last event that was sent.
             let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
+            let position = position.min(sent_up);
+            let confirmed = &mut self.upload.calls.confirmed;
+            *confirmed = if is_strict { position } else { position.min(*confirmed) };
+            // Under `evict`, an absent broker holds up only the calls.
+            let is_for_calls = !refuses(&net.cx) && is_strict && answer.awaited.as_ref().is_some_and(|it| it.is_absent);
+            let uploaded = if is_for_calls { position.max(self.upload.uploaded) } else { position };
             self.upload.backlogs = Backlogs::default();
-            self.set_uploaded(position.min(sent_up), journal, net);
+            self.answer_calls(journal, net);
+            self.set_uploaded(uploaded, journal, net);
         }
-        if let Some(wait) = &mut self.upload.wait {
+        if let Some(wait) = self.upload.wait.as_mut().filter(|_| is_strict || self.upload.calls.is_empty()) {
             wait.awaited = answer.awaited;
         }
     }
 
     /// Handles an echo, which is the answer of a proxy that cannot be asked.
-    pub(crate) fn on_durable_echo(&mut self, number: u64, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn on_durable_echo(&mut self, number: u64, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
+        // A proxy states its capabilities before its first echo on a path.
+        if !can_ask(net) && pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.has_echo()) {
+            self.note_old_proxy(journal, net);
+        }
         if let Some(position) = self.upload.backlogs.on_echo(number).filter(|_| !can_ask(net)) {
             self.set_uploaded(position, journal, net);
         }
+    }
+
+    fn note_old_proxy(&mut self, journal: &Journal, net: &mut Network) {
+        self.upload.is_estimated = true;
+        self.answer_calls(journal, net);
     }
 
     fn set_uploaded(&mut self, position: Position, journal: &mut Journal, net: &mut Network) {
@@ -265,14 +384,17 @@ impl Sources {
         if is_reached || position < before || has_passed_segment {
             self.record_upload(journal, &mut net.cx);
         }
-        if is_reached {
-            self.upload.wait = None;
-            net.cx.timers.set(Timer::AskStored, None);
+        if self.upload.backlog_end.is_some_and(|end| !self.has_unstored_events(end, journal, &net.cx)) {
+            // The log knows its events only by segment, so a later one would count as part of the backlog.
+            self.upload.backlog_end = Some(Position::default());
+        }
+        if self.is_target_reached(journal, &net.cx) {
+            self.end_wait_if_reached(journal, &mut net.cx);
         } else if position > before || self.upload.wait.is_none() {
             let now = net.cx.now;
             let wait = self.upload.wait.get_or_insert(Wait::since(now));
             let retry_delay = wait.delay_after_progress(now);
-            *wait = Wait { began_at: wait.began_at, retry_delay, ..Wait::since(now) };
+            *wait = Wait { since: now, retry_delay, awaited: None, ..*wait };
             net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(retry_delay, net));
         }
     }
@@ -290,6 +412,7 @@ impl Sources {
     pub(crate) fn on_path_lost(&mut self, journal: &mut Journal, cx: &mut Context) {
         self.upload.offer = None;
         self.upload.wait = None;
+        self.upload.backlog_end = None;
         self.upload.backlogs.on_path_lost(cx.now);
         cx.timers.set(Timer::AskStored, None);
         self.record_upload(journal, cx);
@@ -303,8 +426,13 @@ impl Sources {
             Some(Awaited { broker, .. }) => broker.to_string(),
             None => core_of(net).to_string(),
         };
-        if self.upload.offer.is_none() {
+        if !net.interest.has_path_to_core() {
             Holdup { cause: "this leaf is not connected to a hub".into(), remedy: "restore the uplink" }
+        } else if self.upload.offer.is_none() {
+            Holdup {
+                cause: format!("broker {broker} has not said yet which of this leaf's events are wanted"),
+                remedy: "keep the leaf connected",
+            }
         } else if awaited.is_some_and(|it| it.is_absent) {
             Holdup {
                 cause: format!("broker {broker} is absent, and may need this leaf's events"),
@@ -333,10 +461,13 @@ impl Sources {
         }
     }
 
-    /// Reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`], or during which the disk is full.
+    /// Reports the events that are not known to be stored, if the leaf has no path or they are older than that. It also
+    /// reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`], or during which the disk is full.
     pub(super) fn holdup_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
-        let wait = self.upload.wait.as_ref().filter(|it| it.awaited.is_some())?;
-        if net.cx.now < wait.since + HOLDUP_ALERT_DELAY && !journal.is_disk_full() {
+        let has_backlog = !self.upload.is_estimated && self.has_older_events(journal, &net.cx);
+        let wait = self.upload.wait.as_ref().filter(|it| it.awaited.is_some());
+        let is_stuck = wait.is_some_and(|it| net.cx.now >= it.since + HOLDUP_ALERT_DELAY || journal.is_disk_full());
+        if !has_backlog && !is_stuck {
             return None;
         }
         let Holdup { cause, remedy } = self.holdup(pacer, net);

@@ -48,6 +48,10 @@ const OFFER_SHIFT: u32 = 32;
 pub(super) struct Upstream {
     /// The head of the stream in its offer. The proxy gets the later events without asking.
     offered: Option<Position>,
+    /// The time of that offer.
+    pub(super) offered_at: Time,
+    /// The time of the proxy's last fetch.
+    pub(super) fetched_at: Time,
     /// The last position that the proxy has been sent, and the time.
     pushed: Moment,
     /// The delay that has been announced.
@@ -116,6 +120,7 @@ impl Sources {
     /// Discards the offers and the responses that belong to this leaf's previous path.
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, journal: &mut Journal, cx: &mut Context) {
         self.on_path_lost(journal, cx);
+        self.note_backlog(journal, cx);
         self.lower_readers = Default::default();
         // Readers that were behind still are. New events would take the start of a brief connection from them.
         let held_until = std::mem::take(&mut self.upstreams)[Stream::Durable as usize].held_until;
@@ -168,7 +173,7 @@ impl Sources {
         Unsent { events, is_late }
     }
 
-    /// Reports those events, unless they are only briefly queued. Without any, it reports a broker that stores nothing.
+    /// Reports those events, unless they are only briefly queued. Without any, it reports those that are not stored.
     pub(crate) fn backlog_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
         net.interest.uplink.as_ref()?;
         let Unsent { events, is_late } = self.unsent(pacer, net);
@@ -234,6 +239,7 @@ impl Sources {
         let is_first = !self.upstreams.iter().any(Upstream::is_offered);
         let upstream = &mut self.upstreams[stream as usize];
         (upstream.offered, upstream.pushed) = (Some(head), Moment { at: head, time: net.cx.now });
+        upstream.offered_at = net.cx.now;
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
         if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
             pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
@@ -278,6 +284,7 @@ impl Sources {
         let index = source.first_unsent();
         let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {
             self.push_position(stream, pacer, net);
+            self.note_pushed(net);
             return false;
         };
         source.sent_up = at;
@@ -294,6 +301,7 @@ impl Sources {
             self.announce_delay(stream, index, pacer, net);
             self.push(stream, at, event.as_bytes().clone(), pacer, net);
         }
+        self.note_pushed(net);
         true
     }
 
@@ -389,6 +397,7 @@ impl Sources {
             }
             return self.answer_barriers(own.1, outlets, net);
         }
+        self.upstreams[own.1 as usize].fetched_at = net.cx.now;
         self.note_reader(own, after, outlets.journal, net);
         if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
             // The proxy fetches for its readers without a filter.

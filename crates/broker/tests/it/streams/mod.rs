@@ -36,3 +36,4 @@ mod small_disks;
 mod unwanted;
 mod uplink;
 mod upload;
+mod wakes;

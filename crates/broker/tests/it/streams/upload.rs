@@ -90,12 +90,12 @@ impl Site {
         })
     }
 
-    fn set_room(&mut self, broker: BrokerId, bytes: u64) {
+    pub(super) fn set_room(&mut self, broker: BrokerId, bytes: u64) {
         self.world.input_ext(broker, InputExt::DiskRoom { bytes });
     }
 
     /// The cause and the remedy of a problem of the leaf.
-    fn problem(&mut self, kind: &str) -> Option<String> {
+    pub(super) fn problem(&mut self, kind: &str) -> Option<String> {
         self.world.input(self.leaf, Input::Timer);
         let problems = self.world.broker(self.leaf).status_ext().problems;
         problems.into_iter().find(|it| it.kind == kind).map(|it| format!("{}: {}", it.cause, it.remedy))

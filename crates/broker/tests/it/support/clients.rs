@@ -14,11 +14,20 @@ impl World {
         self.last_request
     }
 
+    /// Sends an extension command, and returns the number of its request.
+    pub(crate) fn command_ext(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> u64 {
+        self.last_request += 1;
+        let request = self.last_request;
+        let client = ClientId(client);
+        self.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
+        request
+    }
+
     /// Sends an extension command, and lets time pass until it is answered with data or with a plain reply.
     pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> Result<ReplyExt, Reply> {
-        self.last_request += 1;
-        let (client, request, give_up) = (ClientId(client), self.last_request, self.now + Duration::from_secs(60));
-        self.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
+        let give_up = self.now + Duration::from_secs(60);
+        let request = self.command_ext(broker, client, command);
+        let client = ClientId(client);
         loop {
             let inbox = self.inboxes.entry((broker, client)).or_default();
             if let Some(answer) = inbox.replies_ext.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err))

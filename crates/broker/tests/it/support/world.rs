@@ -96,6 +96,8 @@ pub(crate) struct World {
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
     /// The brokers whose log reads fail, with the number of attempts.
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
+    /// Whether the next broker that starts has yet to try its peers.
+    pub(crate) is_dialling: bool,
     /// The release of the brokers that start from now on.
     pub(crate) release: Release,
     /// The release that each broker presents to its peers.
@@ -186,7 +188,9 @@ impl World {
                 self.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
             }
         }
-        self.input(id, Input::PeersTried);
+        if !std::mem::take(&mut self.is_dialling) {
+            self.input(id, Input::PeersTried);
+        }
         id
     }
 

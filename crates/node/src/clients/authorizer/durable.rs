@@ -130,6 +130,7 @@ impl ClientAuthorizer {
                 self.require(Right::Operate)?;
                 self.require(Right::Subscribe)?;
             }
+            CommandExt::WaitUploaded { .. } => self.require_or_admin(Right::Publish)?,
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             CommandExt::PublishOnce(_) => {}

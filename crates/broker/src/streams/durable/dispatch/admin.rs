@@ -43,10 +43,9 @@ impl Durables {
                 }
             }
             CommandExt::ListDurable { after } => {
-                let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
                 let is_catching_up = lower.is_catching_up(net);
+                let mut page = self.durable_page(after.as_deref(), readable, is_catching_up, lower.journal, &net.cx);
                 for info in &mut page.subscriptions {
-                    info.is_catching_up = is_catching_up;
                     info.is_backfilling |= self.backfills.is_behind(&info.name, lower, net);
                 }
                 page.absent_homes = lower.journal.absent_homes(net);
@@ -122,9 +121,8 @@ impl Durables {
             }
             DurableCommand::Show => {
                 let subscription = lower.journal.ledger().subscriptions.get(&name);
-                let mut info =
-                    self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
-                info.is_catching_up = lower.is_catching_up(net);
+                let subscription = subscription.ok_or(Refusal::UnknownName { name: name.clone() })?;
+                let mut info = self.durable_info(&name, subscription, lower.is_catching_up(net), &net.cx);
                 info.is_backfilling |= self.backfills.is_behind(&name, lower, net);
                 if self.tables.is_table(client) {
                     info.source_lag = lower.readers.source_lag(lower.sources, lower.journal, net);

@@ -59,7 +59,13 @@ impl Durables {
         self.consumers.oldest(name).or(subscription.oldest).map(|oldest| cx.uptime().since(oldest).as_secs())
     }
 
-    pub(super) fn durable_info(&self, name: &str, subscription: &Subscription, cx: &Context) -> DurableInfo {
+    pub(super) fn durable_info(
+        &self,
+        name: &str,
+        subscription: &Subscription,
+        is_catching_up: bool,
+        cx: &Context,
+    ) -> DurableInfo {
         let counts = self.consumers.counts(name, cx.now);
         let (details, settings) = (&subscription.details, &subscription.details.settings);
         let mut info = DurableInfo::default();
@@ -82,6 +88,7 @@ impl Durables {
         info.gaps = details.gaps;
         info.delayed_sources = self.subscriptions.delayed_sources(name, cx).len() as u64;
         info.stalled_seconds = counts.stalled.map(|stalled| stalled.as_secs());
+        info.is_catching_up = is_catching_up;
         info.is_backfilling = details.backfill.is_some() && !self.backfills.is_waiting(name);
         info
     }
@@ -91,6 +98,7 @@ impl Durables {
         &self,
         after: Option<&str>,
         readable: Option<&Filter>,
+        is_catching_up: bool,
         journal: &Journal,
         cx: &Context,
     ) -> DurablePage {
@@ -101,7 +109,7 @@ impl Durables {
         let mut visited = 0;
         while let Some((name, subscription)) = rest.next() {
             if check_readable(name, &subscription.filter, readable).is_ok() {
-                let info = self.durable_info(name, subscription, cx);
+                let info = self.durable_info(name, subscription, is_catching_up, cx);
                 bytes += info.filter.len();
                 page.subscriptions.push(info);
                 visited += 1;
@@ -120,7 +128,13 @@ impl Durables {
         [subscription, self.sets.most_expensive(), self.sessions.most_expensive()].into_iter().flatten()
     }
 
-    pub(crate) fn add_storage_status(&self, status: &mut StatusExt, journal: &Journal, net: &Network) {
+    pub(crate) fn add_storage_status(
+        &self,
+        status: &mut StatusExt,
+        is_catching_up: bool,
+        journal: &Journal,
+        net: &Network,
+    ) {
         let subscriptions = &journal.ledger().subscriptions;
         status.counters.idempotency_keys_evicted = journal.evicted_keys();
         status.durable_subscriptions = subscriptions.len() as u64;
@@ -132,7 +146,7 @@ impl Durables {
             listed.sort_unstable_by_key(|(name, _)| *name);
         }
         for (name, subscription) in listed {
-            let mut info = self.durable_info(name, subscription, &net.cx);
+            let mut info = self.durable_info(name, subscription, is_catching_up, &net.cx);
             info.filter.truncate(info.filter.floor_char_boundary(MAX_STATUS_FILTER));
             status.durable.push(info);
         }

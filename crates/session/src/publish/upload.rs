@@ -1,0 +1,33 @@
+//! Waiting until the hubs have stored a leaf's durable events.
+
+use crate::{Client, ClientError};
+use enroute_protocol::CommandExt;
+use std::time::Duration;
+
+impl Client {
+    /// Waits until the core brokers have stored all durable events that this client's broker, a leaf, has accepted so
+    /// far from any client. After that, the leaf's machine can be switched off.
+    ///
+    /// Under either retention policy, the call waits for each hub's archive and for each core broker with durable
+    /// subscriptions, even an absent one. Events that no core broker wants, and local events, are stored nowhere else,
+    /// and do not make it fail. Nor do events that the leaf's retention has already deleted.
+    ///
+    /// ```no_run
+    /// # async fn example(client: enroute_session::Client, reading: enroute_filter::Event)
+    /// # -> Result<(), enroute_session::ClientError> {
+    /// client.publish_as(enroute_protocol::Mode::Durable, reading).await?;
+    /// client.wait_uploaded(std::time::Duration::from_secs(30)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`](enroute_protocol::RejectionKind) after the timeout.
+    /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. A core broker, a leaf
+    /// without a data directory and a leaf whose hub is too old to confirm refuse without waiting for the timeout. The
+    /// client needs the right to publish or the admin right.
+    pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        self.command_ext(CommandExt::WaitUploaded { timeout_ms }).await.map(drop)
+    }
+}
