@@ -1,5 +1,6 @@
 //! Detects remote clients that have vanished. A connection that carries bytes is alive.
 
+use crate::endpoints::connection::is_unsupported;
 use crate::endpoints::ping::Pinger;
 use enroute_session::{IdleTimeout, ProgressCounter};
 use enroute_transport::ConnectionMeter;
@@ -25,15 +26,15 @@ impl ClientConnection {
     }
 
     /// Returns when a client of the first release, which sends no heartbeats, has stopped answering pings.
-    pub(super) async fn unresponsive(mut self) {
+    pub(super) async fn unresponsive(self) {
         loop {
             tokio::time::sleep(PING_INTERVAL).await; // sleep: the pause between pings
             let received = self.meter.as_ref().map(ConnectionMeter::progress);
             let deadline = tokio::time::Instant::now() + PING_TIMEOUT;
             match tokio::time::timeout_at(deadline, self.pinger.ping()).await {
                 Ok(Ok(())) => continue,
-                Ok(Err(error)) if error.kind() == std::io::ErrorKind::Unsupported => std::future::pending().await,
-                // Opening the stream can time out behind a backlog.
+                Ok(Err(error)) if is_unsupported(&error) => std::future::pending().await,
+                // A stream can fail while its connection works.
                 Ok(Err(_)) => tokio::time::sleep_until(deadline).await, // sleep: the client's own pings are progress
                 Err(_) => {}
             }

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::core::upgrade::{InboundUpgrade, ReadyUpgrade, UpgradeInfo};
+use libp2p::core::upgrade::{InboundUpgrade, NegotiationError, ReadyUpgrade, UpgradeInfo};
 use libp2p::swarm::handler::ConnectionEvent;
 use libp2p::swarm::{
     ConnectionClosed, ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, DialFailure,
@@ -40,14 +40,19 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Opens a stream, which takes a round trip. If the peer lacks the protocol, the error has the kind
-    /// [`io::ErrorKind::Unsupported`].
+    /// Opens a stream without waiting for the peer. If that lacks the protocol, the first read fails with an error for
+    /// which [`is_unsupported`] holds.
     pub(crate) async fn open(&self, protocol: StreamProtocol) -> io::Result<Stream> {
         let (reply, result) = oneshot::channel();
         // A closed connection drops the request, and with it the sender of the reply.
         let _ = self.requests.unbounded_send(SubstreamProtocol::new(ReadyUpgrade::new(protocol), reply));
         result.await.map_err(|_| io::Error::new(io::ErrorKind::ConnectionReset, "the connection has closed"))?
     }
+}
+
+/// Whether an error of a stream means that the peer lacks its protocol.
+pub(crate) fn is_unsupported(error: &io::Error) -> bool {
+    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(NegotiationError::Failed))
 }
 
 /// The part of the swarm's behaviour that provides each [`Connection`].
@@ -173,7 +178,7 @@ impl ConnectionHandler for Handler {
 fn to_io_error(error: StreamUpgradeError<Infallible>) -> io::Error {
     match error {
         StreamUpgradeError::Timeout => io::ErrorKind::TimedOut.into(),
-        StreamUpgradeError::NegotiationFailed => io::ErrorKind::Unsupported.into(),
+        StreamUpgradeError::NegotiationFailed => NegotiationError::Failed.into(),
         StreamUpgradeError::Io(error) => error,
     }
 }

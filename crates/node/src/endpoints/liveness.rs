@@ -3,9 +3,10 @@
 //! The rules are those of [`enroute_link::keep_alive`].
 
 use crate::endpoints::activity::{Activity, LinkBytes};
+use crate::endpoints::connection::is_unsupported;
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
-use crate::run_clock::RunClock;
+use crate::run_clock::{MIN_SUSPEND, RunClock};
 use enroute_broker::Role;
 use enroute_link::keep_alive::{CHECK_INTERVAL, KeepAlive, PING_AFTER_BYTES, PING_PAUSE};
 use enroute_session::LinkTraffic;
@@ -30,6 +31,7 @@ pub(crate) struct Liveness {
     pub(crate) activity: Activity,
     /// The bytes that the connection had carried before this link.
     earlier_bytes: LinkBytes,
+    clock: RunClock,
     state: Mutex<State>,
 }
 
@@ -39,6 +41,7 @@ struct State {
     /// Each stream's progress at the last check, and the length of the checks since it has last changed.
     progress: [u64; 2],
     silences: [Duration; 2],
+    suspends: Suspends,
     round_trip: Duration,
     /// The sent bytes that are known to have arrived.
     confirmed: u64,
@@ -65,6 +68,28 @@ struct Sample {
     queued: usize,
 }
 
+/// The suspends of the machine that a link has noticed.
+#[derive(Default)]
+struct Suspends {
+    total: Duration,
+    woke_at: Option<Instant>,
+}
+
+impl Suspends {
+    /// Takes the total length of the suspends so far, and returns the new part of it.
+    fn update(&mut self, total: Duration, now: Instant) -> Duration {
+        let length = total - std::mem::replace(&mut self.total, total);
+        if length >= MIN_SUSPEND {
+            self.woke_at = Some(now);
+        }
+        length
+    }
+
+    fn has_woken_within(&self, window: Duration, now: Instant) -> bool {
+        self.woke_at.is_some_and(|at| now - at <= window)
+    }
+}
+
 impl State {
     fn record_check(&mut self, progress: [u64; 2], period: Duration) {
         for (stream, silence) in self.silences.iter_mut().enumerate() {
@@ -89,6 +114,7 @@ impl Liveness {
             heard_at: now,
             progress: [u64::MAX; 2],
             silences: [Duration::ZERO; 2],
+            suspends: Suspends::default(),
             round_trip,
             confirmed: bytes.sent,
             confirmed_best_effort: 0,
@@ -99,7 +125,7 @@ impl Liveness {
             rates: LinkBytes::default(),
             is_growing: false,
         };
-        Liveness { keep_alive, activity, earlier_bytes: bytes, state: Mutex::new(state) }
+        Liveness { keep_alive, activity, earlier_bytes: bytes, clock: RunClock::start(), state: Mutex::new(state) }
     }
 
     pub(crate) fn on_control_frame(&self) {
@@ -190,11 +216,8 @@ impl Link {
         let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.tick().await;
-        let clock = RunClock::start();
-        let mut suspended_before = Duration::ZERO;
         loop {
-            let total = if self.neighbour.role == Role::Parent { clock.suspended() } else { Duration::ZERO };
-            let suspended = total - std::mem::replace(&mut suspended_before, total);
+            let suspended = self.take_suspend();
             state.lock().record_check(activity.progress(), period + suspended);
             let silence = state.lock().silence();
             if silence.max(suspended) >= keep_alive.timeout(self.liveness.round_trip()) {
@@ -203,6 +226,23 @@ impl Link {
             self.sample_traffic();
             checks.tick().await;
         }
+    }
+
+    /// The time for which the machine of an uplink has been suspended since the last call.
+    fn take_suspend(&self) -> Duration {
+        if self.neighbour.role != Role::Parent {
+            return Duration::ZERO;
+        }
+        self.liveness.state.lock().suspends.update(self.liveness.clock.suspended(), Instant::now())
+    }
+
+    /// Whether this is an uplink that a suspend may have ended. After the wake, its end can arrive as the parent's
+    /// goodbye, as a reset, or as a silence of up to the timeout.
+    pub(crate) fn has_just_woken(&self) -> bool {
+        self.take_suspend();
+        let keep_alive = self.liveness.keep_alive;
+        let window = keep_alive.timeout(self.liveness.round_trip()) + keep_alive.check_period();
+        self.liveness.state.lock().suspends.has_woken_within(window, Instant::now())
     }
 
     fn sample_traffic(&self) {
@@ -230,23 +270,19 @@ impl Link {
     /// Measures the round trip for as long as the link lasts, and passes each result to `report`.
     pub(crate) async fn measure_round_trips<F: Future>(
         &self,
-        mut pinger: Pinger,
+        pinger: Pinger,
         report: impl Fn(Duration) -> F,
     ) -> Infallible {
         loop {
-            let mut bytes = self.bytes();
-            match pinger.open().await {
-                Ok(()) => bytes = self.ping(&mut pinger, &report).await,
-                Err(error) if error.kind() == std::io::ErrorKind::Unsupported => loop {
-                    self.pause_between_pings(&mut pinger).await;
-                },
-                Err(error) => tracing::debug!(%error, "cannot open a stream for pings"),
+            let bytes = self.bytes();
+            match self.ping(&pinger, &report).await {
+                Ok(()) => {}
+                Err(error) if is_unsupported(&error) => return std::future::pending().await,
+                Err(error) => tracing::debug!(%error, "a ping has failed"),
             }
             let answered_at = Instant::now();
-            // After a failure, the next round opens the stream.
-            let _ = pinger.renew().await;
             loop {
-                self.pause_between_pings(&mut pinger).await;
+                self.pause_between_pings(&pinger).await;
                 let carried = self.bytes() - bytes;
                 if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), [carried.sent, carried.received]) {
                     break;
@@ -255,22 +291,22 @@ impl Link {
         }
     }
 
-    /// No heartbeats arrive on the data connection of a split link. Opening a stream there makes any release answer.
-    async fn pause_between_pings(&self, pinger: &mut Pinger) {
+    /// No heartbeats arrive on the data connection of a split link. A ping there makes any release answer.
+    async fn pause_between_pings(&self, pinger: &Pinger) {
         let Liveness { keep_alive, activity, .. } = &self.liveness;
         let end = Instant::now() + PING_PAUSE;
         while activity.is_split && Instant::now() < end {
             tokio::time::sleep(keep_alive.heartbeat).await; // sleep: the pause between heartbeats
-            if pinger.renew().await.is_ok() {
+            if pinger.ping().await.is_ok() {
                 activity.on_answer();
             }
         }
         tokio::time::sleep_until(end).await; // sleep: the pause between pings
     }
 
-    /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
-    /// age is reported too, so that the core's timeouts grow before they expire.
-    async fn ping<F: Future>(&self, pinger: &mut Pinger, report: impl Fn(Duration) -> F) -> LinkBytes {
+    /// Measures one round trip. While the ping waits behind a backlog, its age is reported too, so that the core's
+    /// timeouts grow before they expire.
+    async fn ping<F: Future>(&self, pinger: &Pinger, report: impl Fn(Duration) -> F) -> std::io::Result<()> {
         let best_effort = self.events.best_effort_written();
         let bytes = self.bytes();
         let sent_at = Instant::now();
@@ -278,8 +314,7 @@ impl Link {
         let mut wait = self.liveness.round_trip().max(CHECK_INTERVAL) * 2;
         loop {
             match timeout(wait, &mut ping).await {
-                Ok(Ok(())) => break,
-                Ok(Err(_)) => return bytes,
+                Ok(result) => break result?,
                 // A dead link is not a slow one.
                 Err(_) if self.liveness.state.lock().silence() > 2 * CHECK_INTERVAL => {}
                 Err(_) => _ = report(sent_at.elapsed()).await,
@@ -291,6 +326,24 @@ impl Link {
         self.liveness.state.lock().round_trip = took;
         self.confirm(bytes.sent, best_effort);
         report(took).await;
-        bytes
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_real_suspend_excuses_the_end_of_a_link_and_only_for_a_while() {
+        let second = Duration::from_secs(1);
+        let start = Instant::now();
+        let mut suspends = Suspends::default();
+        assert_eq!(suspends.update(second / 100, start), second / 100);
+        assert!(!suspends.has_woken_within(4 * second, start));
+        assert_eq!(suspends.update(600 * second + second / 100, start + second), 600 * second);
+        assert_eq!(suspends.update(600 * second + second / 100, start + 2 * second), Duration::ZERO);
+        assert!(suspends.has_woken_within(4 * second, start + 5 * second));
+        assert!(!suspends.has_woken_within(4 * second, start + 6 * second));
     }
 }

@@ -11,7 +11,7 @@
 use crate::channels::swarm::DialFailure;
 use crate::config::links::Signatures;
 use crate::endpoints::activity::Activity;
-use crate::endpoints::connection::Connection;
+use crate::endpoints::connection::{Connection, is_unsupported};
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
 use crate::links::{LinkContext, renewal};
 use crate::membership::roster;
@@ -31,7 +31,8 @@ use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
-/// The timeout of each step of the handshake. The longest step opens a stream and takes two round trips.
+/// The timeout of each step of the handshake. The longest step takes two round trips, if the dialler is of an earlier
+/// release and waits until a stream's protocol is confirmed.
 const STEP_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most attempts to open a stream that is dropped without a reply.
 const MAX_ATTEMPTS: u32 = 9;
@@ -152,6 +153,8 @@ struct DataStream {
     /// The neighbour's features.
     features: LinkFeatures,
     connection: Connection,
+    /// The arrival of its protocol's name. The first frame may come with that, or a round trip later.
+    opened_at: Instant,
 }
 
 impl PendingDataStreams {
@@ -255,10 +258,7 @@ async fn open(
             tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: retry delay
         }
         let tried = tokio::time::timeout(STEP_TIMEOUT, async {
-            let stream = connection.open(StreamProtocol::new(protocol)).await.map_err(|error| match error.kind() {
-                io::ErrorKind::Unsupported => HandshakeError::NotABroker(protocol.to_owned()),
-                _ => HandshakeError::Open(error),
-            })?;
+            let stream = connection.open(StreamProtocol::new(protocol)).await.map_err(HandshakeError::Open)?;
             let mut frames = FramedReader::new(stream.compat(), traffic);
             let sent = Instant::now();
             send(frames.get_mut(), first).await?;
@@ -267,6 +267,9 @@ async fn open(
         });
         match tried.await {
             Err(_) => return Err(HandshakeError::Timeout),
+            Ok(Err(HandshakeError::Read(ReadError::Io(error)))) if is_unsupported(&error) => {
+                return Err(HandshakeError::NotABroker(protocol.to_owned()));
+            }
             Ok(Err(error @ (HandshakeError::Ended | HandshakeError::Read(ReadError::Io(_))))) => last = error,
             Ok(result) => return result,
         }
@@ -312,10 +315,9 @@ pub(crate) async fn accept(
         data = tokio::time::timeout(STEP_TIMEOUT * 2, data) => data.map_err(|_| HandshakeError::Timeout)?,
         Some(refusal) = refusal_by_dialler(context, &mut control) => return Err(HandshakeError::RefusedByPeer(refusal)),
     };
-    let DataStream { frames: data, features, connection } = data.map_err(|_| HandshakeError::Ended)?;
+    let DataStream { frames: data, features, connection, opened_at } = data.map_err(|_| HandshakeError::Ended)?;
     let is_split = connection.id != control_connection.id;
-    // Negotiating the data stream's protocol has taken a second round trip.
-    let round_trip = acknowledged_at.elapsed() / 2;
+    let round_trip = opened_at.saturating_duration_since(acknowledged_at);
     Ok(Established { peer, version, hello, own_incarnation, round_trip, features, control, data, connection, is_split })
 }
 
@@ -325,6 +327,7 @@ pub(crate) async fn accept_data(
     connection: Connection,
     stream: Stream,
 ) -> Result<(), HandshakeError> {
+    let opened_at = Instant::now();
     let mut data = FramedReader::new(stream.compat(), Traffic::Data);
     let frame = tokio::time::timeout(STEP_TIMEOUT, data.hello()).await.map_err(|_| HandshakeError::Timeout)??;
     let frame = frame.ok_or(HandshakeError::Ended)?;
@@ -338,7 +341,7 @@ pub(crate) async fn accept_data(
     // An older release gets exactly its own hello back.
     let own_features = Some(link.own_features).filter(|_| features != LinkFeatures::default());
     send(data.get_mut(), &encode_data_hello(hello, own_features)?).await?;
-    link.sender.send(DataStream { frames: data, features, connection }).map_err(|_| HandshakeError::Ended)
+    link.sender.send(DataStream { frames: data, features, connection, opened_at }).map_err(|_| HandshakeError::Ended)
 }
 
 /// Tells the dialler the reason if the error is a refusal by this broker. Returns the error.

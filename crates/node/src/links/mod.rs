@@ -182,7 +182,7 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         if loss == LinkLoss::IdentityConflict {
             context.health.on_identity_in_use();
         }
-        if is_failure(link.goodbye.get(), role) {
+        if is_failure(link.goodbye.get(), role) && !link.has_just_woken() {
             context.health.record_link_failure(&link, &reason);
         }
         context.core_links.fetch_sub(core_links, Ordering::Relaxed);
@@ -198,8 +198,9 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
 }
 
 async fn shutdown_deadline(context: &Arc<LinkContext>) {
-    context.tasks.stopping.cancelled().await;
-    tokio::time::sleep(context.local.settings.shutdown_timeout()).await; // sleep: the deadline for draining
+    let elapsed = context.tasks.stopping_since().await.elapsed();
+    let remaining = context.local.settings.shutdown_timeout().saturating_sub(elapsed);
+    tokio::time::sleep(remaining).await; // sleep: the deadline for draining
 }
 
 /// Reports the events that a link which has ended may have lost. Queued ones are rerouted, except at a shutdown.

@@ -4,6 +4,7 @@ use crate::NodeError;
 use crate::endpoints::connection::Connections;
 use crate::links::connection_limit::ConnectionLimit;
 use enroute_transport::TransportOptions;
+use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, NetworkBehaviour};
 use libp2p::{Swarm, connection_limits, identify, ping};
@@ -71,6 +72,9 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
         #[cfg(feature = "mdns")]
         mdns: libp2p::mdns::tokio::Behaviour::new(libp2p::mdns::Config::default(), peer).map_err(|e| failed(&e))?,
     };
-    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
+    // A stream's first frame travels with the name of its protocol, which saves a round trip.
+    let config = Config::with_tokio_executor()
+        .with_substream_upgrade_protocol_override(Version::V1Lazy)
+        .with_idle_connection_timeout(IDLE_TIMEOUT);
     Ok(Swarm::new(transport, behaviour, peer, config))
 }

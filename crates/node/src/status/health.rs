@@ -3,6 +3,7 @@
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::log_throttle::LogThrottle;
+use crate::run_clock::RunClock;
 use enroute_broker::{Problem, StatusExt};
 use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
@@ -20,7 +21,8 @@ const MAX_SATURATED_LINKS: usize = 3;
 
 /// The node's health monitor, and the queues whose drops it counts.
 pub(crate) struct HealthTracker {
-    started: Instant,
+    /// It counts suspends, so that failures on different days do not fall into one window.
+    clock: RunClock,
     state: Mutex<State>,
     identity_conflict_log: LogThrottle,
 }
@@ -105,7 +107,7 @@ impl State {
 impl HealthTracker {
     pub(crate) fn new() -> HealthTracker {
         HealthTracker {
-            started: Instant::now(),
+            clock: RunClock::start(),
             state: Mutex::default(),
             identity_conflict_log: LogThrottle::default(),
         }
@@ -125,7 +127,7 @@ impl HealthTracker {
     }
 
     pub(crate) fn record_link_failure(&self, link: &Link, reason: &str) {
-        self.state.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.started.elapsed());
+        self.state.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.clock.elapsed());
     }
 
     /// Records that a link has failed with events in transit.
@@ -136,7 +138,7 @@ impl HealthTracker {
     /// Reports that other brokers know a later incarnation of this one, or have heard another broker use its id. That
     /// may be a second broker with the same key or a forgery, so the node keeps running.
     pub(crate) fn on_identity_in_use(&self) {
-        self.state.lock().monitor.record_identity_conflict(self.started.elapsed());
+        self.state.lock().monitor.record_identity_conflict(self.clock.elapsed());
         if self.identity_conflict_log.is_due() {
             tracing::error!(
                 "this broker's identity is in use elsewhere, so other brokers may reject this one. If its data \
@@ -147,7 +149,7 @@ impl HealthTracker {
 
     /// Records the current values of the loss counters.
     pub(super) fn sample(&self, status: NodeStatus, extension: StatusExt) {
-        let now = self.started.elapsed();
+        let now = self.clock.elapsed();
         self.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
     }
 
@@ -155,8 +157,7 @@ impl HealthTracker {
     pub(crate) fn report(&self, status: NodeStatus, extension: StatusExt, full_peers: &[String]) -> StatusReport {
         let mut report = StatusReport::from(status);
         let mut state = self.sample_queues();
-        let mut problems =
-            state.monitor.assess(&report.status, &extension, full_peers, self.started.elapsed()).problems;
+        let mut problems = state.monitor.assess(&report.status, &extension, full_peers, self.clock.elapsed()).problems;
         problems.extend(state.link_problems());
         report.health = Health::new(problems);
         for link in state.links() {
@@ -175,7 +176,7 @@ impl HealthTracker {
     fn sample_queues(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         let State { monitor, queues, .. } = &mut *state;
-        let now = self.started.elapsed();
+        let now = self.clock.elapsed();
         for (queue, recorded) in queues.values_mut() {
             queue.record_new_drops(recorded, monitor, now);
         }
@@ -187,7 +188,7 @@ impl Drop for TrackedQueue<'_> {
     fn drop(&mut self) {
         let mut state = self.tracker.state.lock();
         if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {
-            queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.started.elapsed());
+            queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.clock.elapsed());
         }
     }
 }

@@ -31,3 +31,4 @@ mod storage;
 mod stored_sessions;
 mod support;
 mod throttled;
+mod wakes;
