@@ -57,7 +57,8 @@ impl Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
-        let code = match error {
+        let code = match &error {
+            ClientError::Refused(refusal) if is_not_uploaded(refusal) => enroute_code::ENROUTE_TIMEOUT,
             ClientError::Address { .. } | ClientError::Unsendable(_) => enroute_code::ENROUTE_INVALID,
             ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => enroute_code::ENROUTE_UNREACHABLE,
             ClientError::HelloRefused(_) | ClientError::Refused(_) => enroute_code::ENROUTE_REFUSED,
@@ -83,6 +84,10 @@ impl From<ParseError> for Failure {
     fn from(error: ParseError) -> Failure {
         Failure::invalid(error).hint("`enroute filter explain FILTER` shows the position of the error")
     }
+}
+
+fn is_not_uploaded(refusal: &Refusal) -> bool {
+    refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::NotUploaded)
 }
 
 fn kind_of(refusal: &Refusal) -> &'static str {

@@ -2,12 +2,9 @@
 
 use crate::enroute_code;
 use crate::failure::{Failure, c_text, ffi_call};
+use ::enroute_node::log_sink::{self, LogSink};
 use std::ffi::{c_char, c_void};
-use std::fmt::{Debug, Write};
-use tracing::field::Field;
-use tracing::level_filters::LevelFilter;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::Level;
 
 /// The levels of syslog: errors, warnings, notes on normal operation, and details for debugging.
 const LEVELS: [(Level, i32); 4] = [(Level::ERROR, 3), (Level::WARN, 4), (Level::INFO, 6), (Level::DEBUG, 7)];
@@ -22,38 +19,18 @@ struct Forwarder {
     max_level: Level,
 }
 
-impl Subscriber for Forwarder {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        // The libraries below log each failed dial.
-        let max_level = if metadata.target().starts_with("enroute") { self.max_level } else { Level::ERROR };
-        metadata.is_event() && *metadata.level() <= max_level
+impl LogSink for Forwarder {
+    fn max_level(&self) -> Level {
+        self.max_level
     }
 
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(self.max_level.into())
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut line = String::new();
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            let _ =
-                if field.name() == "message" { write!(line, " {value:?}") } else { write!(line, " {field}={value:?}") };
-        });
-        let line = c_text(&line.trim_start().replace(char::is_control, " "));
-        if let Some((_, level)) = LEVELS.iter().find(|(level, _)| level == event.metadata().level()) {
+    fn write(&self, level: Level, line: &str) {
+        let line = c_text(line);
+        if let Some((_, level)) = LEVELS.iter().find(|(known, _)| *known == level) {
             // SAFETY: as the caller of `enroute_set_log` has promised.
             unsafe { (self.callback)(std::ptr::with_exposed_provenance_mut(self.context), *level, line.as_ptr()) };
         }
     }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
 }
 
 /// Sends the log up to `max_level` to a callback, for the rest of the process. The levels are those of syslog: 3 for
@@ -73,7 +50,6 @@ pub unsafe extern "C" fn enroute_set_log(
         let level = LEVELS.iter().rfind(|(_, number)| *number <= max_level).filter(|_| max_level <= 7);
         let &(max_level, _) = level.ok_or_else(|| Failure::invalid("the level must be from 3 to 7"))?;
         let forwarder = Forwarder { callback, context: context.expose_provenance(), max_level };
-        tracing::subscriber::set_global_default(forwarder)
-            .map_err(|_| Failure::invalid("the log already has a callback"))
+        log_sink::install(forwarder).then_some(()).ok_or_else(|| Failure::invalid("the log already has a callback"))
     })
 }

@@ -129,7 +129,8 @@ pub unsafe extern "C" fn enroute_node_client(
     })
 }
 
-/// Sends the pending events, stops the node and frees it. Its clients must be closed separately.
+/// Sends the pending events, stops the node and frees it. Its clients must be closed separately. For reliable and durable
+/// events that are still unsent, it waits up to five seconds. Only enroute_wait_uploaded() confirms their arrival.
 ///
 /// # Safety
 /// `node` is NULL, or a node that has not been stopped and that no other call uses.

@@ -8,6 +8,7 @@ use ::enroute_client::{Client, Event, Limits, Mode, Publisher};
 use std::ffi::c_char;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// An idempotent producer, which stores each durable event exactly once.
@@ -82,6 +83,24 @@ pub unsafe extern "C" fn enroute_publish_durable(
         let event = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         runtime.wait(timeout_ms, client.client.publish_as(Mode::Durable, event))??;
         Ok(())
+    })
+}
+
+/// Waits until the core brokers have stored all durable events that the client's broker, a leaf, has accepted so far.
+/// After that, the device can be switched off. Events that no core broker wants, and local events, are stored nowhere
+/// else. After ENROUTE_TIMEOUT, enroute_error() names what the leaf was waiting for, and the events stay in its log.
+/// The call returns ENROUTE_REFUSED at a core broker, at a leaf without `data_dir`, and below a hub that is too old to
+/// confirm.
+///
+/// # Safety
+/// `client` is a client that has not been closed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_wait_uploaded(client: *const enroute_client, timeout_ms: i64) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let client = unsafe { handle(client) }?;
+        let timeout = u64::try_from(timeout_ms).map_or(Duration::MAX, Duration::from_millis);
+        Ok(runtime.block_on(client.client.wait_uploaded(timeout))?)
     })
 }
 

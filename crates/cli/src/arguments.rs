@@ -56,6 +56,11 @@ pub(crate) enum Command {
     Request(request::Options),
     /// Advertise what will be published, so that publishers start without a delay
     Advertise(advertise::Options),
+    /// Wait until the hubs have stored a leaf's durable events, so that it can be switched off
+    ///
+    /// This covers the durable events that the leaf has accepted so far. Events that no core broker wants, and local
+    /// events, are stored nowhere else.
+    WaitUploaded(crate::commands::wait_uploaded::Options),
     /// Show a broker's health, links, clients and counters
     Status(status::Options),
     /// Show live rates and backlogs of clients, links and groups

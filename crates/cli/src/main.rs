@@ -64,6 +64,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Table(options) => commands::tables::run(options),
         Command::Request(options) => commands::request::run(options),
         Command::Advertise(options) => commands::advertise::run(options),
+        Command::WaitUploaded(options) => commands::wait_uploaded::run(&options),
         Command::Status(options) => commands::status::run(&options),
         Command::Top(options) => commands::top::run(&options),
         Command::Trace(options) => commands::trace::run(options),

@@ -221,6 +221,7 @@ fn refused(refusal: &enroute_protocol::Refusal) -> (StatusCode, &'static str) {
             Some(RejectionKind::Unsupported) => (StatusCode::CONFLICT, "unsupported"),
             Some(RejectionKind::HomeUnreachable) => (StatusCode::SERVICE_UNAVAILABLE, "home_unreachable"),
             Some(RejectionKind::LogFull) => (StatusCode::SERVICE_UNAVAILABLE, "log_full"),
+            Some(RejectionKind::NotUploaded) => (StatusCode::GATEWAY_TIMEOUT, "not_uploaded"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),
         },
         Refusal::ShuttingDown => (StatusCode::SERVICE_UNAVAILABLE, "broker_stops"),

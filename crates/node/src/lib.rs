@@ -69,6 +69,8 @@ mod handles;
 mod invitation;
 mod links;
 mod local;
+#[doc(hidden)]
+pub mod log_sink;
 mod log_throttle;
 mod membership;
 mod memory;

@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _lifetime, _native
+from . import _lifetime, _native, _node_log
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
@@ -403,6 +403,18 @@ class Client(BaseClient):
         """Waits for the receipts of the queued events, and raises an error if any has failed."""
         block(self._native.flush(Route.BEST_EFFORT), Deadline(timeout))
 
+    def wait_uploaded(self, timeout: Duration = 30) -> None:
+        """Waits until the core brokers have stored the durable events that this broker, a leaf, has accepted so far.
+
+        After that, the device can be switched off. Events that no core broker wants, and local events, are stored
+        nowhere else. Like `flush`, it raises an error if a queued event has failed.
+
+        Raises:
+            TimedOutError: Its cause names what the leaf was waiting for. The events stay in the leaf's log.
+            EnrouteError: This is a core broker, a leaf without `data_dir`, or one whose hub is too old to confirm.
+        """
+        block(self._native.wait_uploaded(seconds("timeout", timeout)))
+
     def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time.
 
@@ -652,6 +664,7 @@ class Client(BaseClient):
         # A forked child may leave its parent's `with` block, and has nothing to close.
         with suppress(ForkedError):
             block(self._native.close())
+            _node_log.flush()
             self._report_gaps()
 
     def __enter__(self) -> Self:

@@ -177,6 +177,11 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
         "upgrade the broker, or stay within the limit that the cause names",
     ),
     "timeout": (TimedOutError, "the operation timed out", "pass a longer timeout="),
+    "not_uploaded": (
+        TimedOutError,
+        "the upload is not confirmed",
+        "the events stay in the leaf's log, and it sends them when it can",
+    ),
     "no_responders": (
         NoRespondersError,
         "no responders",

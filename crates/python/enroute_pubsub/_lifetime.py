@@ -6,7 +6,7 @@ import atexit
 import os
 import weakref
 
-from . import _native
+from . import _native, _node_log
 from ._errors import EnrouteError
 from ._options import logger
 from ._wait import block
@@ -57,10 +57,12 @@ def _at_exit() -> None:
     for client in list(_open):
         _start_closing(client)
     _finish_closing(wait=True)
+    _node_log.stop()
 
 
 def _after_fork() -> None:
     _native.after_fork()
+    _node_log.forget()
     # The clients belong to the parent, which still uses their connections.
     _open.clear()
     _closing.clear()

@@ -15,7 +15,7 @@ from datetime import datetime, timedelta, timezone
 from time import monotonic
 from typing import Final, Literal, TypeAlias
 
-from . import _native
+from . import _native, _node_log
 from ._errors import error
 from ._filter import Filter
 
@@ -202,6 +202,7 @@ def start_node(settings: Mapping[str, object], access_file: FilePath | None) -> 
         if value is not None:
             is_one_of_many = name in ("listen", "peers", "leaf", "announce", "allow") and isinstance(value, str)
             lines.append(f"{_toml(name)} = {_toml([value] if is_one_of_many else value)}\n")
+    _node_log.start()
     return _native.start_node("".join(lines), access_file, client_name())
 
 

@@ -248,6 +248,17 @@ impl Client {
         Ok(Operation::unit(async move { session.outbox(route).flush().await }))
     }
 
+    fn wait_uploaded(&self, seconds: f64) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        let timeout = duration(seconds)?;
+        Ok(Operation::unit(async move {
+            // The broker handles the queued events first, so the wait covers those that it has accepted.
+            session.client.wait_uploaded(timeout).await?;
+            session.outbox.flush().await?;
+            session.producer_outbox.flush().await
+        }))
+    }
+
     /// Claims a producer id in place of the previous one, and returns the number of its stored events.
     fn publisher(&self, name: String, allow_failover: bool) -> Result<Operation, Failure> {
         let session = self.session()?;

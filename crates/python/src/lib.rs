@@ -18,6 +18,7 @@ mod filter;
 mod filter_set;
 mod flat;
 mod live;
+mod log;
 mod operation;
 mod outbox;
 mod runtime;
@@ -42,6 +43,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<waker::LoopSignal>()?;
     module.add_class::<waker::Waker>()?;
     module.add_function(wrap_pyfunction!(event::is_traceparent, module)?)?;
+    module.add_function(wrap_pyfunction!(log::start_log, module)?)?;
+    module.add_function(wrap_pyfunction!(log::take_log, module)?)?;
     module.add_function(wrap_pyfunction!(runtime::after_fork, module)?)?;
     module.add_function(wrap_pyfunction!(start::connect, module)?)?;
     module.add_function(wrap_pyfunction!(start::start_node, module)?)

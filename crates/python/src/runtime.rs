@@ -26,9 +26,14 @@ fn generation() -> u32 {
     GENERATION.load(Ordering::Relaxed)
 }
 
+/// Whether an ancestor had started its threads when it forked.
+pub(crate) fn is_forked_child() -> bool {
+    generation() > 0
+}
+
 /// Fails in a child whose parent had connected. A broker needs libp2p's timer thread, which cannot be started again.
 pub(crate) fn check_broker_can_start() -> Result<(), Failure> {
-    if generation() > 0 {
+    if is_forked_child() {
         return Err(Failure::new(
             "forked",
             "an embedded broker cannot start, because the parent process had connected",
@@ -43,7 +48,7 @@ pub(crate) fn runtime() -> Result<&'static Runtime, Failure> {
         return Ok(runtime);
     }
     // A child runs no broker. A single worker also never waits in parking_lot's table, which lists the parent's threads.
-    let workers = if generation() > 0 { 1 } else { 2 };
+    let workers = if is_forked_child() { 1 } else { 2 };
     let runtime = Builder::new_multi_thread().worker_threads(workers).thread_name("enroute").enable_all().build();
     let failed = |error| Failure::new("internal", format_args!("cannot start the library's threads: {error}"));
     Ok(*slot.insert(Box::leak(Box::new(runtime.map_err(failed)?))))

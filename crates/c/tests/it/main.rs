@@ -141,8 +141,16 @@ fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
     let page = std::fs::read_to_string(here("../../docs/guides/device.md")).unwrap();
     let directory = TempDir::new("poll");
     let source = directory.write("site.c", page.split("```c\n").nth(1).unwrap().split("```").next().unwrap());
-    let settings =
-        "data_dir = 'data'\ndata_dir_relative_to = 'file'\nunattended = true\n[gateway]\nmqtt = '127.0.0.1:0'";
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let hub = Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).data_dir(directory.join("hub"));
+    let hub = runtime.block_on(hub.start()).unwrap();
+    let backend = runtime.block_on(hub.client()).unwrap();
+    let readings = backend.consumer("n = 2".parse().unwrap()).durable("readings");
+    let _readings = runtime.block_on(readings.into_future()).unwrap();
+    let settings = &format!(
+        "leaf = ['{}']\ndata_dir = 'data'\ndata_dir_relative_to = 'file'\nunattended = true\n[gateway]\nmqtt = '127.0.0.1:0'",
+        hub.addresses()[0]
+    );
     let mut command = linked_program(Path::new("sh"));
     command
         .args(["-c", r#"ulimit -s 128 && exec "$@""#, "sh"])
@@ -163,6 +171,8 @@ fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
     site.stderr.take().unwrap().read_to_string(&mut log).unwrap();
     assert!(site.wait().unwrap().success() && log.starts_with("<4>the library has no gateway"), "{log}");
     assert!(status["broker"]["counters"]["published"] == 3 && directory.join("data/log").exists(), "{status}");
+    assert_eq!(runtime.block_on(hub.status_ext()).unwrap().durable_waiting, 1);
+    runtime.block_on(hub.shutdown());
 
     let file = directory.write("enroute.toml", "invitation = 'damaged'");
     let error = String::from_utf8(command.output().unwrap().stderr).unwrap();

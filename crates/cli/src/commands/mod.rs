@@ -23,6 +23,8 @@ pub(crate) mod replicas;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod set;
+#[cfg(feature = "gateway")]
+mod site;
 pub(crate) mod status;
 pub(crate) mod subscribe;
 pub(crate) mod tables;
@@ -30,3 +32,4 @@ pub(crate) mod tables;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace;
+pub(crate) mod wait_uploaded;

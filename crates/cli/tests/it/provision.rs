@@ -434,3 +434,18 @@ fn a_site_shows_its_status_and_its_retirement_reports_the_waiting_commands() {
     let report = office.run_as("operator", &hub, "fleet retire north").succeeds().stderr;
     assert!(report.contains("2 durable events were") && report.contains("north/command"), "{report}");
 }
+
+#[test]
+fn a_site_waits_until_its_hub_has_stored_its_readings() {
+    let office = Office::with_local_hub();
+    office.run("fleet add north").succeeds();
+    let north = office.start("sites/north");
+    let mut sensor = north.connect("device", Some(&office.read("sites/north/device.token"))).unwrap();
+    publish(&mut sensor, "north/reading");
+    let wait =
+        |timeout| office.run(&format!("wait-uploaded --site sites/north --http {} --timeout {timeout}", north.http));
+    wait("10ms").fails("not connected to a hub");
+    let hub = office.start("hubs/hub-1");
+    wait("2m").succeeds();
+    office.run_as("backend", &hub, "wait-uploaded").fails("core broker");
+}

@@ -24,6 +24,7 @@ mod socket;
 mod stream;
 mod subscribe;
 mod trace;
+mod upload;
 
 pub(crate) use connections::{Connections, Place, serve_extra};
 pub(crate) use error_format::ErrorFormat;
@@ -59,6 +60,7 @@ fn routes() -> Routes {
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         (publish::otlp::PATH, post(publish::otlp::export).layer(Extension(publish::otlp::Buffers::default()))),
         ("/v1/requests", post(requests::request)),
+        ("/v1/wait-uploaded", post(upload::wait)),
         ("/v1/consumers", leased(post(consumers::create))),
         ("/v1/consumers/{id}", post(consumers::call).delete(consumers::delete)),
         ("/v1/durable", get(durable::list)),

@@ -5,8 +5,6 @@ mod health;
 mod names;
 mod replicas;
 mod resources;
-#[cfg(feature = "gateway")]
-mod site;
 mod summary;
 mod tables;
 
@@ -33,7 +31,7 @@ pub(crate) struct Options {
     broker: BrokerOption,
     #[cfg(feature = "gateway")]
     #[command(flatten)]
-    site: site::SiteOptions,
+    site: super::site::SiteOptions,
     /// Also show internal clients, routes, filter statistics, diagnostic counters and every row of each table
     #[arg(long, conflicts_with = "json")]
     details: bool,
@@ -45,13 +43,14 @@ pub(crate) struct Options {
     check: bool,
     /// List all MQTT clients instead, or those whose id, user or address contains TEXT. With --json, one per line
     #[arg(long, value_name = "TEXT", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["details", "check"])]
+    #[cfg_attr(feature = "gateway", arg(conflicts_with_all = ["site", "http"]))]
     devices: Option<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     #[cfg(feature = "gateway")]
-    if let Some(json) = options.site.status_json(&options.broker)? {
-        return print(&json, options);
+    if let Some(site) = options.site.site(&options.broker)? {
+        return print(&site.status_json()?, options);
     }
     current_thread(async {
         let client = options.broker.connect().await?;
