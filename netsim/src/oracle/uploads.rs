@@ -8,11 +8,13 @@
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
 //!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
 //!    until it has asked its proxy again, which it must do within a minute.
+//! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it and still has are uploaded.
+//!    Under either policy, that includes the absent homes.
 //!
 //! # Exceptions
 //!
 //! - A subscription or an archive that began after the event gets what remains, and so does a subscription at a leaf.
-//! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse`, and only if it knows that home.
+//! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse` or for rule 4, and only if it knows that home.
 //! - It cannot [know](World::may_be_unknown) a subscription that was created or widened during that absence. The rules
 //!   for durable subscriptions then demand a gap.
 //! - A broker cannot tell what a leaf has deleted during its absence, so it gets a gap even if it wanted none of that.
@@ -107,6 +109,13 @@ impl Uploads {
     }
 }
 
+/// The reason for which a leaf takes its events for uploaded.
+#[derive(Clone, Copy, PartialEq)]
+enum Asker {
+    Retention,
+    Client,
+}
+
 /// Whether a broker has had a setting from before an event on.
 fn has_had_setting(since: &BTreeMap<usize, u64>, host: usize, event: &ReliableEvent) -> bool {
     since.get(&host).is_some_and(|moment| !event.is_older(*moment))
@@ -131,9 +140,23 @@ impl World {
         if has_alarm && may_evict {
             return;
         }
-        if let Some(missing) = self.missing_upload(host, deleted) {
+        if let Some(missing) = self.missing_upload(host, self.events_among(host, deleted), Asker::Retention) {
             let verb = if may_evict { "evicts without an alarm" } else { "deletes an event too early:" };
             self.complain(format!("leaf {name} {verb} {missing}"));
+        }
+    }
+
+    /// Checks rule 4 for a wait that began at a moment.
+    pub(crate) fn check_confirmed_upload(&mut self, host: usize, asked: u64) {
+        if self.has_legacy_or_clone() {
+            return;
+        }
+        self.oracle.history.count("uploads_confirmed");
+        let entries = Vec::from_iter(self.hosts[host].disk.log.entries().cloned());
+        let events = self.events_among(host, &entries).filter(|(_, event)| event.was_acknowledged_by(asked));
+        if let Some(missing) = self.missing_upload(host, events, Asker::Client) {
+            let name = &self.hosts[host].name;
+            self.complain(format!("leaf {name} confirms the upload of {missing}"));
         }
     }
 
@@ -224,17 +247,23 @@ impl World {
         status.is_some_and(|it| it.durable_waiting + it.sessions_waiting > 0)
     }
 
-    /// Describes the first event among a leaf's entries that is not uploaded.
-    fn missing_upload(&self, leaf: usize, entries: &[LogEntry]) -> Option<String> {
+    /// Describes the first event among those of a leaf that is not uploaded.
+    fn missing_upload<'a>(
+        &self,
+        leaf: usize,
+        events: impl Iterator<Item = (usize, &'a ReliableEvent)>,
+        asker: Asker,
+    ) -> Option<String> {
         if self.oracle.gap_causes.retired.contains_key(&leaf) {
             return None;
         }
         let is_promised =
             |event: &ReliableEvent| !event.has_expired(self.now) && !self.oracle.uploads.is_damaged_since(leaf, event);
-        self.events_among(leaf, entries).filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
+        events.filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);
-            let reader =
-                self.lacking_subscription(number, event, &proxies).or_else(|| self.lacking_archive(event, &proxies))?;
+            let reader = self
+                .lacking_subscription(number, event, &proxies, asker)
+                .or_else(|| self.lacking_archive(event, &proxies))?;
             Some(format!("publication {number}, which is not stored for {reader}"))
         })
     }
@@ -269,20 +298,26 @@ impl World {
     }
 
     /// Describes an awaited subscription that is owed an event, and whose broker has not committed it.
-    fn lacking_subscription(&self, number: usize, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
+    fn lacking_subscription(
+        &self,
+        number: usize,
+        event: &ReliableEvent,
+        proxies: &BTreeSet<usize>,
+        asker: Asker,
+    ) -> Option<String> {
         let (home, name) = self.subscriptions_owed(number, event).find(|place @ (home, name)| {
             !self.net.is_leaf(*home)
                 && is_permitted(&self.settings.bounds, [event.host, *home], &event.event)
                 && proxies
                     .iter()
-                    .all(|proxy| self.awaits(*proxy, *home, event) && !self.may_be_unknown(place, *proxy, event))
+                    .all(|proxy| self.awaits(*proxy, *home, event, asker) && !self.may_be_unknown(place, *proxy, event))
                 && !self.log(*home).has_committed_for(&event.event, name)
         })?;
         Some(format!("{name} at broker {home}"))
     }
 
     /// Whether a proxy must have the answer of a home before it confirms an event.
-    fn awaits(&self, proxy: usize, home: usize, event: &ReliableEvent) -> bool {
+    fn awaits(&self, proxy: usize, home: usize, event: &ReliableEvent, asker: Asker) -> bool {
         if proxy == home || self.net.paths.joined(proxy, home, event.time, self.now) {
             return true;
         }
@@ -292,7 +327,7 @@ impl World {
             disk.was_committed_before(record.at, event.time) && disk.ran(self.now) < record.ran + AWAITED_TIME
         };
         self.log(proxy).records_of_home(self.hosts[home].id).any(is_in_force)
-            && has_had_setting(&uploads.refuses_since, event.host, event)
+            && (asker == Asker::Client || has_had_setting(&uploads.refuses_since, event.host, event))
             && !uploads.is_damaged_since(proxy, event)
             && !self.oracle.gap_causes.retired.contains_key(&home)
     }

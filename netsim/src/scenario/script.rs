@@ -368,6 +368,7 @@ impl Script {
             Step::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
             Step::Stop { .. } => simulator_only(move |world| world.stop(broker)),
             Step::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
+            Step::WaitUploaded { ms, .. } => simulator_only(move |world| world.wait_uploaded(client, ms.into())),
             Step::Sleep { ms, retired_by, .. } => {
                 let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
                 simulator_only(move |world| world.sleep(broker, span, retired_by))

@@ -469,6 +469,15 @@ pub enum StepExt {
         /// The absent broker.
         broker: String,
     },
+    /// Lets a client wait until its leaf's durable events are stored, like `enroute wait-uploaded`, while the following
+    /// steps go on. The call may fail, but a success must be true.
+    #[non_exhaustive]
+    WaitUploaded {
+        /// The client that asks.
+        client: String,
+        /// The timeout, in milliseconds.
+        ms: u32,
+    },
     /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
     ///
     /// The step has no effect unless the subscription is confirmed and has no other seek pending. A seek that a crash
@@ -870,6 +879,7 @@ impl StepExt {
             | StepExt::PublishOnce { client, .. }
             | StepExt::Retain { client, .. }
             | StepExt::Retire { client, .. }
+            | StepExt::WaitUploaded { client, .. }
             | StepExt::Sleep { retired_by: Some(client), .. }
             | StepExt::Seek { client, .. }
             | StepExt::CreateFromStart { client, .. }

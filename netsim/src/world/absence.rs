@@ -149,12 +149,14 @@ impl World {
         })
     }
 
-    /// Begins the first phase of a stop, as the node does if other brokers may rely on it.
+    /// Begins the first phase of a stop, as the node does if other brokers may rely on it or events are unsent.
     fn leave_network(&mut self, host: usize) {
         let mut ends = self.net.ends_of(host);
         ends.retain(|(number, side)| self.net.connections[number].ends[*side].state == EndState::Up);
         let is_uplink = |number: &u64| self.net.edges[self.net.connections[number].edge].uplink;
-        if self.hosts[host].profile.legacy || ends.iter().all(|(number, side)| is_uplink(number) && *side == 0) {
+        let has_only_uplink = ends.iter().all(|(number, side)| is_uplink(number) && *side == 0);
+        let has_events = self.hosts[host].core.as_ref().is_some_and(|core| core.has_events_to_send());
+        if self.hosts[host].profile.legacy || has_only_uplink && !has_events {
             return;
         }
         ends.retain(|(number, side)| is_uplink(number) && *side == 1);
@@ -210,6 +212,12 @@ impl World {
         self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
         let broker = self.hosts[host].id.to_string().into();
         self.ask_ext(client, PendingRequest::Retirement, CommandExt::RetireBroker { broker });
+    }
+
+    /// Lets a client wait until the durable events of its leaf are stored.
+    pub(crate) fn wait_uploaded(&mut self, client: usize, timeout_ms: u64) {
+        let request = PendingRequest::Upload { host: self.clients[client].host, asked: self.oracle.history.moment() };
+        self.ask_ext(client, request, CommandExt::WaitUploaded { timeout_ms });
     }
 
     /// Checks that a gap at a broker is not about the sleeper.

@@ -102,6 +102,11 @@ pub(crate) enum PendingRequest {
     Durable(DurableRequest),
     /// The retirement of a broker, which is refused at a leaf and for a broker that is online.
     Retirement,
+    /// A wait for the upload of the events that a leaf had acknowledged at the oracle's moment `asked`.
+    Upload {
+        host: usize,
+        asked: u64,
+    },
     /// A lookup of a durable subscription's home. `calm_at` is the time of the request, if the network had converged.
     Home {
         client: usize,
@@ -521,6 +526,8 @@ impl World {
         }
         match (&answer, &reply) {
             (PendingRequest::Retirement, Reply::Stored | Reply::Refused(_)) => {}
+            (&PendingRequest::Upload { host, asked }, Reply::Stored) => self.check_confirmed_upload(host, asked),
+            (PendingRequest::Upload { .. }, Reply::Refused(_)) => self.oracle.history.count("uploads_unconfirmed"),
             (&PendingRequest::Subscription { number, asked }, Reply::InForce { .. }) => {
                 self.check_prompt_reply(client, "a subscription", asked, self.settings.config.subscribe_wait);
                 self.oracle.history.answer(number, true);

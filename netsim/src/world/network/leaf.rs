@@ -98,7 +98,7 @@ impl World {
         if self.net.has_uplink(host) {
             return;
         }
-        if !self.can_connect(edge) {
+        if !self.can_dial(edge, 0) {
             self.tried(host, edge);
             self.dial_uplink_later(host);
         } else {

@@ -183,7 +183,7 @@ impl World {
         }) {
             return;
         }
-        if !self.can_connect(edge) || self.is_peer_dial_refused(edge, side) {
+        if !self.can_dial(edge, side) || self.is_peer_dial_refused(edge, side) {
             self.tried(host, edge);
             return;
         }
@@ -204,6 +204,15 @@ impl World {
     pub(crate) fn can_connect(&self, edge: usize) -> bool {
         let runs = |&host: &usize| self.hosts[host].is_serving() && !self.is_suspended(host);
         !self.net.edges[edge].cut && self.net.edges[edge].hosts.iter().all(runs)
+    }
+
+    /// Like [`World::can_connect`], but the dialler may be leaving, if its events wait for its first dial.
+    pub(crate) fn can_dial(&self, edge: usize, side: usize) -> bool {
+        let [own, other] = [side, 1 - side].map(|side| self.net.edges[edge].hosts[side]);
+        let is_last_dial = self.hosts[own].core.as_ref().is_some_and(|core| core.needs_first_dial());
+        let may_dial = self.hosts[own].is_serving() || is_last_dial;
+        let are_awake = !self.is_suspended(own) && !self.is_suspended(other);
+        may_dial && self.hosts[other].is_serving() && are_awake && !self.net.edges[edge].cut
     }
 
     /// Like [`World::dial_again`], with the index of the dialling broker.

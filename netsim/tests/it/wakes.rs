@@ -1,0 +1,91 @@
+//! A device that wakes, publishes and switches off.
+
+use crate::run_clean;
+use enroute_netsim::{Random, Run, Scenario, seeded};
+use enroute_testkit::size;
+use rand::RngExt;
+use serde_json::json;
+
+const NETWORK: &str = "
+topology = { shape = 'line', brokers = 3 }
+leaf = [{ name = 'site', uplinks = ['b00', 'b01'] }, { name = 'lower', uplinks = ['site'] }]
+client = [{ name = 'backend', broker = 'b02' }, { name = 'device', broker = 'site' }, { name = 'sensor', broker = 'lower' }]";
+
+fn scenario(steps: &[String]) -> String {
+    let steps = Vec::from_iter(steps.iter().map(|step| format!("{{ do = {step} }}")));
+    format!("{NETWORK}\nstep = [{}]", steps.join(",\n"))
+}
+
+fn publish(client: &str, mode: &str, n: usize) -> String {
+    format!("'publish', client = '{client}', mode = '{mode}', event = '{{\"n\":{n}}}'")
+}
+
+fn beginning() -> Vec<String> {
+    vec!["'subscribe-durably', client = 'backend', name = 'all', filter = 'n >= 0'".into(), "'settle'".into()]
+}
+
+#[test]
+fn a_site_that_stops_right_after_its_start_delivers_each_reading() {
+    for mode in ["reliable", "durable"] {
+        for seed in 0..size(4, 40) {
+            let mut steps = beginning();
+            steps.push("'stop', broker = 'site'".into());
+            for n in 1..=4 {
+                steps.push("'restart', broker = 'site'".into());
+                steps.push(format!("'wait', ms = {}", 20 * n));
+                steps.push(publish("device", mode, n));
+                steps.push("'wait', ms = 20".into());
+                steps.push("'stop', broker = 'site'".into());
+                steps.push("'wait', ms = 5_000".into());
+                steps.push(format!("'expect', client = 'backend', received = {n}"));
+            }
+            run_clean(&scenario(&steps), seed);
+        }
+    }
+}
+
+/// A fault, and the step that ends it.
+fn draw_fault(random: &mut Random) -> [String; 2] {
+    let broker = ["b00", "b01", "b02", "b02", "site"][random.random_range(0..5)];
+    let link = ["'b01', 'b02'", "'b00', 'b01'", "'site', 'b00'", "'lower', 'site'"][random.random_range(0..4)];
+    match random.random_range(0..3) {
+        0 => [format!("'crash', broker = '{broker}'"), format!("'restart', broker = '{broker}'")],
+        1 => [format!("'stop', broker = '{broker}'"), format!("'restart', broker = '{broker}'")],
+        _ => [format!("'cut', link = [{link}]"), format!("'heal', link = [{link}]")],
+    }
+}
+
+#[test]
+fn a_confirmed_upload_is_stored_whatever_fails_meanwhile() {
+    let mut confirmed = 0;
+    let mut unconfirmed = 0;
+    for seed in 0..size(12, 200) {
+        let mut random = seeded(seed, "wakes");
+        let mut steps = beginning();
+        for leaf in ["site", "lower"].into_iter().filter(|_| seed % 2 == 0) {
+            steps.insert(0, format!("'set-retention', broker = '{leaf}', policy = 'refuse'"));
+        }
+        for n in 0..12 {
+            let client = ["device", "sensor"][random.random_range(0..2)];
+            let [fault, repair] = draw_fault(&mut random);
+            let mut round = vec![
+                publish(client, "durable", n),
+                "'wait', ms = 50".into(),
+                format!("'wait-uploaded', client = '{client}', ms = {}", [0, 3_000, 90_000][random.random_range(0..3)]),
+                format!("'wait', ms = {}", random.random_range(0..200)),
+            ];
+            round.insert(random.random_range(0..=round.len()), fault);
+            steps.extend(round);
+            steps.push(format!("'wait', ms = {}", [100, 5_000, 80_000][random.random_range(0..3)]));
+            steps.push(repair);
+            steps.push(format!("'wait', ms = {}", [50, 10_000][random.random_range(0..2)]));
+        }
+        let scenario = Scenario::parse(&scenario(&steps)).expect("good steps");
+        let extended = Run::new(scenario, seed).and_then(Run::run_extended).expect("a good scenario");
+        assert!(extended.report.is_good(), "seed {seed}: {extended}");
+        let count = |name: &str| json!(extended)["exercised"][name].as_u64().unwrap_or(0);
+        confirmed += count("uploads_confirmed");
+        unconfirmed += count("uploads_unconfirmed");
+    }
+    assert!(confirmed > 20 && unconfirmed > 20, "{confirmed} calls have succeeded, and {unconfirmed} have failed");
+}
