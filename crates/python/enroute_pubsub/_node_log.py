@@ -9,6 +9,7 @@ import logging
 import os
 import selectors
 import threading
+from contextlib import suppress
 
 from . import _native
 
@@ -28,7 +29,9 @@ class _Forwarder:
         # It keeps the lines in order. A handler may close a node, and so flush again.
         self._lock = threading.RLock()
         self._thread = threading.Thread(target=self._run, name="enroute-log", daemon=True)
-        self._thread.start()
+        # No thread can start in an exit handler. The close then forwards the lines.
+        with suppress(RuntimeError):
+            self._thread.start()
 
     def _run(self) -> None:
         with selectors.DefaultSelector() as selector:
@@ -59,7 +62,8 @@ class _Forwarder:
 
     def stop(self) -> None:
         os.write(self._stop_writer, b"\0")
-        self._thread.join(_HANDLER_TIMEOUT)
+        if self._thread.is_alive():
+            self._thread.join(_HANDLER_TIMEOUT)
         self.flush()
 
 

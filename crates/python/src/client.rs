@@ -252,10 +252,14 @@ impl Client {
         let session = self.session()?;
         let timeout = duration(seconds)?;
         Ok(Operation::unit(async move {
-            // The broker handles the queued events first, so the wait covers those that it has accepted.
-            session.client.wait_uploaded(timeout).await?;
-            session.outbox.flush().await?;
-            session.producer_outbox.flush().await
+            let began = std::time::Instant::now();
+            let receipts = async {
+                session.outbox.flush().await?;
+                session.producer_outbox.flush().await
+            };
+            let late = |_| Failure::new("not_uploaded", "this client's broker has not stored the queued events yet");
+            tokio::time::timeout(timeout, receipts).await.map_err(late)??;
+            Ok(session.client.wait_uploaded(timeout.saturating_sub(began.elapsed())).await?)
         }))
     }
 

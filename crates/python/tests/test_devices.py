@@ -39,13 +39,13 @@ def test_a_confirmed_reading_is_at_the_hub(broker, client, tmp_path):
         node.publish({"n": 1}, durable=True)
         node.publish_nowait({"n": 2}, durable=True)
         node.wait_uploaded(WAIT)
-        assert client.durable_info("readings").waiting == 2
+        assert client.durable_info("readings")["waiting"] == 2
 
     async def wake():
         async with enroute.aio.node(leaf=broker.address, data_dir=tmp_path / "leaf") as node:
             await node.publish({"n": 3}, durable=True)
             await node.wait_uploaded(WAIT)
-            assert client.durable_info("readings").waiting == 3
+            assert client.durable_info("readings")["waiting"] == 3
 
     asyncio.run(wake())
 

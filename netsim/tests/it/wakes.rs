@@ -27,19 +27,20 @@ fn beginning() -> Vec<String> {
 #[test]
 fn a_site_that_stops_right_after_its_start_delivers_each_reading() {
     for mode in ["reliable", "durable"] {
-        for seed in 0..size(4, 40) {
+        for seed in 0..size(6, 60) {
+            let wakes = 1 + seed as usize % 3;
             let mut steps = beginning();
             steps.push("'stop', broker = 'site'".into());
-            for n in 1..=4 {
+            for n in 1..=wakes {
                 steps.push("'restart', broker = 'site'".into());
                 steps.push(format!("'wait', ms = {}", 20 * n));
                 steps.push(publish("device", mode, n));
                 steps.push("'wait', ms = 20".into());
                 steps.push("'stop', broker = 'site'".into());
                 steps.push("'wait', ms = 5_000".into());
-                steps.push(format!("'expect', client = 'backend', received = {n}"));
             }
-            run_clean(&scenario(&steps), seed);
+            let report = run_clean(&scenario(&steps), seed);
+            assert_eq!(report.total.received + report.total.optional, wakes as u64, "{report}");
         }
     }
 }

@@ -277,7 +277,9 @@ impl Link {
             let bytes = self.bytes();
             match self.ping(&pinger, &report).await {
                 Ok(()) => {}
-                Err(error) if is_unsupported(&error) => return std::future::pending().await,
+                Err(error) if is_unsupported(&error) => loop {
+                    self.pause_between_pings(&pinger).await;
+                },
                 Err(error) => tracing::debug!(%error, "a ping has failed"),
             }
             let answered_at = Instant::now();

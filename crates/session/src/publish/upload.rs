@@ -1,8 +1,13 @@
 //! Waiting until the hubs have stored a leaf's durable events.
 
 use crate::{Client, ClientError};
-use enroute_protocol::CommandExt;
+use enroute_protocol::{CommandExt, RejectionKind};
 use std::time::Duration;
+
+/// The broker applies the timeout, because only it knows the cause. A client gives up this much later.
+const REPLY_TIME: Duration = Duration::from_secs(5);
+const NO_REPLY: &str = "the durable events are not known to be stored at the hubs: this client's broker has not answered; \
+                        check the connection to it, and its disk";
 
 impl Client {
     /// Waits until the core brokers have stored all durable events that this client's broker, a leaf, has accepted so
@@ -22,12 +27,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`](enroute_protocol::RejectionKind) after the timeout.
+    /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`] after the timeout.
     /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. A core broker, a leaf
     /// without a data directory and a leaf whose hub is too old to confirm refuse without waiting for the timeout. The
     /// client needs the right to publish or the admin right.
     pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        self.command_ext(CommandExt::WaitUploaded { timeout_ms }).await.map(drop)
+        let reply = self.command_ext(CommandExt::WaitUploaded { timeout_ms });
+        match tokio::time::timeout(timeout.saturating_add(REPLY_TIME), reply).await {
+            Ok(reply) => reply.map(drop),
+            Err(_) => Err(RejectionKind::NotUploaded.refusal(NO_REPLY).into()),
+        }
     }
 }

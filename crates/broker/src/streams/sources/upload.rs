@@ -257,7 +257,15 @@ impl Sources {
         self.upload.calls.is_empty() && !self.lacks_upload(self.upload.target, journal, cx)
     }
 
-    pub(super) fn end_wait_if_reached(&mut self, journal: &Journal, cx: &mut Context) {
+    /// Handles the end of the last call. An absent broker may have held the position back meanwhile.
+    pub(super) fn resume_own_questions(&mut self, journal: &Journal, net: &mut Network) {
+        self.end_wait_if_reached(journal, &mut net.cx);
+        if self.upload.wait.is_some() && !refuses(&net.cx) {
+            self.ask_soon(net);
+        }
+    }
+
+    fn end_wait_if_reached(&mut self, journal: &Journal, cx: &mut Context) {
         if self.is_target_reached(journal, cx) {
             self.upload.wait = None;
             cx.timers.set(Timer::AskStored, None);

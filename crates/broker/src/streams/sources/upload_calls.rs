@@ -116,6 +116,8 @@ impl Sources {
     fn on_calls_changed(&mut self, journal: &Journal, net: &mut Network) {
         let deadline = self.upload.calls.waiting.iter().map(|call| call.deadline).min();
         net.cx.timers.set(Timer::UploadDeadline, deadline);
-        self.end_wait_if_reached(journal, &mut net.cx);
+        if deadline.is_none() {
+            self.resume_own_questions(journal, net);
+        }
     }
 }

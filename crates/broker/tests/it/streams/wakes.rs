@@ -144,9 +144,9 @@ fn a_call_that_has_ended_costs_no_traffic() {
     begin_call(&mut site.world, site.leaf, 86_400);
     let sent_in_ten_minutes = |site: &mut Site| {
         site.world.advance(SETTLE_TIME);
-        site.world.start_recording();
+        let before = site.world.frame_bytes[&site.leaf];
         site.world.advance(HOUR / 6);
-        site.world.take_recording().matches("AskStored").count()
+        site.world.frame_bytes[&site.leaf] - before
     };
     assert!(sent_in_ten_minutes(&mut site) > 0);
     site.world.disconnect(site.leaf, CALLER);
@@ -229,6 +229,12 @@ fn a_waking_leaf_finds_its_subscription_at_once_and_shows_that_it_catches_up() {
     wake(&mut site);
     let request = site.world.command(site.leaf, 2, Command::FindDurable { name: "commands".into() });
     assert_eq!(site.world.reply(site.leaf, 2, request), Some(&Reply::Home(None)));
+    let request = site.world.command(site.leaf, 2, durable_subscription("commands", "y > 0"));
+    assert_eq!(site.world.reply(site.leaf, 2, request), Some(&Reply::Partial { missing: vec![site.leaf] }));
+    site.world.disconnect(site.leaf, 2);
+    let request = site.world.command(site.leaf, 4, durable_subscription("new", "z > 0"));
+    site.world.advance(STEP);
+    assert_eq!(site.world.reply(site.leaf, 4, request), None, "a new subscription waits for the uplink");
     let commands = |site: &mut Site| site.world.broker(site.leaf).status_ext().durable.remove(0);
     assert!(commands(&mut site).is_catching_up);
     finish_dial(&mut site.world, site.leaf, site.hub);

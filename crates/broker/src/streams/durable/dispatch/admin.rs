@@ -1,6 +1,7 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
 use super::Durables;
+use super::definitions::{confirm_without_uplink, is_resumed_before_uplink};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::durable::compat::{only_adds_guards, only_guards_unseen};
@@ -183,6 +184,9 @@ impl Durables {
         } else if existing.filter != filter {
             self.define(&caller.name, &filter, settings, None, lower, net);
             self.when_counted(&caller.name, OnCommit::Confirm(caller.client, caller.request, filter), lower, net);
+            return Ok(());
+        } else if is_resumed_before_uplink(&caller.name, lower.journal, net) {
+            confirm_without_uplink(caller.client, caller.request, net);
             return Ok(());
         } else {
             self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), lower, net);

@@ -124,6 +124,10 @@ impl Durables {
             lower.journal.check_encoding(&filter)?;
         }
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
+            Some(_) if is_resumed_before_uplink(name, lower.journal, net) => {
+                self.consumers.attach(name, client, terms, stores!(self), lower.journal, net);
+                confirm_without_uplink(client, request, net);
+            }
             // Nothing has to be written, so this works on a full disk too.
             Some(unchanged)
                 if unchanged.defined_at <= lower.journal.last_stored() && !lower.journal.is_fenced(&net.cx) =>
@@ -295,4 +299,16 @@ impl Durables {
         self.when_counted(&name, action, lower, net);
         Ok(())
     }
+}
+
+/// Whether a leaf that has not had a path yet has a subscription that is unchanged since an earlier run. Its feed will
+/// continue at the stored positions, so a client need not wait for the uplink.
+pub(super) fn is_resumed_before_uplink(name: &str, journal: &Journal, net: &Network) -> bool {
+    net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().is_empty())
+        && journal.ledger().subscriptions.get(name).is_some_and(|it| it.defined_at <= journal.recovered_upto())
+}
+
+/// Gives the confirmation of a leaf that is offline.
+pub(super) fn confirm_without_uplink(client: ClientId, request: RequestId, net: &mut Network) {
+    net.cx.reply(client, request, Reply::Partial { missing: vec![net.cx.identity.id] });
 }

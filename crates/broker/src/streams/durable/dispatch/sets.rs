@@ -1,6 +1,7 @@
 //! The commands for [filter sets](crate::streams::durable::sets).
 
 use super::Durables;
+use super::definitions::{confirm_without_uplink, is_resumed_before_uplink};
 use crate::interest::Network;
 use crate::streams::durable::lower::Lower;
 use crate::streams::durable::requests::{Caller, check_readable, unsupported, with_options};
@@ -33,7 +34,11 @@ impl Durables {
                     SetCommand::Open { readable } => self.open_set(&set, Some(readable), lower, net)?,
                     _ => self.open_set(&set, readable, lower, net)?,
                 };
-                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
+                if matches!(command, SetCommand::Open { .. }) && is_resumed_before_uplink(&set, lower.journal, net) {
+                    confirm_without_uplink(client, request, net);
+                } else {
+                    self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
+                }
                 return Ok(());
             }
             SetCommand::Fail { at, names, reason } => {
