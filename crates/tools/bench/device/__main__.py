@@ -3,6 +3,7 @@
 It needs Linux. `endure`, `damage` and `wakes` mount partitions, so run them in `unshare -rm`. They exit with 1 if the
 site loses a reading without a gap, does not start, or exceeds its memory. `wakes` needs `strace`. It also fails if the
 site loses a reading under `refuse`, or if it refuses readings or reports an eviction while its hub keeps up.
+`wake-cost` creates a network device, so run it in `unshare -rn`. It needs `ip` and `openssl`.
 """
 
 import argparse
@@ -13,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import faults
 import footprint
+import wake_cost
 import wakes
 from faults import Row
 from fleet import Fleet, Programs, Setup
@@ -33,6 +35,17 @@ def compare(options: argparse.Namespace) -> list[Row]:
     for name, system in [("Mosquitto", footprint.Mosquitto), ("NATS", footprint.Nats)]:
         with workplace() as (stack, directory):
             columns[name] = footprint.measure(system(stack, directory), options.readings, options.idle_seconds)
+    return [list(columns), *map(list, zip(*columns.values(), strict=True))]
+
+
+def compare_wakes(options: argparse.Namespace) -> list[Row]:
+    columns = {"": wake_cost.LABELS}
+    programs = Programs(options.enroute, [options.site or options.enroute])
+    for name, confirms in [("Enroute", False), ("with `wait-uploaded`", True)]:
+        with workplace() as (stack, directory):
+            columns[name] = wake_cost.measure(wake_cost.Site(stack, directory, programs, confirms), options.wakes)
+    with workplace() as (stack, directory):
+        columns["Mosquitto"] = wake_cost.measure(wake_cost.Bridge(stack, directory), options.wakes)
     return [list(columns), *map(list, zip(*columns.values(), strict=True))]
 
 
@@ -82,7 +95,8 @@ def main() -> None:
     endure = commands.add_parser("endure", help="kills and outages, and finally an outage that exceeds the disk")
     damage = commands.add_parser("damage", help="flipped bits and zeroed pages in the log and the state files")
     sleep = commands.add_parser("wakes", help="connections of five seconds, a third of them to a full hub")
-    for command in [costs, endure, damage, sleep]:
+    wake = commands.add_parser("wake-cost", help="round trips and bytes of a wake with one reading, beside Mosquitto")
+    for command in [costs, endure, damage, sleep, wake]:
         command.add_argument("--enroute", type=program, default="target/release/enroute", help="the program")
         command.add_argument("--site", type=program, help="the device build, for the site")
     for command in [costs, endure]:
@@ -95,9 +109,12 @@ def main() -> None:
     damage.add_argument("--places", type=positive, default=200)
     sleep.add_argument("--wakes", type=int, default=wakes.WAKES, help="fewer wakes have larger readings")
     sleep.add_argument("--policy", choices=POLICIES, help="only this one; by default, both run side by side")
+    wake.add_argument("--wakes", type=positive, default=3, help="on each of the two links")
     options = parser.parse_args()
     if options.command == "compare":
         print_table(compare(options))
+    elif options.command == "wake-cost":
+        print_table(compare_wakes(options))
     elif options.command != "wakes":
         print_table(play_faults(options))
     elif options.wakes < wakes.MIN_WAKES:

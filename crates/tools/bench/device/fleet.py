@@ -43,6 +43,8 @@ class Setup:
     has_rate_limit: bool = False
     # The bytes that the sensor adds to each reading.
     padding: int = 0
+    # A further address of the hub.
+    hub_listens_on: str | None = None
 
 
 @dataclass
@@ -101,6 +103,9 @@ class Fleet:
         hub_config = self.install("hubs/hub-1", setup.hub_partition)
         if not setup.has_rate_limit:
             hub_config.write_text(re.sub(r"limits = \{ events_per_second.*", "", hub_config.read_text()))
+        if setup.hub_listens_on:
+            listen = f'listen = ["{HOST}:{port}", "{setup.hub_listens_on}:{port}"]'
+            hub_config.write_text(re.sub(r"(?m)^listen = .*", listen, hub_config.read_text()))
         Process(stack, [programs.hub, "run", f"--config={hub_config}"], directory / "hub.log")
         wait_for("the hub", lambda: listens(port))
         self.config = self.install("sites/van", setup.site_partition)

@@ -60,20 +60,26 @@ def serve(stack: contextlib.ExitStack, program: str, config: Path, text: str, po
 class Mosquitto(OtherSystem):
     """The site keeps its queue in memory, and saves it at the default interval of 30 minutes."""
 
+    COMMON = "allow_anonymous true\nmax_queued_messages 30000\nset_tcp_nodelay true\n"
+
     def __init__(self, stack: contextlib.ExitStack, directory: Path) -> None:
-        hub, site = free_port(), free_port()
-        common = "allow_anonymous true\nmax_queued_messages 30000\nset_tcp_nodelay true\n"
-        hub_text = f"listener {hub} {HOST}\n{common}log_type subscribe\n"
+        hub, site = self.start_hub(stack, directory), free_port()
+        bridge = f"persistence true\nconnection hub\naddress {HOST}:{hub}\ntopic van/# out 1\n"
+        site_text = f"listener {site} {HOST}\n{self.COMMON}{bridge}"
+        self.site = serve(stack, "mosquitto", directory / "site.conf", site_text, site)
+        self.site.watch_memory()
+        self.sensor = MqttSensor(site)
+
+    def start_hub(self, stack: contextlib.ExitStack, directory: Path, settings: str = "") -> int:
+        """Starts the hub and its backend, and returns the hub's port."""
+        hub = free_port()
+        hub_text = f"{settings}listener {hub} {HOST}\n{self.COMMON}log_type subscribe\n"
         log = serve(stack, "mosquitto", directory / "hub.conf", hub_text, hub).log
         subscribe = ["mosquitto_sub", "-h", HOST, "-p", str(hub), "-q", "1", "-t", TOPIC]
         self.lines, backend = 0, Process(stack, subscribe, directory / "backend.log", stdout=subprocess.PIPE)
         threading.Thread(target=self.count, args=[backend.stdout], daemon=True).start()
         wait_for("the subscription", lambda: TOPIC in log.read_text())
-        bridge = f"persistence true\nconnection hub\naddress {HOST}:{hub}\ntopic van/# out 1\n"
-        site_text = f"listener {site} {HOST}\n{common}{bridge}"
-        self.site = serve(stack, "mosquitto", directory / "site.conf", site_text, site)
-        self.site.watch_memory()
-        self.sensor = MqttSensor(site)
+        return hub
 
     def count(self, lines: IO[bytes]) -> None:
         for _ in lines:
