@@ -21,7 +21,9 @@ __all__ = [
     "after_fork",
     "connect",
     "is_traceparent",
+    "start_log",
     "start_node",
+    "take_log",
 ]
 
 _T_co = TypeVar("_T_co", covariant=True)
