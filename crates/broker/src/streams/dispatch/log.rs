@@ -56,7 +56,7 @@ impl Streams {
     pub(crate) fn on_storage_failed(&mut self, reason: String, local: &mut Recipients, net: &mut Network) {
         self.durables.on_storage_failed(reason, &mut self.journal, &mut net.cx);
         self.update_archive(net);
-        self.sources.answer_calls(&self.journal, net);
+        self.sources.answer_calls(&mut self.journal, net);
         self.publish_queued(local, net);
     }
 
@@ -64,7 +64,7 @@ impl Streams {
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.journal.announce_lost_scope(net);
         self.commit_upto(upto, local, net);
-        self.sources.answer_calls(&self.journal, net);
+        self.sources.answer_calls(&mut self.journal, net);
         net.cx.check_delays_soon();
         self.durables.sessions.wake_unstored_sessions();
         self.leaf_streams.acknowledge_feed(&self.journal, net);

@@ -377,7 +377,7 @@ impl Sources {
         }
     }
 
-    fn note_old_proxy(&mut self, journal: &Journal, net: &mut Network) {
+    fn note_old_proxy(&mut self, journal: &mut Journal, net: &mut Network) {
         self.upload.is_estimated = true;
         self.answer_calls(journal, net);
     }

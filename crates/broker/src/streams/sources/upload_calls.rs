@@ -70,7 +70,7 @@ impl Sources {
     }
 
     /// Ends the calls whose events are confirmed, and those for which there can be no confirmation.
-    pub(crate) fn answer_calls(&mut self, journal: &Journal, net: &mut Network) {
+    pub(crate) fn answer_calls(&mut self, journal: &mut Journal, net: &mut Network) {
         if self.upload.calls.is_empty() {
             return;
         }
@@ -79,7 +79,7 @@ impl Sources {
             if let Some(refusal) = journal.log_failure() {
                 net.cx.refuse(client, request, refusal);
             } else if !self.has_events_between(self.upload.calls.confirmed, call.target, journal, &net.cx) {
-                net.cx.reply(client, request, Reply::Stored);
+                journal.reply_fenced(client, request, Reply::Stored, &mut net.cx);
             } else if self.upload.has_old_proxy() {
                 let refusal = RejectionKind::Unsupported.refusal(format_args!(
                     "broker {} cannot confirm that it has stored this leaf's events, because it or a leaf in between \

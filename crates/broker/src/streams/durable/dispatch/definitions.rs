@@ -305,6 +305,8 @@ impl Durables {
 /// continue at the stored positions, so a client need not wait for the uplink.
 pub(super) fn is_resumed_before_uplink(name: &str, journal: &Journal, net: &Network) -> bool {
     net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().is_empty())
+        // A replica may have been deposed, and must not answer from memory.
+        && !journal.is_fenced(&net.cx)
         && journal.ledger().subscriptions.get(name).is_some_and(|it| it.defined_at <= journal.recovered_upto())
 }
 
