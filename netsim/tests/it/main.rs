@@ -36,6 +36,7 @@ mod retries;
 mod scenarios;
 mod seek;
 mod shared_filters;
+mod shared_replays;
 mod spoofing;
 mod wakes;
 mod warm_start;
