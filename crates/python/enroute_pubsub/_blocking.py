@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from types import TracebackType
@@ -403,17 +404,17 @@ class Client(BaseClient):
         """Waits for the receipts of the queued events, and raises an error if any has failed."""
         block(self._native.flush(Route.BEST_EFFORT), Deadline(timeout))
 
-    def wait_uploaded(self, timeout: Duration = 30) -> None:
+    def wait_uploaded(self, timeout: Duration | None = 30) -> None:
         """Waits until the core brokers have stored the durable events that this broker, a leaf, has accepted so far.
 
         After that, the device can be switched off. Events that no core broker wants, and local events, are stored
-        nowhere else. Like `flush`, it raises an error if a queued event has failed.
+        nowhere else. Like `flush`, it raises an error if a queued event has failed. `None` waits without a limit.
 
         Raises:
             TimedOutError: Its cause names what the leaf was waiting for. The events stay in the leaf's log.
             EnrouteError: This is a core broker, a leaf without `data_dir`, or one whose hub is too old to confirm.
         """
-        block(self._native.wait_uploaded(seconds("timeout", timeout)))
+        block(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 
     def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time.

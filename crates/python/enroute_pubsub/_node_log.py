@@ -37,12 +37,14 @@ class _Forwarder:
         with selectors.DefaultSelector() as selector:
             selector.register(self._signal.fileno(), selectors.EVENT_READ)
             selector.register(self._stop_reader, selectors.EVENT_READ)
+            is_stopping = False
             while True:
                 self._signal.take()
                 with self._lock:
                     self._forward()
-                if any(key.fd == self._stop_reader for key, _ in selector.select()):
+                if is_stopping:
                     return
+                is_stopping = any(key.fd == self._stop_reader for key, _ in selector.select())
 
     def _forward(self) -> None:
         _native.start_log(logger.isEnabledFor(logging.DEBUG))
@@ -62,9 +64,21 @@ class _Forwarder:
 
     def stop(self) -> None:
         os.write(self._stop_writer, b"\0")
+        if not self._thread.is_alive():
+            self.flush()
+            return
+        self._thread.join(_HANDLER_TIMEOUT)
         if self._thread.is_alive():
-            self._thread.join(_HANDLER_TIMEOUT)
-        self.flush()
+            _abandon_handlers()
+
+
+def _abandon_handlers() -> None:
+    """Replaces the lock that the thread holds in a handler, because `logging.shutdown` would wait for it for ever."""
+    ancestor: logging.Logger | None = logger
+    while ancestor is not None:
+        for handler in ancestor.handlers:
+            handler.createLock()
+        ancestor = ancestor.parent
 
 
 _forwarder: _Forwarder | None = None

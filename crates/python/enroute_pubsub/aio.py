@@ -13,12 +13,13 @@ cancelled publish may or may not have published its event.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _lifetime, _native, _node_log
+from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
@@ -370,12 +371,12 @@ class Client(BaseClient):
         """Waits for the receipts of the queued events, and raises an error if any has failed."""
         await suspend(self._native.flush(Route.BEST_EFFORT), Deadline(timeout))
 
-    async def wait_uploaded(self, timeout: Duration = 30) -> None:
+    async def wait_uploaded(self, timeout: Duration | None = 30) -> None:
         """Waits until the core brokers have stored the durable events that this broker, a leaf, has accepted so far.
 
         Events that no core broker wants, and local events, are stored nowhere else.
         """
-        await suspend(self._native.wait_uploaded(seconds("timeout", timeout)))
+        await suspend(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 
     async def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time."""
@@ -552,7 +553,6 @@ class Client(BaseClient):
         # A forked child may leave its parent's `with` block, and has nothing to close.
         with suppress(ForkedError):
             await suspend(self._native.close())
-            _node_log.flush()
             self._report_gaps()
         # If the wait is cancelled, closing continues in the background, and the program waits for it when it exits.
         _lifetime.forget(self._native)

@@ -30,7 +30,7 @@ class Lines(logging.Handler):
     def emit(self, record):
         self.lines.append((record.name, record.levelname, record.getMessage()))
         self.has_line.set()
-        self.is_released.wait(WAIT)
+        self.is_released.wait()
 
 
 def test_a_confirmed_reading_is_at_the_hub(broker, client, tmp_path):
@@ -40,6 +40,7 @@ def test_a_confirmed_reading_is_at_the_hub(broker, client, tmp_path):
         node.publish_nowait({"n": 2}, durable=True)
         node.wait_uploaded(WAIT)
         assert client.durable_info("readings")["waiting"] == 2
+        node.wait_uploaded(None)
 
     async def wake():
         async with enroute.aio.node(leaf=broker.address, data_dir=tmp_path / "leaf") as node:
@@ -73,14 +74,36 @@ def test_the_broker_logs_to_logging_and_does_not_wait_for_a_handler(closed_port,
     logger.addHandler(handler)
     try:
         with enroute.node(leaf=closed_port, data_dir=tmp_path / "leaf") as node:
-            assert handler.has_line.wait(WAIT)
-            node.publish({"n": 1}, durable=True, timeout=WAIT)
-            handler.is_released.set()
+            try:
+                assert handler.has_line.wait(WAIT)
+                # The start and the stop of a broker both log, while the handler still has the first line.
+                other = threading.Thread(target=lambda: enroute.node().close(), daemon=True)
+                other.start()
+                other.join(WAIT)
+                assert not other.is_alive()
+                node.publish({"n": 1}, durable=True, timeout=WAIT)
+            finally:
+                handler.is_released.set()
     finally:
         logger.removeHandler(handler)
     name, level, text = handler.lines[0]
     assert (name, level) == ("enroute_pubsub.node", "WARNING")
     assert closed_port.split(":")[1] in text
+
+
+def test_an_exit_does_not_wait_for_a_handler_that_is_stuck():
+    program = """
+import logging, threading, enroute_pubsub
+is_stuck = threading.Event()
+class Stuck(logging.Handler):
+    def emit(self, record):
+        is_stuck.set()
+        threading.Event().wait()
+logging.basicConfig(level="INFO", handlers=[Stuck()])
+node = enroute_pubsub.node()
+is_stuck.wait()
+"""
+    run(sys.executable, "-c", program)
 
 
 def test_an_exit_closes_the_broker_and_logs_its_stop():
