@@ -383,6 +383,19 @@ impl Caller {
         Ok(())
     }
 
+    /// Checks that the caller's `publish` filter allows any event.
+    pub(crate) fn authorize_publisher(&self) -> Result<(), Problem> {
+        if self
+            .user
+            .as_ref()
+            .and_then(|user| user.publish.as_ref())
+            .is_some_and(|right| right.conjunctions().is_empty())
+        {
+            return Err(forbidden("this user may not publish"));
+        }
+        Ok(())
+    }
+
     /// Checks that the caller may publish this event.
     pub(crate) fn authorize_publish(&self, event: &Event) -> Result<(), Problem> {
         if self.revoked.is_cancelled() {

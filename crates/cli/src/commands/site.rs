@@ -89,8 +89,7 @@ impl Site<'_> {
     pub(super) fn ask(&self, request: &str, wait: Duration) -> Result<Result<String, Problem>, Failure> {
         let response = self.exchange(request, wait).context(format!("cannot reach the site at {}", self.address))?;
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-        let success = if request.starts_with("GET ") { "200" } else { "204" };
-        if head.split(' ').nth(1) == Some(success) {
+        if head.split(' ').nth(1).is_some_and(|status| status.starts_with('2')) {
             return Ok(Ok(body.trim_end().to_owned()));
         }
         let problem: serde_json::Value = serde_json::from_str(body).unwrap_or_default();

@@ -18,8 +18,7 @@ pub(super) async fn wait(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<StatusCode, Problem> {
-    // A failure names a broker, as the status does.
-    caller.authorize_monitoring()?;
+    caller.authorize_publisher()?;
     parameters.only(&["timeout"])?;
     let timeout = duration("timeout", parameters.single("timeout")?, Duration::ZERO..=MAX_TIMEOUT)?;
     let client = app.administrator(&caller).await?;
