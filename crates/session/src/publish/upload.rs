@@ -3,7 +3,10 @@
 use crate::{Client, ClientError};
 use enroute_protocol::{CommandExt, RejectionKind};
 use std::time::Duration;
+use tokio::time::Instant;
 
+/// A longer wait is made of several calls, because the broker keeps an abandoned one until its timeout.
+const MAX_CALL_TIME: Duration = Duration::from_secs(60);
 /// The broker applies the timeout, because only it knows the cause. A client gives up this much later.
 const REPLY_TIME: Duration = Duration::from_secs(5);
 const NO_REPLY: &str = "the durable events are not known to be stored at the hubs: this client's broker has not answered; \
@@ -14,8 +17,9 @@ impl Client {
     /// far from any client. After that, the leaf's machine can be switched off.
     ///
     /// Under either retention policy, the call waits for each hub's archive and for each core broker with durable
-    /// subscriptions, even an absent one. Events that no core broker wants, and local events, are stored nowhere else,
-    /// and do not make it fail. Nor do events that the leaf's retention has already deleted.
+    /// subscriptions. That includes an absent broker if the hub remembers its subscriptions. Events that no core broker
+    /// wants, and local events, are stored nowhere else, and do not make it fail. Nor do events that the leaf's retention
+    /// has already deleted. After each minute, the call also includes the events that the leaf has accepted meanwhile.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client, reading: enroute_filter::Event)
@@ -32,6 +36,19 @@ impl Client {
     /// without a data directory and a leaf whose hub is too old to confirm refuse without waiting for the timeout. The
     /// client needs the right to publish or the admin right.
     pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
+        let began = Instant::now();
+        loop {
+            let remaining = timeout.saturating_sub(began.elapsed());
+            match self.call_wait_uploaded(remaining.min(MAX_CALL_TIME)).await {
+                Err(ClientError::Refused(refusal))
+                    if remaining > MAX_CALL_TIME
+                        && refusal.rejection().is_some_and(|it| it.kind == RejectionKind::NotUploaded) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn call_wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let reply = self.command_ext(CommandExt::WaitUploaded { timeout_ms });
         match tokio::time::timeout(timeout.saturating_add(REPLY_TIME), reply).await {
