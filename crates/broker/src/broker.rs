@@ -35,8 +35,6 @@ pub struct Broker {
     pub(crate) overtaking: Overtaking,
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
     pub(crate) held_requests: PublicationQueue<Publisher>,
-    /// Whether the broker began to leave without a neighbour in the core and without a leaf.
-    pub(crate) left_alone: bool,
     pub(crate) adapter: OutputAdapter,
     pub(crate) pool: MatchPool,
 }
@@ -57,7 +55,6 @@ impl Broker {
             retained: Retained::default(),
             waiting: PublicationQueue::default(),
             overtaking: Overtaking::default(),
-            left_alone: false,
             held_requests: PublicationQueue::default(),
             adapter: OutputAdapter::default(),
             pool: MatchPool::default(),

@@ -46,11 +46,9 @@ impl Broker {
     }
 
     pub(super) fn on_leaving(&mut self) {
-        self.net.router.begin_departure(&self.net.cx);
+        self.net.router.begin_departure(!self.net.interest.leaves.is_empty(), &self.net.cx);
         self.streams.on_leaving(&mut self.net);
-        let is_alone = self.net.router.neighbours().next().is_none() && self.net.interest.leaves.is_empty();
-        self.left_alone = is_alone;
-        let waits = !is_alone || self.has_events_to_send();
+        let waits = !self.net.router.leaves_alone() || self.has_events_to_send();
         self.net.cx.timers.set(Timer::CheckDeparture, waits.then_some(self.net.cx.now + CHECK_INTERVAL));
     }
 
@@ -64,12 +62,13 @@ impl Broker {
                 self.on_leaf_gone(link);
             }
         }
-        let is_done = (self.left_alone || self.has_withdrawn()) && !self.has_events_to_send();
+        let is_alone = self.net.router.leaves_alone();
+        let is_done = (is_alone || self.has_withdrawn()) && !self.has_events_to_send();
         // A change of route can make a reader fetch at any time, and only this process has the events.
         let has_unacknowledged_events = self.streams.unacknowledging_readers(&self.net).next().is_some();
         let waits = match elapsed < MAX_LEAVING_TIME {
             true => has_unacknowledged_events || !is_done,
-            false => has_unacknowledged_events && !self.left_alone,
+            false => has_unacknowledged_events && !is_alone,
         };
         if waits {
             self.net.cx.timers.set(Timer::CheckDeparture, Some(self.net.cx.now + CHECK_INTERVAL));

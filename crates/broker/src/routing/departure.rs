@@ -32,6 +32,8 @@ pub(super) struct Departure {
     /// The cost by which routes used the link to each neighbour, without [`LONG_WAY`] and [`LEAVING`].
     costs: BTreeMap<BrokerId, u32>,
     began_at: Time,
+    /// Whether it began without a neighbour in the core and without a leaf.
+    is_alone: bool,
     /// The arrival of the last event that its sender would not repeat, and that was in transit or for an ended subscription.
     passed_at: Time,
 }
@@ -44,16 +46,22 @@ impl Departure {
 }
 
 impl Router {
-    pub(crate) fn begin_departure(&mut self, cx: &Context) {
+    pub(crate) fn begin_departure(&mut self, has_leaves: bool, cx: &Context) {
         let plain = |(neighbour, cost): (BrokerId, u64)| (neighbour, (cost % u64::from(LONG_WAY)) as u32);
         let costs = self.topology.links_of(cx.identity.id).map(plain).collect();
-        self.departure.get_or_insert(Departure { costs, began_at: cx.now, passed_at: cx.now });
+        let is_alone = self.neighbours().next().is_none() && !has_leaves;
+        self.departure.get_or_insert(Departure { costs, began_at: cx.now, is_alone, passed_at: cx.now });
         self.links_changed();
     }
 
     /// The time at which this broker began to leave.
     pub(crate) fn leaving_since(&self) -> Option<Time> {
         self.departure.as_ref().map(|departure| departure.began_at)
+    }
+
+    /// Whether this broker began to leave when no other relied on it.
+    pub(crate) fn leaves_alone(&self) -> bool {
+        self.departure.as_ref().is_some_and(|departure| departure.is_alone)
     }
 
     /// Notes a frame that has arrived for other brokers.

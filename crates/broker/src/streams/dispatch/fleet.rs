@@ -69,7 +69,7 @@ impl Streams {
     /// Sends the leaves their latest bookmarks and the end of the reliable stream, before their links close.
     pub(crate) fn on_leaving(&mut self, net: &mut Network) {
         self.sources.request_acknowledgements(&mut self.pacer, net);
-        self.sources.ask_before_stop(&mut self.pacer, &mut self.journal, net);
+        self.sources.on_leaving(&mut self.pacer, &mut self.journal, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = self.goodbye(net);
         if !net.cx.config.leaf && goodbye.heads[Stream::Reliable as usize].is_entry() {

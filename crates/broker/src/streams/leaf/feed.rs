@@ -53,6 +53,8 @@ const MAX_NARROW_CONJUNCTIONS: usize = 256;
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
 /// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A distant core broker that has sent nothing this long after a request is taken to be of release 0.1.1.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
@@ -137,6 +139,15 @@ impl LeafStreams {
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
         let reports_end = if is_parent { net.parent_supports(Capability::Signals) } else { pacer.is_paced(core) };
         reports_end && !self.feed.is_caught_up
+    }
+
+    /// Whether a core broker beyond another leaf has yet to report the end of the backlog. Its release is unknown at
+    /// first, so it counts as one that does.
+    pub(super) fn awaits_feed(&self, net: &Network) -> bool {
+        let is_distant = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().len() > 1);
+        let is_recent = self.feed.awaits_statement || net.cx.now < self.feed.requested_at + BEGIN_TIMEOUT;
+        let is_expected = net.supports(core_of(net), Capability::Signals) || is_recent && !self.has_feed_begun();
+        is_distant && is_expected && !self.feed.is_caught_up
     }
 
     pub(crate) fn has_feed_begun(&self) -> bool {

@@ -111,9 +111,10 @@ impl LeafStreams {
     /// Whether a backlog of durable events is known to be on its way from a reachable broker.
     pub(super) fn is_catching_up(&self, readers: &Readers, sources: &Sources, pacer: &Pacer, net: &Network) -> bool {
         if let Some(uplink) = &net.interest.uplink {
-            // A consumer can attach before the first path, and must not take an empty backlog for the end.
-            let is_joining = uplink.last_path().is_empty() && (uplink.is_attaching() || !net.router.has_tried_peers());
-            return is_joining || self.is_feed_behind(pacer, net);
+            // A consumer can attach without a path, and must not take an empty backlog for the end.
+            let is_first_dial = uplink.last_path().is_empty() && !net.router.has_tried_peers();
+            let is_joining = is_first_dial || uplink.waits_for_path();
+            return is_joining || self.awaits_feed(net) || self.is_feed_behind(pacer, net);
         }
         readers.has_backlog(sources, net)
     }

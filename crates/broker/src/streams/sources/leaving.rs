@@ -3,12 +3,13 @@
 //! 1. A broker that is still joining the network has sent none of them.
 //! 2. A core broker has sent them when all reachable brokers have fetched them.
 //! 3. A leaf has sent them when it has pushed them, and the readers have had time for the fetches that follow its offer.
-//!    Only the leaf can answer those, and no message says that the last one has come. For durable events, the
-//!    [stored position](super::upload) ends that wait earlier.
-//! 4. A leaf that was uploading a durable backlog before the stop does not wait for durable events.
+//!    Only the leaf can answer those, and no message says that the last one has come. For durable events, a stop
+//!    that begins within that time waits for the [stored position](super::upload) instead, if that can be expected.
+//! 4. A leaf that is uploading a durable backlog when the stop begins does not wait for durable events.
 
 use super::Sources;
 use super::source::ReaderState;
+use super::upstream::BACKLOG_ALERT_DELAY;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::journal::Journal;
@@ -30,13 +31,13 @@ impl Sources {
         })
     }
 
-    /// Lets a leaf that begins to leave learn soon that its durable events are stored.
-    pub(crate) fn ask_before_stop(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        if net.interest.has_path_to_core()
-            && net.interest.uplink.is_some()
-            && self.has_accepted(Stream::Durable, journal, net)
-            && self.is_sending_up(Stream::Durable, pacer, journal, net)
-        {
+    /// Applies rule 4 at a leaf, and otherwise lets it learn soon that its durable events are stored.
+    pub(crate) fn on_leaving(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if !net.interest.has_path_to_core() || !self.has_accepted(Stream::Durable, journal, net) {
+            return;
+        }
+        self.upload.leaves_backlog = self.is_uploading_backlog(pacer, journal, net);
+        if self.is_sending_up(Stream::Durable, pacer, journal, net) {
             self.hasten_upload(pacer, journal, net);
         }
     }
@@ -69,19 +70,31 @@ impl Sources {
         let source = &self.streams[net.cx.own_stream(stream)];
         let outbox = pacer.outbox((core_of(net), stream));
         let is_responding = outbox.is_some_and(|outbox| outbox.is_busy());
-        let stop = net.router.leaving_since().unwrap_or(net.cx.now);
-        if stream == Stream::Durable
-            && upstream.offered_at < stop
-            && self.has_backlog(is_responding, pacer, journal, net)
-        {
+        let (stop, leaves_backlog) = match net.router.leaving_since() {
+            Some(stop) => (stop, self.upload.leaves_backlog),
+            None => (net.cx.now, self.is_uploading_backlog(pacer, journal, net)),
+        };
+        if stream == Stream::Durable && leaves_backlog {
             return false;
         }
         let fetches_end = upstream.offered_at.max(upstream.fetched_at) + FETCH_TIME + 2 * net.uplink_round_trip();
-        source.first_unsent() < source.events.len() || is_responding || net.cx.now < fetches_end
+        let awaits_position = stream == Stream::Durable && stop < fetches_end && self.upload.expects_position(net);
+        let awaits_fetches = awaits_position || net.cx.now < fetches_end;
+        source.first_unsent() < source.events.len() || is_responding || awaits_fetches
     }
 
-    /// Whether durable events have waited long for the uplink, or a reader fetches more than the window holds.
-    fn has_backlog(&self, is_responding: bool, pacer: &Pacer, journal: &Journal, net: &Network) -> bool {
-        self.unsent(pacer, net).is_late || is_responding && self.has_older_events(journal, &net.cx)
+    /// Whether durable events have waited long for the uplink, or a reader fetches more old ones than the window holds.
+    fn is_uploading_backlog(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> bool {
+        let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|outbox| outbox.is_busy());
+        let is_fetched = is_responding && self.has_older_events(journal, &net.cx) && self.has_aged_events(net);
+        self.upstreams[Stream::Durable as usize].is_offered() && (self.unsent(pacer, net).is_late || is_fetched)
+    }
+
+    /// Whether the first event that is not known to be stored is of an earlier run, or older than a brief queue.
+    fn has_aged_events(&self, net: &Network) -> bool {
+        let events = &self.streams[net.cx.own_stream(Stream::Durable)].events;
+        let first = events.get(events.partition_point(|kept| kept.at <= self.upload.uploaded));
+        self.upload.uploaded < self.upload.inherited_end
+            || first.is_some_and(|kept| net.cx.uptime().since(kept.published) >= BACKLOG_ALERT_DELAY)
     }
 }

@@ -52,16 +52,35 @@ pub(super) struct Upload {
     wait: Option<Wait>,
     /// Set while the leaf has a path: the end of the events that were waiting when that began.
     backlog_end: Option<Position>,
-    /// Whether the proxy of the last offer has turned out to be one that cannot be asked.
-    is_estimated: bool,
+    /// The end of the log at the start, if it had events that were not known to be stored.
+    pub(super) inherited_end: Position,
+    /// Whether the leaf was uploading a backlog when it began to [leave](super::leaving).
+    pub(super) leaves_backlog: bool,
+    old_proxy: Option<OldProxy>,
     pub(super) backlogs: Backlogs,
     pub(super) calls: UploadCalls,
+}
+
+/// A proxy that has turned out to be one that cannot be asked. It is remembered until a proxy can be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OldProxy {
+    OfLastOffer,
+    OfEarlierOffer,
 }
 
 impl Upload {
     /// Whether the proxy on the current path cannot be asked.
     pub(super) fn has_old_proxy(&self) -> bool {
-        self.is_estimated && self.offer.is_some()
+        self.old_proxy == Some(OldProxy::OfLastOffer) && self.offer.is_some()
+    }
+
+    /// Whether the proxy answers questions, and is not known to wait for an absent broker.
+    pub(super) fn expects_position(&self, net: &Network) -> bool {
+        can_ask(net) && !self.awaits_absent_broker()
+    }
+
+    fn awaits_absent_broker(&self) -> bool {
+        self.wait.as_ref().and_then(|wait| wait.awaited.as_ref()).is_some_and(|awaited| awaited.is_absent)
     }
 
     fn is_urgent(&self, net: &Network) -> bool {
@@ -126,6 +145,9 @@ impl Sources {
         self.streams[net.cx.own_stream(Stream::Durable)].sent_up = recorded;
         self.upload.uploaded = recorded;
         self.upload.target = recorded;
+        if self.has_unstored_events(journal.recovered_upto(), journal, &net.cx) {
+            self.upload.inherited_end = journal.recovered_upto();
+        }
     }
 
     /// Whether this leaf has events up to a position that are not known to be stored elsewhere.
@@ -167,7 +189,7 @@ impl Sources {
         net: &mut Network,
     ) {
         self.upload.offer = Some(offer);
-        self.upload.is_estimated = false;
+        self.upload.old_proxy = self.upload.old_proxy.filter(|_| !can_ask(net)).and(Some(OldProxy::OfEarlierOffer));
         self.upload.backlogs.on_offer(self.upload.uploaded, head, net.cx.now);
         if self.upload.is_urgent(net) && self.extend_target(journal, &net.cx) {
             // The question follows the first pushes, because a reader ignores a second one until it has answered.
@@ -292,6 +314,9 @@ impl Sources {
 
     /// Handles the statement of the path's capabilities. A question could not be sent if the offer has preceded it.
     pub(crate) fn on_path_statement(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+        if can_ask(net) {
+            self.upload.old_proxy = None;
+        }
         if self.upload.wait.is_some() {
             self.ask_stored(pacer, journal, net);
         } else {
@@ -325,10 +350,18 @@ impl Sources {
             wait.asked_behind = self.streams[own].sent_up;
         }
         if can_ask(net) {
-            let refuses = refuses(&net.cx) || !self.upload.calls.is_empty();
-            let offer = if refuses { strict_name(offer, &net.cx) } else { offer };
-            let question = Signal::AskStored(AskStored { offer, target, refuses });
-            pacer.send_message(core_of(net), own, &StreamMessage::Signal(question), net);
+            let is_strict = refuses(&net.cx) || !self.upload.calls.is_empty();
+            // Under `evict`, an absent broker must hold up only the calls, so the leaf also asks its own question.
+            let asks_own = !is_strict
+                || !refuses(&net.cx)
+                    && self.upload.awaits_absent_broker()
+                    && self.lacks_upload(target, journal, &net.cx);
+            let own_question = asks_own.then_some(AskStored { offer, target, refuses: false });
+            let strict = is_strict.then_some(AskStored { offer: strict_name(offer, &net.cx), target, refuses: true });
+            // The strict question comes last, because a proxy sends its later answers only for the last one.
+            for question in own_question.into_iter().chain(strict) {
+                pacer.send_message(core_of(net), own, &StreamMessage::Signal(Signal::AskStored(question)), net);
+            }
         } else if let Some(position) = self.ask_by_probe(pacer, net) {
             self.note_old_proxy(journal, net);
             self.set_uploaded(position, journal, net);
@@ -378,7 +411,7 @@ impl Sources {
     }
 
     fn note_old_proxy(&mut self, journal: &mut Journal, net: &mut Network) {
-        self.upload.is_estimated = true;
+        self.upload.old_proxy = Some(OldProxy::OfLastOffer);
         self.answer_calls(journal, net);
     }
 
@@ -472,7 +505,7 @@ impl Sources {
     /// Reports the events that are not known to be stored, if the leaf has no path or they are older than that. It also
     /// reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`], or during which the disk is full.
     pub(super) fn holdup_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
-        let has_backlog = !self.upload.is_estimated && self.has_older_events(journal, &net.cx);
+        let has_backlog = self.upload.old_proxy.is_none() && self.has_older_events(journal, &net.cx);
         let wait = self.upload.wait.as_ref().filter(|it| it.awaited.is_some());
         let is_stuck = wait.is_some_and(|it| net.cx.now >= it.since + HOLDUP_ALERT_DELAY || journal.is_disk_full());
         if !has_backlog && !is_stuck {

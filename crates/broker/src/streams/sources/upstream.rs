@@ -37,7 +37,7 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 /// While a leaf skips all its events, it reports its position at most this often.
 const POSITION_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A leaf reports a backlog when an event has waited this long for its uplink.
-const BACKLOG_ALERT_DELAY: Duration = Duration::from_secs(5);
+pub(super) const BACKLOG_ALERT_DELAY: Duration = Duration::from_secs(5);
 /// The most barriers that wait for an answer.
 const MAX_BARRIERS: usize = 4_096;
 /// The bits of a prompt's number below this count the prompts for one offer.

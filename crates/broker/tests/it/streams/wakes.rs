@@ -135,6 +135,23 @@ fn a_call_waits_for_an_absent_home_although_the_position_under_evict_does_not() 
 }
 
 #[test]
+fn a_call_that_waits_for_an_absent_home_does_not_hold_the_position_under_evict() {
+    let mut site = Site::new(RetentionPolicy::Evict, Reads::Archive);
+    let home = site.add_core("home", Reads::Durably);
+    site.world.stop(home);
+    site.world.advance(HOUR);
+    site.restart_offline();
+    let upto = site.publish(2..=5);
+    let request = begin_call(&mut site.world, site.leaf, 600);
+    site.connect();
+    site.world.advance(10 * SECOND);
+    assert_eq!(site.problem("uplink_backlog"), None);
+    assert!(site.releases_within(1, upto));
+    assert_eq!(site.problem("events_evicted"), None);
+    assert_fails(end_call(&mut site.world, site.leaf, request).0, RejectionKind::NotUploaded, "is absent");
+}
+
+#[test]
 fn a_call_that_has_ended_costs_no_traffic() {
     let mut site = Site::new(RetentionPolicy::Evict, Reads::Archive);
     let home = site.add_core("home", Reads::Durably);
@@ -165,6 +182,12 @@ fn a_call_fails_without_waiting_where_nothing_can_confirm() {
         site.connect();
         site.world.advance(SECOND);
         assert_eq!(site.problem("uplink_backlog"), None, "{release:?}");
+        site.world.cut(site.leaf, site.hub);
+        site.connect();
+        for _ in 0..1_000 {
+            site.world.advance(STEP / 10);
+            assert_eq!(site.problem("uplink_backlog"), None, "{release:?} after a reconnection");
+        }
     }
     let mut world = World::new();
     let core = world.start_with_log("core");
@@ -244,6 +267,78 @@ fn a_waking_leaf_finds_its_subscription_at_once_and_shows_that_it_catches_up() {
         !commands(&mut site).is_catching_up
     });
     assert!(has_caught_up && commands(&mut site).waiting == 100, "{:?}", commands(&mut site));
+}
+
+#[test]
+fn a_leaf_catches_up_from_a_wake_or_a_lost_uplink_until_it_has_its_commands() {
+    for is_nested in [false, true] {
+        for has_restarted in [false, true] {
+            let mut site = Site::new(RetentionPolicy::Evict, Reads::Plainly);
+            let mut parent = site.hub;
+            if is_nested {
+                parent = site.world.start_leaf("middle");
+                site.world.slow_down(parent, site.hub, 1_000, 3 * SECOND);
+                site.world.attach(parent, site.hub);
+            }
+            site.world.await_command(site.leaf, 2, durable_subscription("commands", "y > 0"));
+            site.world.disconnect(site.leaf, 2);
+            site.world.advance(SETTLE_TIME);
+            site.world.cut(site.leaf, site.hub);
+            send_command(&mut site, 1);
+            if has_restarted {
+                wake(&mut site);
+            }
+            let mut has_caught_up = false;
+            for step in 0..6_000 {
+                if step == 50 {
+                    site.world.attach(site.leaf, parent);
+                    site.world.input(site.leaf, Input::PeersTried);
+                }
+                site.world.advance(STEP);
+                let commands = site.world.broker(site.leaf).status_ext().durable.remove(0);
+                has_caught_up = !commands.is_catching_up;
+                assert!(!has_caught_up || commands.waiting == 1, "{is_nested}, {has_restarted}: step {step}");
+            }
+            assert!(has_caught_up);
+        }
+    }
+}
+
+#[test]
+fn a_stop_just_after_the_offer_sends_a_burst_of_its_run() {
+    for head_start in (0..20).map(|steps| steps * SECOND / 10) {
+        let mut site = Site::new(RetentionPolicy::Evict, Reads::Durably);
+        site.world.stop(site.leaf);
+        wake(&mut site);
+        for x in 2..=300 {
+            site.world.publish_as(site.leaf, 1, Purpose::Event(Mode::Durable), event("x", x));
+        }
+        site.world.advance(STEP);
+        site.world.slow_down(site.leaf, site.hub, 100, SECOND / 5);
+        site.connect();
+        site.world.input(site.leaf, Input::PeersTried);
+        site.world.advance(head_start);
+        leave(&mut site.world, site.leaf, |_| ());
+        assert_eq!(site.world.consumed(site.hub, 1).len(), 300, "{head_start:?}");
+    }
+}
+
+#[test]
+fn a_stop_waits_for_the_fetch_of_a_distant_backend() {
+    let mut site = Site::new(RetentionPolicy::Evict, Reads::Plainly);
+    let home = site.add_core("home", Reads::Durably);
+    site.world.slow_down(site.hub, home, 10_000, 3 * SECOND / 2);
+    site.world.stop(site.leaf);
+    for x in 2..=4 {
+        site.world.advance(SETTLE_TIME);
+        wake(&mut site);
+        site.world.publish_as(site.leaf, 1, Purpose::Event(Mode::Durable), event("x", x));
+        site.world.advance(STEP);
+        let (leaf, hub) = (site.leaf, site.hub);
+        leave(&mut site.world, leaf, |world| finish_dial(world, leaf, hub));
+        site.world.advance(SETTLE_TIME);
+        assert_eq!(site.world.consumed(home, 1).last(), Some(&x));
+    }
 }
 
 #[test]
