@@ -13,6 +13,7 @@ cancelled publish may or may not have published its event.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
@@ -369,6 +370,13 @@ class Client(BaseClient):
     async def flush(self, timeout: Duration | None = None) -> None:
         """Waits for the receipts of the queued events, and raises an error if any has failed."""
         await suspend(self._native.flush(Route.BEST_EFFORT), Deadline(timeout))
+
+    async def wait_uploaded(self, timeout: Duration | None = 30) -> None:
+        """Waits until the core brokers have stored the durable events that this broker, a leaf, has accepted so far.
+
+        Events that no core broker wants, and local events, are stored nowhere else.
+        """
+        await suspend(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 
     async def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time."""

@@ -248,6 +248,21 @@ impl Client {
         Ok(Operation::unit(async move { session.outbox(route).flush().await }))
     }
 
+    fn wait_uploaded(&self, seconds: f64) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        let timeout = duration(seconds)?;
+        Ok(Operation::unit(async move {
+            let began = std::time::Instant::now();
+            let receipts = async {
+                session.outbox.flush().await?;
+                session.producer_outbox.flush().await
+            };
+            let late = |_| Failure::new("not_uploaded", "this client's broker has not stored the queued events yet");
+            tokio::time::timeout(timeout, receipts).await.map_err(late)??;
+            Ok(session.client.wait_uploaded(timeout.saturating_sub(began.elapsed())).await?)
+        }))
+    }
+
     /// Claims a producer id in place of the previous one, and returns the number of its stored events.
     fn publisher(&self, name: String, allow_failover: bool) -> Result<Operation, Failure> {
         let session = self.session()?;

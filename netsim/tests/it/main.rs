@@ -38,6 +38,7 @@ mod seek;
 mod shared_filters;
 mod shared_replays;
 mod spoofing;
+mod wakes;
 mod warm_start;
 mod wide_filters;
 

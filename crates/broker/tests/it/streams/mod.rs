@@ -37,3 +37,4 @@ mod small_disks;
 mod unwanted;
 mod uplink;
 mod upload;
+mod wakes;

@@ -1,6 +1,7 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
 use super::Durables;
+use super::definitions::{confirm_without_uplink, is_resumed_before_uplink};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::durable::compat::{only_adds_guards, only_guards_unseen};
@@ -43,10 +44,9 @@ impl Durables {
                 }
             }
             CommandExt::ListDurable { after } => {
-                let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
                 let is_catching_up = lower.is_catching_up(net);
+                let mut page = self.durable_page(after.as_deref(), readable, is_catching_up, lower.journal, &net.cx);
                 for info in &mut page.subscriptions {
-                    info.is_catching_up = is_catching_up;
                     info.is_backfilling |= self.backfills.is_behind(&info.name, lower, net);
                 }
                 page.absent_homes = lower.journal.absent_homes(net);
@@ -122,9 +122,8 @@ impl Durables {
             }
             DurableCommand::Show => {
                 let subscription = lower.journal.ledger().subscriptions.get(&name);
-                let mut info =
-                    self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
-                info.is_catching_up = lower.is_catching_up(net);
+                let subscription = subscription.ok_or(Refusal::UnknownName { name: name.clone() })?;
+                let mut info = self.durable_info(&name, subscription, lower.is_catching_up(net), &net.cx);
                 info.is_backfilling |= self.backfills.is_behind(&name, lower, net);
                 if self.tables.is_table(client) {
                     info.source_lag = lower.readers.source_lag(lower.sources, lower.journal, net);
@@ -185,6 +184,9 @@ impl Durables {
         } else if existing.filter != filter {
             self.define(&caller.name, &filter, settings, None, lower, net);
             self.when_counted(&caller.name, OnCommit::Confirm(caller.client, caller.request, filter), lower, net);
+            return Ok(());
+        } else if is_resumed_before_uplink(&caller.name, lower.journal, net) {
+            confirm_without_uplink(caller.client, caller.request, net);
             return Ok(());
         } else {
             self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), lower, net);
