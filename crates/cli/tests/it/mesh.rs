@@ -151,3 +151,18 @@ fn a_reload_changes_the_peers_and_their_costs() {
     until("the second peer", || [route(&broker, &old), route(&new, &broker)], |it| *it == [None, Some(7_000)]);
     assert!(!broker.running.messages_so_far().contains("only after a restart"));
 }
+
+#[test]
+fn the_error_about_a_home_that_announces_a_wrong_address_names_the_options() {
+    let scratch = TempDir::new("wrong-home");
+    let seed = Broker::start(&[]);
+    let data_dir = scratch.path("home");
+    let home = Broker::start(&["--peer", &seed.address, "--announce", seed.plain_address(), "--data-dir", &data_dir]);
+    until("a link", || View::of(&[&seed, &home]), |view| view.reached.iter().all(|it| it.len() == 2));
+    home.run(&["durable", "create", "orders", "--topic", "shop/+/order"], "").succeeds();
+    assert!(home.run(&["durable", "show", "orders"], "").succeeds().stdout.contains("'order'"));
+    for command in [&["sub", "--durable", "orders"][..], &["durable", "delete", "orders"]] {
+        let failed = seed.run(command, "").fails("another broker answers there");
+        assert!(failed.stderr.contains("hint: start the home with --listen"), "{}", failed.stderr);
+    }
+}

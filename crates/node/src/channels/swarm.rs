@@ -57,8 +57,19 @@ pub(crate) struct DialStatus {
     /// The addresses of the peers that have declined a link because they have enough.
     pub(crate) full_peers: Vec<String>,
     pub(crate) members: Vec<MemberStatus>,
+    pub(crate) warning: Option<DialWarning>,
     /// The origin of each link, by peer id.
     pub(crate) reasons: BTreeMap<String, LinkReason>,
+}
+
+/// A member that is reachable but cannot be dialled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DialWarning {
+    pub(crate) broker: BrokerId,
+    pub(crate) addresses: Vec<Multiaddr>,
+    pub(crate) error: String,
+    /// The number of further such members.
+    pub(crate) others: usize,
 }
 
 /// The way in which a link ended.

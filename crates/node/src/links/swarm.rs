@@ -1,7 +1,7 @@
 //! The swarm task: it listens, dials, and starts the handshake on each connection that it has dialled.
 
 use crate::channels::event_loop::ControlInput;
-use crate::channels::swarm::{DialFailure, DialStatus, DialTarget, LinkLoss, SwarmCommand};
+use crate::channels::swarm::{DialFailure, DialStatus, DialTarget, DialWarning, LinkLoss, SwarmCommand};
 use crate::config::LinkProfile;
 use crate::config::peers::{ConfiguredPeer, with_costs};
 use crate::links::handshake::{self, HandshakeError};
@@ -24,6 +24,7 @@ use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -251,8 +252,14 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             {
                 for (peer, address) in found {
                     if let Ok(address) = address.with_p2p(peer) {
-                        self.peers.add(address, Instant::now());
+                        self.peers.add_discovered(address, Instant::now());
                     }
+                }
+            }
+            #[cfg(feature = "mdns")]
+            SwarmEvent::Behaviour(BehaviourEvent::Mdns(libp2p::mdns::Event::Expired(gone))) => {
+                for address in gone.into_iter().filter_map(|(peer, address)| address.with_p2p(peer).ok()) {
+                    self.peers.remove_discovered(&address);
                 }
             }
             _ => {}
@@ -273,6 +280,9 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             self.peers.connected(entry, peer);
             self.start_handshake(DialTarget::Peer(entry), peer, connection);
             return;
+        }
+        if let Some(mesh) = &mut self.mesh {
+            mesh.connected(connection);
         }
         // A measurement waits for the ping that every new connection starts with.
         if let Some((member, false)) = self.mesh.as_ref().and_then(|mesh| mesh.dialled(connection)) {
@@ -361,6 +371,9 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         self.peers.retry_full(|peer| !mesh.reaches(peer), now);
         let actions = mesh.decide(&linked, now);
         self.context.uncounted_links.store(mesh.uncounted_links(), Ordering::Relaxed);
+        if let Some(warning) = mesh.take_unlogged_warning(now) {
+            self.log_dial_warning(warning);
+        }
         for action in actions {
             match action {
                 Action::Drop(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
@@ -371,6 +384,16 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             }
         }
         remember
+    }
+
+    /// Logs from a new task, because only the core knows the name of a broker that is no neighbour.
+    fn log_dial_warning(&self, warning: DialWarning) {
+        let core = self.context.core.clone();
+        self.context.tasks.spawn(async move {
+            if let Some(extension) = core.query(ControlInput::StatusExt).await {
+                tracing::warn!("{}", warning.describe(&extension));
+            }
+        });
     }
 
     fn dial_member(&mut self, to: BrokerId, purpose: Purpose) {
@@ -389,7 +412,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         let Some(entry) = self.peers.dialled(connection) else {
             let Some(mesh) = &mut self.mesh else { return };
             if let Some((member, _)) = mesh.dialled(connection) {
-                mesh.failed(member, describe(error), false, now);
+                let (reason, misleading) = describe_for_member(error);
+                mesh.not_connected(member, reason, misleading, now);
             }
             return;
         };
@@ -472,13 +496,32 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             peers: self.peers.status(),
             full_peers: self.peers.full_addresses(),
             members: self.mesh.as_ref().map(NeighbourSelector::status).unwrap_or_default(),
+            warning: self.mesh.as_ref().and_then(|mesh| mesh.dial_warning(Instant::now())),
             reasons: self.peers.linked().into_iter().map(reason).collect(),
         }
     }
 }
 
+/// Dials all addresses together, because each silent one would hold up a later one until its timeout.
 fn dial_options(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
-    DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses).allocate_new_port().build()
+    let options = DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses);
+    options.override_dial_concurrency_factor(NonZeroU8::MAX).allocate_new_port().build()
+}
+
+/// Describes a failed dial to a member, and returns the address at which another broker has answered.
+fn describe_for_member(error: &DialError) -> (String, Option<&Multiaddr>) {
+    const OWN_ADDRESS: &str = "that address leads back to this broker";
+    match error {
+        // libp2p removes its own listen addresses from a dial, which can leave none.
+        DialError::NoAddresses => (OWN_ADDRESS.to_owned(), None),
+        DialError::LocalPeerId { address } => (OWN_ADDRESS.to_owned(), Some(address)),
+        DialError::WrongPeerId { address, .. } => ("another broker answers there".to_owned(), Some(address)),
+        DialError::Transport(errors) => {
+            let causes: BTreeSet<String> = errors.iter().map(|(_, error)| root_cause(error)).collect();
+            (Vec::from_iter(causes).join("; "), None)
+        }
+        error => (describe(error), None),
+    }
 }
 
 /// Describes a dial error without its uninformative outer layers.

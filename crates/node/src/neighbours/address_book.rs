@@ -2,6 +2,7 @@
 //! each ending in the peer id.
 
 use crate::neighbours::peers::peer_id_in;
+use enroute_broker::MAX_ADDRESSES;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +13,7 @@ use std::path::Path;
 
 pub(crate) const FILE: &str = "members";
 const MAX_MEMBERS: usize = 64;
-/// The most addresses kept for one member.
-const MAX_ADDRESSES: usize = 8;
-const MAX_FILE_BYTES: u64 = 256 << 10;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Peers and their addresses, without the peer ids at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,6 +136,11 @@ impl AddressScope {
     }
 }
 
+/// Whether only the machine itself can connect to an address.
+pub(super) fn is_loopback(address: &Multiaddr) -> bool {
+    AddressScope::of(address) == AddressScope::Machine
+}
+
 /// Strips the peer id from an address. Returns `None` if the address names another peer or cannot be dialled.
 fn usable(address: &Multiaddr, peer: PeerId) -> Option<Multiaddr> {
     let mut bare = address.clone();
@@ -249,6 +253,16 @@ mod tests {
         ] {
             assert_eq!(AddressScope::of(&host.parse().unwrap()), scope, "{host}");
         }
+    }
+
+    #[test]
+    fn all_addresses_that_a_member_can_announce_are_kept() {
+        let peer = PeerId::random();
+        let all: Vec<Multiaddr> = (1..=MAX_ADDRESSES as u16).map(address).collect();
+        assert_eq!(usable_addresses(&Vec::from_iter(all.iter().map(ToString::to_string)), peer), all);
+        let mut remembered = AddressBook::default();
+        remembered.update(vec![(peer, all)]);
+        assert_eq!(AddressBook::parse(&remembered.to_text()), (remembered, 0));
     }
 
     #[test]

@@ -7,9 +7,10 @@
 
 mod address_book;
 pub(crate) mod peers;
+mod undialable;
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
-use crate::channels::swarm::{LinkLoss, SwarmCommand};
+use crate::channels::swarm::{DialWarning, LinkLoss, SwarmCommand};
 use crate::local::LocalBroker;
 use crate::neighbours::peers::backoff;
 use crate::storage::file_writer::FileWriter;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use undialable::Undialable;
 
 /// The mean interval between decisions.
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
@@ -75,6 +77,7 @@ pub(crate) struct NeighbourSelector {
     scope: AddressScope,
     /// The recent failed dials, by time and host.
     failed_hosts: VecDeque<(Instant, Multiaddr)>,
+    undialable: Undialable,
 }
 
 struct RemoteBroker {
@@ -91,6 +94,8 @@ struct Retry {
     /// Whether the member has answered that it has no room.
     is_full: bool,
     error: String,
+    /// The member's addresses at which another broker has answered. That one would win each race of the addresses.
+    misleading: Vec<Multiaddr>,
 }
 
 /// A dial in progress.
@@ -143,6 +148,7 @@ impl NeighbourSelector {
             measures: true,
             scope: AddressScope::Machine,
             failed_hosts: VecDeque::new(),
+            undialable: Undialable::default(),
         };
         // New links may list inflated costs for a minute, and any member would then seem nearer.
         mesh.measure_later(now + MEASURE_INTERVAL);
@@ -215,6 +221,7 @@ impl NeighbourSelector {
             self.measure_later(now);
         }
         let view = self.view(linked, measure, now);
+        self.review_undialable(&view, now);
         // A swap is decided once, when the new link is synchronized.
         self.swap = self.swap.filter(|(new, old)| {
             let comes = view.dials.contains_key(new) || view.links.contains_key(new) && view.cost(*new).is_none();
@@ -229,6 +236,35 @@ impl NeighbourSelector {
             }
         }
         actions
+    }
+
+    /// Keeps the failed dials that hold this broker below its minimum of links: those to reachable members of its region.
+    fn review_undialable(&mut self, view: &View, now: Instant) {
+        let region_of = |id: &BrokerId| view.members.get(id).and_then(|member| member.placement.region.as_deref());
+        let region = region_of(&self.me);
+        let is_apart = |id: &BrokerId| region.zip(region_of(id)).is_some_and(|(own, other)| own != other);
+        let is_short = view.links.keys().filter(|id| !is_apart(id)).count() < self.limits.min;
+        let is_wanted = |id: &BrokerId, other: &RemoteBroker| {
+            let is_near = region.is_none() || region_of(id) == region;
+            is_short && is_near && other.member.reachable && !view.links.contains_key(id)
+        };
+        // The rules never dial these.
+        for (id, _) in self.others.iter().filter(|(id, other)| other.addresses.is_empty() && is_wanted(id, other)) {
+            self.undialable.add(*id, &[], "it announces no address", now);
+        }
+        let others = &self.others;
+        self.undialable
+            .retain(|id, dialled| others.get(&id).is_some_and(|it| is_wanted(&id, it) && it.addresses == dialled));
+    }
+
+    /// The warning for the status, if members cannot be dialled.
+    pub(crate) fn dial_warning(&self, now: Instant) -> Option<DialWarning> {
+        self.undialable.warning(now)
+    }
+
+    /// The same, unless it has been logged.
+    pub(crate) fn take_unlogged_warning(&mut self, now: Instant) -> Option<DialWarning> {
+        self.undialable.take_unlogged(now)
     }
 
     fn measure_later(&mut self, now: Instant) {
@@ -285,9 +321,17 @@ impl NeighbourSelector {
             AddressScope::of(address) >= self.scope && failed_hosts < MAX_FAILED_DIALS_PER_HOST
         };
         let peer = other.peer;
-        let addresses = other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>();
+        let mut addresses = other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>();
+        if let Some(Retry { misleading, .. }) = self.retries.get_mut(&to) {
+            if addresses.iter().all(|address| misleading.contains(address)) {
+                misleading.clear();
+            }
+            addresses.retain(|address| !misleading.contains(address));
+        }
         if addresses.is_empty() {
-            self.failed(to, "the broker announces no address that is reachable from here".into(), true, now);
+            let error = "the broker announces no address that is reachable from here";
+            self.undialable.add(to, &other.addresses, error, now);
+            self.failed(to, error.into(), true, now);
             self.retries.entry(to).and_modify(|retry| retry.is_full = false);
             return None;
         }
@@ -301,6 +345,27 @@ impl NeighbourSelector {
         if let Some(dial) = self.dials.get_mut(&to) {
             dial.connection = Some(connection);
         }
+    }
+
+    /// Records that a dial has connected to its member.
+    pub(crate) fn connected(&mut self, connection: ConnectionId) {
+        if let Some((id, _)) = self.dialled(connection) {
+            self.undialable.remove(id);
+        }
+    }
+
+    /// Records that a dial has not connected to its member. Another broker may have answered at the address `misleading`.
+    pub(crate) fn not_connected(&mut self, id: BrokerId, error: String, misleading: Option<&Multiaddr>, now: Instant) {
+        let addresses = self.others.get(&id).map_or(&[][..], |other| &other.addresses);
+        self.undialable.add(id, addresses, &error, now);
+        // The address of the error ends in the peer id.
+        let misleading = addresses.iter().find(|it| misleading.is_some_and(|dialled| dialled.starts_with(it))).cloned();
+        self.failed(id, error, false, now);
+        self.retries.entry(id).and_modify(|retry| match misleading {
+            Some(address) => retry.misleading.push(address),
+            // The other addresses are no better, and the member may have taken over one of these.
+            None => retry.misleading.clear(),
+        });
     }
 
     /// The member that a connection was dialled for, and whether a measurement must precede the handshake.
@@ -379,10 +444,12 @@ impl NeighbourSelector {
         if let Some(other) = self.others.get(&id).filter(|_| !full) {
             self.failed_hosts.extend(other.addresses.iter().map(|address| (now, host_of(address))));
         }
-        let failures = self.retries.get(&id).map_or(0, |retry| retry.failures);
+        let earlier = self.retries.remove(&id);
+        let failures = earlier.as_ref().map_or(0, |retry| retry.failures);
         let first = if full { MAX_RETRY_DELAY } else { INITIAL_RETRY_DELAY };
         let at = now + backoff(first, MAX_RETRY_DELAY, failures, self.random.random());
-        self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), is_full: full, error });
+        let misleading = earlier.map(|retry| retry.misleading).unwrap_or_default();
+        self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), is_full: full, error, misleading });
     }
 
     /// Whether the last snapshot has a path to a peer.

@@ -6,7 +6,7 @@ use enroute_session::PeerStatus;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,6 +39,8 @@ pub(crate) struct Peers {
     links: BTreeMap<PeerId, usize>,
     /// The entry of each dial in progress.
     dials: HashMap<ConnectionId, usize>,
+    /// The addresses that only mDNS has added.
+    discovered: BTreeSet<Multiaddr>,
 }
 
 /// One address to keep a link to.
@@ -86,6 +88,7 @@ impl Peers {
 
     /// Adds an address to dial immediately. For a known address, it cancels the backoff.
     pub(crate) fn add(&mut self, address: Multiaddr, now: Instant) {
+        self.discovered.remove(&address);
         if let Some(entry) = self.entries.values_mut().find(|entry| entry.address == address) {
             if let State::Waiting(at) = &mut entry.state {
                 *at = now;
@@ -112,6 +115,23 @@ impl Peers {
             last_error: None,
         };
         self.entries.insert(self.next_entry - 1, entry);
+    }
+
+    /// Adds an address that mDNS has found.
+    #[cfg(any(feature = "mdns", test))]
+    pub(crate) fn add_discovered(&mut self, address: Multiaddr, now: Instant) {
+        if self.entries.values().all(|entry| entry.address != address) {
+            self.add(address.clone(), now);
+            self.discovered.insert(address);
+        }
+    }
+
+    /// Removes an address whose mDNS record has expired, unless it has also been added in another way.
+    #[cfg(any(feature = "mdns", test))]
+    pub(crate) fn remove_discovered(&mut self, address: &Multiaddr) {
+        if self.discovered.remove(address) {
+            self.entries.retain(|_, entry| entry.address != *address);
+        }
     }
 
     /// Replaces the entries of the setting `peers`. Returns the brokers that no entry leads to any more.
@@ -573,5 +593,16 @@ mod tests {
             peers.reached(0, PeerId::random(), now);
             assert!(!peers.status()[0].oneself);
         }
+    }
+
+    #[test]
+    fn a_discovered_address_expires_unless_it_is_configured() {
+        let (mut peers, now) = (Peers::default(), Instant::now());
+        let all = [1, 2, 3].map(|port| format!("/ip4/192.0.2.1/tcp/{port}").parse::<Multiaddr>().unwrap());
+        peers.add(all[0].clone(), now);
+        all.iter().for_each(|address| peers.add_discovered(address.clone(), now));
+        peers.add(all[1].clone(), now);
+        all.iter().for_each(|address| peers.remove_discovered(address));
+        assert_eq!(Vec::from_iter(peers.take_due(now).into_iter().map(|(_, address)| address)), all[..2]);
     }
 }

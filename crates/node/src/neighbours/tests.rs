@@ -303,3 +303,102 @@ fn a_dead_member_is_forgotten_unless_this_broker_is_alone() {
     assert!(!is_remembered_after(&mut fixture, FORGET_AFTER / 2));
     assert!(fixture.decide().1.is_empty(), "it is no longer dialled");
 }
+
+/// A broker with one link to a seed, and a member beyond that seed which announces these addresses.
+fn star(addresses: &[&str]) -> (Fixture, PeerId, BrokerId) {
+    let mut fixture = Fixture::new(AddressBook::default());
+    let (seed, member) = (PeerId::random(), PeerId::random());
+    fixture.add_broker(seed, &[BrokerId(1), id_of(&member)]);
+    let addresses = addresses.iter().map(ToString::to_string).collect();
+    fixture.record(id_of(&member), &member.to_string(), addresses, [(id_of(&seed), 4)].into_iter());
+    fixture.link(&[(seed, 4)]);
+    fixture.decide();
+    (fixture, seed, id_of(&member))
+}
+
+/// Lets a dial fail, and returns the warning at the end of its delay.
+fn warning_after_failure(fixture: &mut Fixture, member: BrokerId) -> Option<String> {
+    fixture.mesh.not_connected(member, "refused".into(), None, fixture.now);
+    fixture.decide();
+    fixture.now += undialable::WARNING_DELAY;
+    fixture.decide();
+    fixture.mesh.dial_warning(fixture.now).map(|warning| warning.describe(&Default::default()))
+}
+
+#[test]
+fn the_warning_names_the_member_its_addresses_the_error_and_the_remedy() {
+    for (addresses, expected) in [
+        (&["/ip4/127.0.0.1/tcp/7"][..], [" at /ip4/127.0.0.1/tcp/7: refused", "with --listen 0.0.0.0:7,"]),
+        (&["/ip4/10.0.0.1/tcp/7", "/dns/a/tcp/7"], ["/tcp/7, /dns/a/tcp/7: refused", "start it with --announce"]),
+        (&[], [": it announces no address", "with --listen 0.0.0.0:PORT"]),
+    ] {
+        let (mut fixture, _, member) = star(addresses);
+        let text = warning_after_failure(&mut fixture, member).unwrap();
+        assert!(text.contains(&member.to_string()) && expected.iter().all(|part| text.contains(part)), "{text}");
+    }
+}
+
+#[test]
+fn the_warning_comes_after_its_delay_and_is_logged_once() {
+    let (mut fixture, _, member) = star(&["/ip4/10.0.0.1/tcp/7"]);
+    for _ in 0..2 {
+        fixture.mesh.not_connected(member, "refused".into(), None, fixture.now);
+        assert_eq!(fixture.mesh.take_unlogged_warning(fixture.now), None);
+        for is_new in [true, false] {
+            assert!(warning_after_failure(&mut fixture, member).is_some());
+            assert_eq!(fixture.mesh.take_unlogged_warning(fixture.now).is_some(), is_new);
+        }
+        let connection = ConnectionId::new_unchecked(9);
+        fixture.mesh.dial(member, Purpose::Heal, fixture.now);
+        fixture.mesh.dialling(member, connection);
+        fixture.mesh.connected(connection);
+        fixture.decide();
+        assert_eq!(fixture.mesh.dial_warning(fixture.now), None);
+    }
+}
+
+#[test]
+fn only_a_reachable_member_of_the_own_region_below_the_minimum_draws_a_warning() {
+    fn place(fixture: &mut Fixture, id: BrokerId, region: &str) {
+        fixture.known.get_mut(&id).unwrap().placement.region = Some(region.into());
+    }
+    let warns = |change: fn(&mut Fixture, PeerId, BrokerId)| {
+        let (mut fixture, seed, member) = star(&["/ip4/10.0.0.1/tcp/7"]);
+        change(&mut fixture, seed, member);
+        warning_after_failure(&mut fixture, member).is_some()
+    };
+    assert!(warns(|fixture, _, member| [BrokerId(1), member].into_iter().for_each(|id| place(fixture, id, "eu"))));
+    assert!(!warns(|fixture, _, member| {
+        place(fixture, BrokerId(1), "eu");
+        place(fixture, member, "us");
+    }));
+    assert!(!warns(|fixture, _, member| fixture.known.get_mut(&member).unwrap().reachable = false));
+    assert!(!warns(|fixture, seed, _| fixture.link(&[(seed, 4), (PeerId::random(), 4)])));
+}
+
+#[test]
+fn a_refusal_or_a_new_address_draws_no_warning() {
+    let (mut fixture, seed, member) = star(&["/ip4/10.0.0.1/tcp/7"]);
+    fixture.mesh.failed(member, "not allowed".into(), false, fixture.now);
+    assert_eq!(fixture.mesh.dial_warning(fixture.now + undialable::WARNING_DELAY), None);
+    assert!(warning_after_failure(&mut fixture, member).is_some());
+    let peer = fixture.mesh.others[&member].peer;
+    fixture.add_broker(peer, &[id_of(&seed)]);
+    fixture.decide();
+    assert_eq!(fixture.mesh.dial_warning(fixture.now), None);
+}
+
+#[test]
+fn an_address_at_which_another_broker_answers_gives_way_to_the_others() {
+    let (mut fixture, _, member) = star(&["/ip4/172.17.0.2/tcp/7", "/ip4/192.0.2.1/tcp/7"]);
+    let (peer, all) = fixture.mesh.dial(member, Purpose::Heal, fixture.now).unwrap();
+    let mut after = |misleading: Option<&Multiaddr>| {
+        let dialled = misleading.map(|address| address.clone().with_p2p(peer).unwrap());
+        fixture.mesh.not_connected(member, "no".into(), dialled.as_ref(), fixture.now);
+        fixture.mesh.dial(member, Purpose::Heal, fixture.now).unwrap().1
+    };
+    assert_eq!(after(Some(&all[0])), all[1..]);
+    assert_eq!(after(Some(&all[1])), all);
+    assert_eq!(after(Some(&all[0])), all[1..]);
+    assert_eq!(after(None), all);
+}

@@ -58,8 +58,11 @@ impl StatusReporter {
 
     /// The status with its extension and the health; `None` once the node has stopped.
     pub(crate) async fn status_report(&self) -> Option<StatusReport> {
-        let (status, full_peers) = self.status_and_full_peers().await?;
-        let mut report = self.health.report(status, self.status_ext().await?, &full_peers);
+        let (status, dials) = self.status_and_dials().await?;
+        let extension = self.status_ext().await?;
+        let dial_warning = dials.warning.map(|warning| warning.describe(&extension));
+        let mut report = self.health.report(status, extension, &dials.full_peers);
+        report.dial_warning = dial_warning;
         for client in &report.status.clients {
             if let Some(address) = self.remote_addresses.describe(&client.peer_id) {
                 report.client_addresses.insert(client.client, address);
@@ -78,10 +81,11 @@ impl StatusReporter {
 
     /// The whole status; `None` once the node has stopped.
     pub(crate) async fn status(&self) -> Option<NodeStatus> {
-        Some(self.status_and_full_peers().await?.0)
+        Some(self.status_and_dials().await?.0)
     }
 
-    async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
+    /// The status, and what the swarm task reports beyond it.
+    async fn status_and_dials(&self) -> Option<(NodeStatus, DialStatus)> {
         let mut status = self.core.query(ControlInput::Status).await?;
         // Clients that connect later are left out, so that the loop ends.
         let mut after = ClientId(0);
@@ -101,17 +105,17 @@ impl StatusReporter {
         }
         let (sender, answer) = oneshot::channel();
         self.swarm.send(SwarmCommand::Status(sender)).await.ok()?;
-        let DialStatus { peers, full_peers, members, reasons } = answer.await.ok()?;
-        status.peers = peers;
-        status.members = members;
+        let mut dials = answer.await.ok()?;
+        status.peers = std::mem::take(&mut dials.peers);
+        status.members = std::mem::take(&mut dials.members);
         for queue in &mut status.link_queues {
-            queue.reason = reasons.get(&queue.peer_id).copied().unwrap_or_default();
+            queue.reason = dials.reasons.get(&queue.peer_id).copied().unwrap_or_default();
         }
         status.software = self.local.software.to_string();
         status.addresses = self.local.addresses().iter().map(ToString::to_string).collect();
         self.refusals.add_to(&mut status);
         status.access = self.access.status();
-        Some((status, full_peers))
+        Some((status, dials))
     }
 
     /// Samples the loss counters until the node stops.

@@ -99,7 +99,7 @@ impl Client {
         match (home, &self.home_connector) {
             (Some(home), Some(connect)) => {
                 let broker = BrokerId::of_peer(&home.peer_id);
-                connect(HomeTarget { name: name.into(), broker, home: Some(home) }).await
+                connect(HomeTarget { name: name.into(), broker, home: Some(home) }).await.map_err(blame_announcement)
             }
             (Some(home), None) => self.session_with(home).await,
             (None, Some(connect)) if self.fails_over => {
@@ -112,7 +112,7 @@ impl Client {
     /// Opens a session with another broker.
     pub(crate) async fn session_with(&self, broker: Home) -> Result<Client, ClientError> {
         match &self.redirector {
-            Some(connect) => connect(broker).await,
+            Some(connect) => connect(broker).await.map_err(blame_announcement),
             None => Err(ClientError::Unreachable {
                 address: broker.peer_id.to_string(),
                 reason: "a client in its broker's process cannot connect to other brokers; use enroute-client".into(),
@@ -149,4 +149,12 @@ impl Client {
     pub async fn forget_durable(&self, name: &str) -> Result<(), ClientError> {
         self.delete_durable(name).await
     }
+}
+
+/// Says where the address of a failed dial to a home comes from, because the application has never seen it.
+fn blame_announcement(mut error: ClientError) -> ClientError {
+    if let ClientError::Address { reason, .. } | ClientError::Unreachable { reason, .. } = &mut error {
+        reason.push_str("; the home's addresses come from its settings `listen` and `announce`");
+    }
+    error
 }

@@ -40,6 +40,10 @@ pub struct StatusReport {
     /// The roles and the lag of the replicas, or `None` if the broker is not replicated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<ReplicaSetStatus>,
+    /// A line for people, if the broker has fewer than `min_links` links because it cannot dial the others. It does not
+    /// affect the health.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dial_warning: Option<String>,
 }
 
 /// The compression of a link between brokers. The byte counts cover only the events that were compressed.
@@ -109,6 +113,7 @@ struct Additions {
     link_compression: BTreeMap<u64, LinkCompression>,
     resources: Option<Resources>,
     replicas: Option<ReplicaSetStatus>,
+    dial_warning: Option<String>,
 }
 
 impl StatusReport {
@@ -136,6 +141,7 @@ impl StatusReport {
             mqtt: additions.mqtt,
             resources: additions.resources,
             replicas: additions.replicas,
+            dial_warning: additions.dial_warning,
             ..StatusReport::from(status)
         })
     }

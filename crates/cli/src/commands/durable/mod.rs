@@ -2,7 +2,7 @@
 
 mod report;
 
-use crate::commands::subscribe::any_of;
+use crate::commands::subscribe::{any_of, within_topics};
 use crate::connection::{BrokerOption, close_session, pending_brokers};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
@@ -93,9 +93,12 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
-    /// Store the events that match this filter, or any of several
-    #[arg(value_name = "FILTER", required = true)]
+    /// Store the events that match this filter, or any of several. Optional with --topic
+    #[arg(value_name = "FILTER", required_unless_present = "topics")]
     filters: Vec<String>,
+    /// Store only the messages of this MQTT topic filter, such as 'home/+/celsius' or 'home/#'. Repeatable
+    #[arg(long = "topic", value_name = "PATTERN")]
+    topics: Vec<String>,
     #[command(flatten)]
     parameters: Parameters,
     /// The first event: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id [default: end]
@@ -115,6 +118,9 @@ pub(crate) struct Update {
     /// The new filter. With several, the subscription stores the events that match any
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
+    /// Make this MQTT topic filter the new filter. With FILTER too, a message must match both. Repeatable
+    #[arg(long = "topic", value_name = "PATTERN")]
+    topics: Vec<String>,
     #[command(flatten)]
     parameters: Parameters,
     #[command(flatten)]
@@ -202,7 +208,8 @@ fn create(create: &Create) -> Result<(), Failure> {
     if values::name(&target.name).map_err(Failure::usage)? != target.name {
         return Err(Failure::usage("a name must not start or end with a space"));
     }
-    let filter = any_of(&create.parameters.parse_all(&create.filters)?)?.unwrap_or_else(Filter::never);
+    let filters = within_topics(create.parameters.parse_all(&create.filters)?, &create.topics)?;
+    let filter = any_of(&filters)?.unwrap_or_else(Filter::never);
     let options = create.delivery.options()?;
     target.run(async |handle| {
         let failed = |error| target.failed("create", &error);
@@ -231,14 +238,14 @@ fn create(create: &Create) -> Result<(), Failure> {
 }
 
 fn update(update: &Update) -> Result<(), Failure> {
-    let filter = any_of(&update.parameters.parse_all(&update.filters)?)?;
+    let filter = any_of(&within_topics(update.parameters.parse_all(&update.filters)?, &update.topics)?)?;
     let mut options = update.delivery.options()?;
     if update.no_key {
         options.key = Some("".into());
     }
     if filter.is_none() {
         if options == DurableOptions::default() {
-            let hint = "give a filter, --key, --no-key, --max-attempts, --backoff or --max-backoff";
+            let hint = "give a filter, --topic, --key, --no-key, --max-attempts, --backoff or --max-backoff";
             return Err(Failure::usage("there is nothing to update").hint(hint));
         } else if update.force && options.key.is_none() {
             return Err(Failure::usage("--force has no effect without a filter, --key or --no-key"));
@@ -323,6 +330,12 @@ pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure
         ClientError::Refused(refusal) => refusal,
         ClientError::Unsendable(WireError::Older { .. }) => {
             return failure.hint("upgrade the broker that stores the subscription");
+        }
+        ClientError::Address { .. } | ClientError::Unreachable { .. } => {
+            return failure.hint(
+                "start the home with --listen 0.0.0.0:PORT, and behind NAT or in a container also with --announce \
+                 HOST:PORT; or give its address with --broker",
+            );
         }
         _ => return failure,
     };

@@ -19,11 +19,14 @@ use enroute_broker::BrokerId;
 use enroute_node::{Multiaddr, Node, NodeConfig, PeerId, StopReason};
 use futures::future::OptionFuture;
 use reload::Reloader;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use tokio::task::JoinSet;
 
 const SHUTTING_DOWN: &str = "shutting down; interrupt again to stop immediately";
+const LOCAL_ONLY: &str =
+    "only this machine can connect to the broker's port; for other machines, use --listen 0.0.0.0:PORT";
 
 /// Options override environment variables, which override the configuration file.
 #[derive(Args)]
@@ -45,7 +48,8 @@ pub(crate) struct Options {
     /// Listen for brokers and clients on this address; repeatable [default: /ip4/127.0.0.1/tcp/7440]
     #[arg(long, value_name = "ADDRESS", value_parser = NodeConfig::parse_listen)]
     listen: Vec<Multiaddr>,
-    /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network
+    /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network,
+    /// if the other brokers can dial this one at --listen or --announce
     #[arg(long, value_name = "ADDRESS", value_parser = values::address)]
     peer: Vec<Multiaddr>,
     /// Also announce this address to other brokers, for example behind NAT or a reverse proxy; repeatable
@@ -99,6 +103,9 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
             (Reloader::new(file, environment, &loaded, result_file), !options.peer.is_empty());
         let configuration = configuration(options, loaded)?;
         let reloader = reloader.with_peers(&configuration, has_peer_option);
+        if is_local_only(&configuration.node) {
+            tracing::info!("{LOCAL_ONLY}");
+        }
         crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
             #[cfg(feature = "replicas")]
@@ -243,6 +250,15 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
     Ok(Configuration { gateway, replicas: options.replicas.or(loaded.replicas), ..loaded })
 }
 
+/// Whether the broker listens only on loopback. One that announces an address has a proxy in front of it.
+fn is_local_only(config: &NodeConfig) -> bool {
+    let is_loopback = |address: &Multiaddr| {
+        let host = address.to_string().split('/').nth(2).and_then(|host| host.parse::<IpAddr>().ok());
+        host.is_some_and(|host| host.to_canonical().is_loopback())
+    };
+    config.announce.is_empty() && config.listen.iter().all(is_loopback)
+}
+
 fn identity_lines(peer: PeerId, addresses: &[Multiaddr]) -> Vec<String> {
     let mut lines = vec![format!("id {}", BrokerId::of_peer(&peer.to_string())), format!("peer {peer}")];
     lines.extend(addresses.iter().map(|address| format!("listening {address}")));
@@ -270,5 +286,21 @@ impl Announcer {
     fn print(&self, lines: Vec<String>) {
         // The thread has ended if the output is closed.
         let _ = self.0.send(lines);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_local_if_it_listens_only_on_loopback_and_announces_nothing() {
+        for (settings, expected) in [
+            ("listen = ['localhost:1', '[::1]:1', '127.0.0.2:1']", true),
+            ("listen = ['127.0.0.1:1', '0.0.0.0:2']", false),
+            ("listen = ['127.0.0.1:1']\nannounce = ['proxy.example.org:1']", false),
+        ] {
+            assert_eq!(is_local_only(&NodeConfig::from_toml(settings).unwrap()), expected, "{settings}");
+        }
     }
 }

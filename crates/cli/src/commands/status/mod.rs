@@ -139,6 +139,17 @@ mod tests {
     }
 
     #[test]
+    fn a_dial_warning_is_one_line_of_a_healthy_status() {
+        let mut report = report();
+        report.dial_warning = Some("cannot dial".into());
+        let text = render(&StatusReport::from_json(&serde_json::to_string(&report).unwrap()).unwrap(), false);
+        assert!(
+            text.starts_with("hub (00ff) is healthy") && text.contains("\n  warning        cannot dial\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn problems_come_first_and_stay_text() {
         let mut report = report();
         report.health = Health::new(vec![Problem::new("two_homes", "'a\n\u{1b}[2J' has two homes", "delete one")]);

@@ -48,6 +48,9 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
             lines.add("network", format!("{}, {links} from here", counted(reachable, "core broker", "core brokers")));
         }
     }
+    if let Some(warning) = &report.dial_warning {
+        lines.add("warning", warning);
+    }
     if let Some(own) = report.extension.iter().flat_map(|extension| &extension.regions).find(|region| region.is_own) {
         lines.add("region", &own.name);
     }

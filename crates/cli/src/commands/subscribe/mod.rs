@@ -287,7 +287,7 @@ fn parse_topic(pattern: &str) -> Result<Filter, Failure> {
 }
 
 /// Restricts each filter to any of the topics, if there are some. Without a filter, the topics are the only one.
-fn within_topics(filters: Vec<Filter>, patterns: &[String]) -> Result<Vec<Filter>, Failure> {
+pub(crate) fn within_topics(filters: Vec<Filter>, patterns: &[String]) -> Result<Vec<Filter>, Failure> {
     let topics = patterns.iter().map(|pattern| parse_topic(pattern)).collect::<Result<Vec<_>, _>>()?;
     let Some(topics) = any_of(&topics)? else { return Ok(filters) };
     if filters.is_empty() {
