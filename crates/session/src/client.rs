@@ -16,7 +16,7 @@ use crate::publish::offline_buffer::OfflineBuffer;
 use crate::rate::Rate;
 use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Reply, Trace};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Refusal, Reply, Trace};
 use futures::TryFutureExt;
 use futures::stream::{BoxStream, StreamExt, unfold};
 use std::fmt;
@@ -439,19 +439,37 @@ impl Client {
     /// Shows how the broker would route an event, and why, without publishing it.
     ///
     /// Brokers announce only the filters that are relevant to advertised events, so this call advertises the event
-    /// while it runs. Use a client that publishes nothing.
+    /// while it runs. Use a client that publishes nothing. If the client may not publish the event, the trace knows only
+    /// the filters that other advertisements have attracted, and is not [`complete`](Trace::complete).
     ///
     /// # Errors
-    /// As [`Client::advertise`], and [`ClientError::Unsendable`] if the broker does not support traces.
+    /// As [`Client::advertise`], [`ClientError::Refused`] without the admin right, and [`ClientError::Unsendable`] if the
+    /// broker does not support traces.
     pub async fn trace(&self, event: Event) -> Result<Trace, ClientError> {
+        self.trace_with_denial(event).await.map(|(trace, _)| trace)
+    }
+
+    /// Like [`Client::trace`], but also returns the reason if the client may not publish the event. Only this project's
+    /// programs use it, and it may change.
+    ///
+    /// # Errors
+    /// As [`Client::trace`].
+    #[doc(hidden)]
+    pub async fn trace_with_denial(&self, event: Event) -> Result<(Trace, Option<Refusal>), ClientError> {
         // Filters do not see the markers of the values that they read from the payload.
         let attributes = event.attributes().filter(|(name, _)| !name.contains(Event::HIDDEN));
         let constraints = attributes.map(|(name, value)| Constraint::compare(name, Comparison::Eq, value));
         let filter = Conjunction::new(constraints).map_or_else(Filter::always, Filter::from);
         let number = self.shared.traces.fetch_add(1, Ordering::Relaxed);
         let advertisement = AdvertisementGuard { client: self, name: format!("trace {number}") };
-        self.advertise(&advertisement.name, filter).await?;
-        read_trace(&self.query(Some(event)).await?)
+        let denial = match self.advertise(&advertisement.name, filter).await {
+            Ok(_) => None,
+            Err(ClientError::Refused(denial @ Refusal::NotPermitted(_))) => Some(denial),
+            Err(error) => return Err(error),
+        };
+        let mut trace = read_trace(&self.query(Some(event)).await?)?;
+        trace.complete &= denial.is_none();
+        Ok((trace, denial))
     }
 
     async fn query(&self, event: Option<Event>) -> Result<String, ClientError> {

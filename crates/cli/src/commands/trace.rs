@@ -10,7 +10,7 @@ use crate::table::{Table, count, counted, printable};
 use clap::Args;
 use enroute_broker::diagnostics::{is_internal_client, is_internal_filter};
 use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
-use enroute_client::{BrokerTrace, Client, NodeStatus, StatusReport, SubscriptionTrace, Trace, Verdict};
+use enroute_client::{BrokerTrace, Client, NodeStatus, Refusal, StatusReport, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 
 async fn print(client: &Client, event: Event, json: bool, details: bool) -> Result<(), Failure> {
     let failed = |error| Failure::new("cannot trace the event").because(&error);
-    let mut trace = client.trace(event.clone()).await.map_err(failed)?;
+    let (mut trace, denial) = client.trace_with_denial(event.clone()).await.map_err(failed)?;
     for text in conditions(&trace) {
         if Filter::parse(text).is_ok_and(|filter| warn_of_timestamp_arithmetic(&filter, &event)) {
             break;
@@ -73,13 +73,16 @@ async fn print(client: &Client, event: Event, json: bool, details: bool) -> Resu
     let hints = hints(&trace, &event);
     let mut output = Output::new();
     if json {
+        if denial.is_some() {
+            crate::output::tell(format_args!("warning: {}", incompleteness(denial.as_ref())));
+        }
         output.json(&Answer { trace: &trace, hints })?;
     } else {
         let report = client.status_report().await.map_err(failed)?;
         if !details {
             hide_internals(&mut trace, &report.status);
         }
-        output.line(render(&trace, &report))?;
+        output.line(render(&trace, denial.as_ref(), &report))?;
         for (index, hint) in hints.iter().enumerate() {
             output.line(format_args!(
                 "{}hint: {}",
@@ -132,14 +135,14 @@ fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
 /// A recipient, the route to it, and whether it matches.
 type Line<'a> = (String, String, &'a Verdict);
 
-fn render(trace: &Trace, report: &StatusReport) -> String {
+fn render(trace: &Trace, denial: Option<&Refusal>, report: &StatusReport) -> String {
     let names = Names::of(report);
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let brokers = brokers.map(|broker| broker_line(broker, &names));
     let subscriptions = trace.subscriptions.iter().map(|subscription| subscription_line(subscription, &report.status));
     let lines: Vec<Line<'_>> = subscriptions.chain(brokers).collect();
     let (wanting, others): (Vec<_>, Vec<_>) = lines.into_iter().partition(|(_, _, verdict)| verdict.wants);
-    let mut sections = vec![summary(trace)];
+    let mut sections = vec![summary(trace, denial)];
     if !wanting.is_empty() {
         let mut table = Table::new(&["matches", "route", "filter"]);
         for (recipient, route, verdict) in wanting {
@@ -157,7 +160,7 @@ fn render(trace: &Trace, report: &StatusReport) -> String {
     sections.join("\n\n")
 }
 
-fn summary(trace: &Trace) -> String {
+fn summary(trace: &Trace, denial: Option<&Refusal>) -> String {
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
     let (reached, unreached): (Vec<_>, Vec<_>) =
         brokers.filter(|broker| broker.verdict.wants).partition(|broker| !broker.path.is_empty());
@@ -176,9 +179,20 @@ fn summary(trace: &Trace) -> String {
         text.extend(names.iter().map(|name| format!("\nthe {what} {} would get it", printable(name))));
     }
     if !trace.complete {
-        text += "\nthis list may be incomplete: subscriptions from some brokers are not synchronised yet";
+        text += &format!("\n{}", incompleteness(denial));
     }
     text
+}
+
+/// The reason why a trace is not complete. `denial` is set if the client may not publish the event.
+fn incompleteness(denial: Option<&Refusal>) -> String {
+    match denial {
+        Some(denial) => format!(
+            "other brokers may want the event too: fetching their filters needs the right to publish it, but {}",
+            printable(&denial.to_string())
+        ),
+        None => "this list may be incomplete: subscriptions from some brokers are not synchronised yet".to_owned(),
+    }
 }
 
 fn subscription_line<'a>(
@@ -257,14 +271,14 @@ mod tests {
   does not match  route   failed condition          filter
   aa              direct  n > 9                     n > 9 AND x = 1
   cc              none    no matching subscription  -";
-        assert_eq!(render(&trace, &NodeStatus::default().into()), expected);
+        assert_eq!(render(&trace, None, &NodeStatus::default().into()), expected);
     }
 
     #[test]
     fn durable_subscriptions_are_counted_and_named() {
         let missing = SubscriptionTrace { client: 0, name: "large".into(), verdict: Verdict::default() };
         let trace = Trace { subscriptions: vec![missing], durable: vec!["orders".into()], ..Trace::default() };
-        let text = render(&trace, &NodeStatus::default().into());
+        let text = render(&trace, None, &NodeStatus::default().into());
         assert!(text.contains("1 subscription here") && text.contains("  durable subscription large"), "{text}");
     }
 

@@ -2,7 +2,6 @@
 //! a restricted user reads. The totals and the user's own entries stay.
 
 use crate::access::Caller;
-use enroute_filter::Event;
 use enroute_protocol::software::Software;
 use enroute_protocol::{DeviceInfo, NO_PUBLISHERS, Trace};
 use enroute_session::{ClientStatus, NodeStatus, StatusReport};
@@ -18,6 +17,7 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
     report.client_names.retain(|client, _| own.contains(client));
     report.client_addresses.retain(|client, _| own.contains(client));
     report.status.refused.clear();
+    report.dial_warning = None;
     remove_site_names(&mut report.status);
 
     let broker = &mut report.status.broker;
@@ -60,8 +60,8 @@ fn remove_site_names(status: &mut NodeStatus) {
     }
 }
 
-/// `report` identifies the clients.
-pub(super) fn redact_trace(trace: &mut Trace, event: &Event, report: &StatusReport, caller: &Caller) {
+/// `report` identifies the clients. `may_publish` says whether the caller could publish the traced event.
+pub(super) fn redact_trace(trace: &mut Trace, may_publish: bool, report: &StatusReport, caller: &Caller) {
     let own = own_clients(report, caller);
     trace.subscriptions.retain(|subscription| match subscription.client {
         0 => !subscription.verdict.wants && caller.owns_durable(&subscription.name),
@@ -70,7 +70,7 @@ pub(super) fn redact_trace(trace: &mut Trace, event: &Event, report: &StatusRepo
     trace.durable.retain(|name| caller.owns_durable(name));
     trace.groups.clear();
     // The caller could otherwise test any guess about the filters of a site. A hub wants what its sites want.
-    if caller.authorize_publish(event).is_err() {
+    if !may_publish {
         trace.brokers.clear();
         trace.leaves.clear();
         trace.parent = None;

@@ -41,9 +41,10 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     };
     // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await?;
-    let mut trace = client.trace(event.clone()).await?;
+    let (mut trace, denial) = client.trace_with_denial(event.clone()).await?;
     if !caller.may_see_others() {
-        privacy::redact_trace(&mut trace, &event, &app.observer_of(&caller).await?.report().await?, &caller);
+        let may_publish = denial.is_none() && caller.authorize_publish(&event).is_ok();
+        privacy::redact_trace(&mut trace, may_publish, &app.observer_of(&caller).await?.report().await?, &caller);
     }
     Ok(json(&Traced { hints: hints(&trace, &event), trace }))
 }

@@ -224,6 +224,32 @@ async fn a_restricted_user_learns_neither_the_names_nor_the_interests_of_sites()
 }
 
 #[tokio::test]
+async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_more_about_sites() {
+    let rules = "access.rule = [
+        { name = 'admins', who = ['user:ann', 'user:bob'], admin = true, publish = 'n = 1' },
+        { name = 'others', who = ['user:eve'], publish = 'n = 1' }]";
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("bob", "bob's") + &user("eve", "eve's");
+    let node = Node::builder().listen("/memory/0".parse().unwrap());
+    let hub = Site::of(node.access(move || Ok(AccessRules::from_toml(rules).unwrap())), &users).await;
+    let clinic = Node::builder().leaf([hub.node.addresses()[0].clone()]).start().await.unwrap();
+    soon(clinic.joined(1)).await.unwrap();
+    let [ann, bob] = ann_and_bob(&hub);
+    let line = |n: u8| format!("GET /v1/trace?event=%7B%22n%22:{n}%7D");
+    soon(async { while ann.ok(&line(1), Value::Null).await["complete"] != true {} }).await;
+    for (api, n, leaves) in [(ann, 1, 1), (ann, 2, 0), (bob, 2, 1)] {
+        let trace = api.ok(&line(n), Value::Null).await;
+        assert!(
+            trace["leaves"].as_array().unwrap().len() == leaves && (n == 1 || trace["complete"] == false),
+            "{trace}"
+        );
+    }
+    for n in [1, 2] {
+        let refused = hub.call(&line(n), "authorization: Bearer eve's", "").await;
+        assert!(refused.body.contains("needs admin = true"), "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_subscription_without_the_guard_against_objects_resumes() {
     let site = site("guards", &(user("ann", "ann's") + &user("bob", "bob's") + "subscribe = 'card IS NULL'")).await;
     let [ann, bob] = ann_and_bob(&site);
