@@ -47,9 +47,11 @@ function nameOf(id) {
   );
 }
 
-/** Where a broker listens, of its multiaddress. */
+/** Where a broker listens, of its multiaddresses. A loopback address counts only if it has no other. */
 function addressOf(broker) {
-  const [, host, port] = /^\/\w+\/([^/]+)\/\w+\/(\d+)/.exec(broker?.addresses[0] ?? "") ?? [];
+  const addresses = broker?.addresses ?? [];
+  const address = addresses.find((one) => !/^\/(ip4\/127\.|ip6\/::1\/)/.test(one)) ?? addresses[0];
+  const [, host, port] = /^\/\w+\/([^/]+)\/\w+\/(\d+)/.exec(address ?? "") ?? [];
   return host && { host, text: `${host.includes(":") ? `[${host}]` : host}:${port}` };
 }
 

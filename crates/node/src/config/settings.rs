@@ -233,14 +233,7 @@ impl Settings {
         let places: Vec<Range<usize>> = settings.map(|(name, value)| place_of(name.span(), value)).collect();
         // Each part is parsed with the other blanked out, so that errors keep their line numbers.
         let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
-        let mut config: NodeConfig = config.map_err(|error| {
-            let names: String = NAMES.iter().map(|name| format!("`{name}`, ")).collect();
-            let text = error.to_string();
-            NodeError::Config(match error.message().starts_with("unknown field") {
-                true => text.replace("expected one of ", &format!("expected one of {names}")),
-                false => text,
-            })
-        })?;
+        let mut config: NodeConfig = config.map_err(|error| NodeError::Config(with_suggestion(&error)))?;
         let settings: Settings =
             toml::from_str(&blank(text, |at| !places.iter().any(|place| place.contains(&at)))).map_err(failed)?;
         let keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
@@ -342,6 +335,23 @@ fn blank(text: &str, is_unwanted: impl Fn(usize) -> bool) -> String {
     text.char_indices().map(kept).collect()
 }
 
+/// The text of an error. For an unknown setting, it has the most similar name in place of the list of all.
+fn with_suggestion(error: &toml::de::Error) -> String {
+    let text = error.to_string();
+    let unknown = error.message().strip_prefix("unknown field `").and_then(|rest| rest.rsplit_once("`, expected "));
+    let Some((name, listed)) = unknown else { return text };
+    let known = listed.split('`').skip(1).step_by(2).chain(NAMES.iter().copied());
+    let scored = known.map(|known| (strsim::jaro_winkler(known, &name.to_lowercase()), known));
+    let suggestion = match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        Some((similarity, known)) if similarity >= MIN_SIMILARITY => format!("; did you mean `{known}`?"),
+        _ => String::new(),
+    };
+    text.replace(error.message(), &format!("unknown field `{name}`{suggestion}"))
+}
+
+/// The least Jaro-Winkler similarity of a suggested name.
+const MIN_SIMILARITY: f64 = 0.85;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -395,7 +405,9 @@ mod tests {
     #[test]
     fn errors_list_the_valid_values() {
         let error = |text| Settings::from_toml(text).unwrap_err().to_string();
-        assert!(error("mes = true").contains("expected one of `name`, "));
+        assert!(error("mes = true").trim_end().ends_with("unknown field `mes`; did you mean `mesh`?"));
+        assert!(error("Memory-Limit = 1").trim_end().ends_with("did you mean `memory_limit`?"));
+        assert!(error("colour = 1").trim_end().ends_with("unknown field `colour`"));
         assert!(error("slow_subscriber = 'drop-oldest'").contains("expected one of `drop_oldest`, "));
     }
 

@@ -295,7 +295,7 @@ fn parse_failure(source: impl Display, error: String) -> Failure {
     } else {
         "`enroute config example` prints every setting with an explanation"
     };
-    Failure::new(format!("in {source}")).showing(error).hint(hint)
+    Failure::new(format!("in {source}")).showing(environment::suggestion::with_suggestion(&error)).hint(hint)
 }
 
 fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {

@@ -4,6 +4,7 @@
 //! have the same syntax and checks.
 
 mod schema;
+pub(super) mod suggestion;
 #[cfg(all(test, feature = "gateway"))]
 mod tests;
 mod value;

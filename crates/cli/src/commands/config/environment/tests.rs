@@ -15,7 +15,15 @@ fn load(file: &str, variables: &[&str]) -> Result<Configuration, String> {
 
 /// Finds the settings below a path without the schema: the parser lists them when it meets an unknown name.
 fn settings_of_parser(path: &str) -> Vec<String> {
-    let error = parse(&format!("{path}unknown = 0")).err().unwrap();
+    let error = match path {
+        // The parser of a whole file suggests only one name.
+        "" => {
+            let of_node = toml::from_str::<enroute_node::NodeConfig>("unknown = 0").unwrap_err();
+            let of_settings = toml::from_str::<Settings>("unknown = 0").unwrap_err();
+            format!("{of_node}{}", of_settings.message().split_once("expected").unwrap().1)
+        }
+        _ => parse(&format!("{path}unknown = 0")).err().unwrap(),
+    };
     let Some((_, names)) = error.split_once("unknown field `unknown`, expected") else {
         return vec![path.trim_end_matches('.').to_owned()];
     };
@@ -37,6 +45,24 @@ fn as_variable(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) if !items.is_empty() => items.iter().map(as_variable).collect::<Vec<_>>().join(","),
         other => other.to_string(),
+    }
+}
+
+#[test]
+fn a_misspelt_or_misplaced_setting_gets_one_suggestion() {
+    for (file, expected) in [
+        ("peer = []", "`peer`; did you mean `peers`?"),
+        ("data-dir = 'a'", "`data-dir`; did you mean `data_dir`?"),
+        ("acess_file = 'a'", "`acess_file`; did you mean `access_file`?"),
+        ("[gatway]", "`gatway`; did you mean `gateway`?"),
+        ("[gateway]\nhtp = 1", "`htp`; did you mean `http`?"),
+        ("http = 1", "`http`; it belongs in the table [gateway]"),
+        ("[gateway]\nmesh = true", "`mesh`; it belongs at the top of the file, before the first table"),
+        ("[[access.rule]]\npublsh = 'a'", "`publsh`; did you mean `publish`?"),
+        ("colour = 1", "`colour`"),
+    ] {
+        let error = load(file, &[]).unwrap_err();
+        assert!(error.contains(&format!("unknown field {expected}\n")), "{error}");
     }
 }
 
