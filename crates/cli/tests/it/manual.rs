@@ -78,6 +78,10 @@ mod transcripts {
     /// The tests of `netsim` follow this page, because only they have that program.
     const SIMULATE: &str = "guides/simulate.md";
 
+    fn has_mqtt_clients() -> bool {
+        ["mosquitto_sub", "mosquitto_pub"].iter().all(|name| find_program(&[name]).is_some())
+    }
+
     fn follow(name: &str) {
         println!("following docs/{name}");
         transcript::follow(&page(name), env!("CARGO_BIN_EXE_enroute").as_ref());
@@ -100,7 +104,7 @@ mod transcripts {
 
     #[test]
     fn the_mqtt_guide_works_from_top_to_bottom() {
-        if find_program(&["mosquitto_sub"]).is_some() {
+        if has_mqtt_clients() {
             follow(MQTT);
         }
     }
@@ -116,7 +120,7 @@ mod transcripts {
     #[cfg(target_os = "linux")]
     #[test]
     fn the_fleet_guide_works_from_top_to_bottom() {
-        if find_program(&["mosquitto_sub"]).is_none() {
+        if !has_mqtt_clients() {
             return;
         }
         let mut guide = page("operations/fleet.md");

@@ -2,7 +2,7 @@
 
 use crate::manual::{blocks, page};
 use crate::support::{Broker, Running, TempDir, enroute, lines, run, until};
-use enroute_testkit::find_program;
+use enroute_testkit::find_fit_program;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use std::net::TcpListener;
 use std::path::Path;
@@ -48,9 +48,9 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Starts nginx in front of a broker's WebSocket listener. Returns `None` if nginx is not installed.
+    /// Starts nginx in front of a broker's WebSocket listener. Returns `None` without a fit nginx.
     fn start(scratch: &TempDir, upstream: &Broker, credentials: &Credentials, protocol: &str) -> Option<Proxy> {
-        let nginx = find_program(&["nginx"])?;
+        let nginx = find_fit_program(&["nginx"], check_modules)?;
         let ca_file = scratch.write("ca.pem", &format!("\u{feff}{}", credentials.ca.replace('\n', "\r\n")));
         let recipe = blocks(&page("operations/clusters.md"), "nginx")[0]
             .replace("/etc/ssl/hub/chain.pem", &scratch.write("chain.pem", &credentials.certificate))
@@ -84,6 +84,14 @@ impl Proxy {
     fn url(&self) -> String {
         format!("wss://localhost:{}/enroute", self.port)
     }
+}
+
+fn check_modules(nginx: &Path) -> Result<(), String> {
+    let output = Command::new(nginx).arg("-V").output().map_err(|error| error.to_string())?;
+    let options = String::from_utf8_lossy(&output.stderr);
+    let is_fit = options.contains("--with-http_ssl_module")
+        && !["proxy", "fastcgi", "uwsgi", "scgi"].iter().any(|it| options.contains(&format!("--without-http_{it}_")));
+    if is_fit { Ok(()) } else { Err("it lacks the module for TLS, or a default module for HTTP".to_owned()) }
 }
 
 fn websocket_broker(more: &[&str]) -> Broker {

@@ -2,14 +2,13 @@
 
 use crate::support::TempDir;
 use enroute_real::replicas::{Chaos, FaultKind};
-use enroute_testkit::{in_network_namespace, seed};
+use enroute_testkit::{in_network_namespace, seed, skip};
 use std::time::Duration;
 
 #[test]
 fn no_acknowledged_event_is_lost_under_each_kind_of_fault() {
     if !rustix::process::geteuid().is_root() {
-        assert!(std::env::var_os("ENROUTE_REQUIRE_TOOLS").is_none(), "named network namespaces need root");
-        return eprintln!("skipped: named network namespaces need root");
+        return skip("named network namespaces need root");
     }
     if !in_network_namespace("chaos::no_acknowledged_event_is_lost_under_each_kind_of_fault") {
         return;

@@ -26,7 +26,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// Returns `None` if no browser is installed.
+    /// Returns `None` if no browser is installed, or if it does not start.
     async fn open(site: &Site, name: &str) -> Option<Browser> {
         let program = enroute_testkit::find_program(&["chromium", "chromium-browser", "google-chrome"])?;
         let profile = TempDir::for_test(name);
@@ -41,11 +41,16 @@ impl Browser {
         command.arg(format!("--user-data-dir={}", profile.display())).kill_on_drop(true);
         let mut process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut said = BufReader::new(process.stderr.take().unwrap()).lines();
+        let mut last_line = String::new();
         let address = loop {
-            let line = soon(said.next_line()).await.unwrap().expect("it starts");
+            let Some(line) = soon(said.next_line()).await.unwrap() else {
+                enroute_testkit::skip(&format!("the browser does not start: {last_line}"));
+                return None;
+            };
             if let Some(address) = line.strip_prefix("DevTools listening on ") {
                 break address.to_owned();
             }
+            last_line = line;
         };
         // Keep draining stderr, so that the browser does not block on it.
         tokio::spawn(async move { while let Ok(Some(_)) = said.next_line().await {} });

@@ -19,7 +19,7 @@ pub use cases::{MatchCase, match_cases};
 pub use namespace::{in_network_namespace, ip};
 pub use ports::reserve_port;
 pub use process::{ProcessGuard, spawn_line_reader};
-pub use programs::find_program;
+pub use programs::{find_fit_program, find_program, skip};
 pub use random::{Random, seed};
 pub use size::size;
 pub use temp_dir::TempDir;

@@ -1,7 +1,6 @@
 //! Runs a test in its own network namespace, where it can configure interfaces and no packet leaves the machine.
 
-use crate::find_program;
-use std::io::Write;
+use crate::{find_program, skip};
 use std::process::Command;
 
 /// Set for the process inside the namespace.
@@ -30,9 +29,7 @@ pub fn in_network_namespace(test: &str) -> bool {
     // Only root can do without a user namespace.
     let works = |options: &&str| unshare(options).arg("true").output().is_ok_and(|output| output.status.success());
     let Some(options) = ["-n", "-rn"].into_iter().find(works) else {
-        let reason = "no permission to create a network namespace";
-        assert!(std::env::var_os("ENROUTE_REQUIRE_TOOLS").is_none(), "{reason}, and ENROUTE_REQUIRE_TOOLS is set");
-        let _ = writeln!(std::io::stderr(), "skipped {test}: {reason}");
+        skip("no permission to create a network namespace");
         return false;
     };
     let tests = std::env::current_exe().expect("the path of the tests");

@@ -12,7 +12,7 @@ mod device;
 
 use device::{Device, Orders, Record};
 use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
-use enroute_testkit::{ProcessGuard, Random, TempDir, find_program, seed};
+use enroute_testkit::{ProcessGuard, Random, TempDir, find_fit_program, seed};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpStream;
@@ -71,8 +71,7 @@ impl Site {
     }
 
     fn start_balancer(&self, nginx: &Path) -> ProcessGuard {
-        let module =
-            if Path::new(STREAM_MODULE).exists() { format!("load_module {STREAM_MODULE};") } else { String::new() };
+        let module = load_module();
         let servers = self.mqtt.map(|port| format!("server 127.0.0.1:{port} max_fails=0;")).join(" ");
         let config = format!(
             "{module} daemon off; master_process off; pid nginx.pid; events {{ worker_connections 4096; }}
@@ -87,6 +86,23 @@ impl Site {
         wait_for(|| TcpStream::connect(("127.0.0.1", self.balancer)).map(drop).map_err(|error| error.to_string()));
         process
     }
+}
+
+fn load_module() -> String {
+    if Path::new(STREAM_MODULE).exists() { format!("load_module {STREAM_MODULE};") } else { String::new() }
+}
+
+fn check_stream_module(nginx: &Path) -> Result<(), String> {
+    let directory = TempDir::new("nginx");
+    directory.write("nginx.conf", &format!("{} pid nginx.pid; events {{}} stream {{}}", load_module()));
+    let mut command = Command::new(nginx);
+    command.args(["-t", "-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&*directory);
+    let output = command.output().map_err(|error| error.to_string())?;
+    ensure(output.status.success(), || {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let first = errors.lines().next().unwrap_or_default();
+        format!("it lacks the stream module, which Debian has in libnginx-mod-stream ({first})")
+    })
 }
 
 /// Waits until a check passes, or fails with its last complaint.
@@ -154,7 +170,7 @@ fn setting(name: &str, default: usize) -> usize {
 
 #[test]
 fn no_message_is_lost_or_doubled_and_no_will_is_stale() {
-    let Some(nginx) = find_program(&["nginx", "/usr/sbin/nginx"]) else { return };
+    let Some(nginx) = find_fit_program(&["nginx", "/usr/sbin/nginx"], check_stream_module) else { return };
     let (count, rounds, seed) = (setting("ENROUTE_TRIAL_DEVICES", 16), setting("ENROUTE_TRIAL_ROUNDS", 3), seed(1));
     let site = Site::new();
     let mut brokers = [0, 1, 2].map(|index| site.start_broker(index));

@@ -120,8 +120,8 @@ fn engines_are_right_after_all_subscriptions_were_replaced() {
 
 #[test]
 fn the_uplink_comparison_fills_every_cell() {
-    let programs = ["mosquitto_pub", "mosquitto_sub", "openssl"];
-    if !programs.iter().all(|program| enroute_testkit::find_program(&[program]).is_some()) {
+    let programs = [&["mosquitto", "/usr/sbin/mosquitto"][..], &["mosquitto_pub"], &["mosquitto_sub"], &["openssl"]];
+    if !programs.iter().all(|names| enroute_testkit::find_program(names).is_some()) {
         return;
     }
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_enroute-bench"));
