@@ -58,7 +58,7 @@ pub use trial::{Fault, Trial};
 #[doc(hidden)]
 pub use {
     platform::StopSignals,
-    run::{find_broker, measure},
+    run::{examine, find_broker, measure},
     unsupported::warnings,
 };
 

@@ -1,10 +1,9 @@
 //! The program `netsim-real`, which `netsim real`, `netsim up` and `netsim do` run.
 
 use clap::Parser;
-use enroute_netsim::Findings;
 use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
-use enroute_real::{RealError, Settings, StopSignals, Trial, find_broker, fleet, measure, ordinary, up, warnings};
+use enroute_real::{RealError, Settings, StopSignals, Trial, examine, find_broker, fleet, ordinary, up, warnings};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -123,6 +122,10 @@ async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealE
             return Err(std::io::Error::other("a fleet scenario does not support --namespaces").into());
         }
         let report = in_folder(keep, async |folder| fleet::run(&plan, &program, &folder).await).await?;
+        // The text has this warning beside its figures.
+        if let Some(warning) = report.warning().filter(|_| json) {
+            eprintln!("netsim: warning: {warning}");
+        }
         return Ok((render(&report, json), report.is_good()));
     }
     let trial = Trial::read(file)?;
@@ -130,9 +133,10 @@ async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealE
     for warning in warnings(&trial) {
         eprintln!("netsim: warning: {warning}");
     }
-    let (report, wire_bytes) =
-        in_folder(keep, |folder| measure(trial, Settings { program, folder, seed, namespaces })).await?;
-    let report = Findings::measured(report, wire_bytes);
+    let report = in_folder(keep, |folder| examine(trial, Settings { program, folder, seed, namespaces })).await?;
+    if let Some(warning) = report.warning() {
+        eprintln!("netsim: warning: {warning}");
+    }
     Ok((render(&report, json), report.is_good()))
 }
 

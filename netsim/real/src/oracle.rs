@@ -38,6 +38,8 @@ struct Publication {
     event: Event,
     /// Whether the network had converged and has had no fault since.
     calm: bool,
+    /// Whether it has preceded the first `settle` and the first fault.
+    is_early: bool,
     publisher: usize,
     host: usize,
     /// The value of [`Oracle::parts`] at publication.
@@ -92,6 +94,10 @@ pub(crate) struct Oracle {
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) partial: u64,
+    /// Whether there has been a `settle` or a fault.
+    is_past_start: bool,
+    /// The deliveries that were lost before that.
+    pub(crate) early_losses: u64,
 }
 
 impl Oracle {
@@ -123,6 +129,7 @@ impl Oracle {
         let publication = Publication {
             event: event.clone(),
             calm: self.calm,
+            is_early: !self.is_past_start,
             publisher: client,
             host: self.homes[client],
             parts: Arc::clone(&self.parts),
@@ -205,6 +212,8 @@ impl Oracle {
     /// component of each broker.
     pub(crate) fn disturb(&mut self, parts: Vec<usize>) {
         self.calm = false;
+        // The first disturbance is the start of the brokers.
+        self.is_past_start |= !self.parts.is_empty();
         self.parts = parts.into();
         for publication in self.publications.values_mut() {
             publication.calm = false;
@@ -238,6 +247,9 @@ impl Oracle {
                 let loss = is_absent.then(|| self.explain(number, &publication, client));
                 if let Some(loss) = loss {
                     *loss(self.history.verdict_mut(client)) += 1;
+                    // A fault also loses the earlier events that are in flight, but these have complete receipts.
+                    let is_incomplete = publication.outcome == Outcome::Published { complete: false };
+                    self.early_losses += u64::from(publication.is_early && (is_incomplete || !self.is_past_start));
                 }
                 if is_kept && !self.is_joined(&publication, client) && !publication.receivers.contains(&client) {
                     clients.insert(client, loss);
@@ -248,6 +260,7 @@ impl Oracle {
             }
         }
         self.calm = true;
+        self.is_past_start = true;
         self.synchronised.clear();
         self.history.close();
     }

@@ -10,7 +10,7 @@ use crate::trial::{Act, Trial};
 use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, StepExt as Step};
+use enroute_netsim::{Action, Findings, Moment, Report, Scenario, Script, Settle, StepExt as Step};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -357,6 +357,25 @@ pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<Report, 
 /// # Errors
 /// Those of [`run`].
 pub async fn measure(trial: Trial, settings: Settings) -> Result<(Report, Vec<[u64; 2]>), RealError> {
+    play(trial, settings).await.map(|outcome| (outcome.report, outcome.wire_bytes))
+}
+
+/// Like [`run`], with everything that the program prints.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn examine(trial: Trial, settings: Settings) -> Result<Findings, RealError> {
+    let Outcome { report, wire_bytes, early_losses } = play(trial, settings).await?;
+    Ok(Findings::measured(report, wire_bytes).with_early_losses(early_losses))
+}
+
+struct Outcome {
+    report: Report,
+    wire_bytes: Vec<[u64; 2]>,
+    early_losses: u64,
+}
+
+async fn play(trial: Trial, settings: Settings) -> Result<Outcome, RealError> {
     if let Some(what) = simulator_only(&trial) {
         return Err(RealError::OnlyVirtual { what });
     }
@@ -368,7 +387,7 @@ pub async fn measure(trial: Trial, settings: Settings) -> Result<(Report, Vec<[u
     for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }
-    Ok((report, wire_bytes))
+    Ok(Outcome { report, wire_bytes, early_losses: run.oracle.with(|oracle| oracle.early_losses) })
 }
 
 /// The path of an executable in the same directory as `program`.

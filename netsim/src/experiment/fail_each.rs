@@ -92,6 +92,8 @@ impl Impact {
 pub struct Ranking {
     failures: Failures,
     impacts: Vec<Impact>,
+    /// The deliveries that the run without a failure has lost before its first `settle`.
+    early_losses: u64,
 }
 
 /// Runs a scenario without a failure, and once for each link or core broker. The failure happens during the first
@@ -128,7 +130,7 @@ impl Ranking {
         let place = scenario.each_step().skip(settled).position(publishes).map(|place| place + settled);
         let place = place
             .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
-        let Outcome { report: whole, deliveries: intact, parents } = run(&scenario, seed, None)?;
+        let Outcome { report: whole, deliveries: intact, parents, early_losses } = run(&scenario, seed, None)?;
         let parts = layout.parts(None, &parents);
         progress(1, cases.len() + 1);
         let after_ms = duration_us(&whole, place) / 4_000;
@@ -141,7 +143,7 @@ impl Ranking {
             };
             let step = Step::Later { after_ms, step: Box::new(step) };
             // The report is not kept, because it is about as large as its network.
-            let Outcome { report, deliveries, parents } = run(&scenario, seed, Some((place, step)))?;
+            let Outcome { report, deliveries, parents, .. } = run(&scenario, seed, Some((place, step)))?;
             let cut_off = layout.names(&layout.cut_off(fault, &parts, &parents));
             let mut failure = Failure::of(what, cut_off, &report);
             if failure.lost <= whole.total.lost() {
@@ -154,7 +156,12 @@ impl Ranking {
         let mut results = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
         results.sort_by_key(|(it, impact)| Reverse((it.complaints.len(), *impact, it.outage_us, it.delays.p99_us)));
         let (failures, impacts) = results.into_iter().unzip();
-        Ok(Ranking { failures: Failures { name: scenario.name, seed, whole, failures }, impacts })
+        Ok(Ranking { failures: Failures { name: scenario.name, seed, whole, failures }, impacts, early_losses })
+    }
+
+    /// As [`Findings::warning`](crate::Findings::warning).
+    pub fn warning(&self) -> Option<String> {
+        self.failures.whole.early_loss_warning(self.early_losses)
     }
 
     /// Whether no run had a violation.
@@ -174,6 +181,7 @@ struct Outcome {
     deliveries: Deliveries,
     /// The uplink that each leaf uses in the end.
     parents: BTreeMap<usize, usize>,
+    early_losses: u64,
 }
 
 fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result<Outcome, ScenarioError> {
@@ -182,7 +190,8 @@ fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result
     run.world.metrics.latency.subscribers = Some(Deliveries::new());
     let (report, world) = run.run_and_keep()?;
     let parents = world.net.parents();
-    Ok(Outcome { report, deliveries: world.metrics.latency.subscribers.unwrap_or_default(), parents })
+    let early_losses = world.metrics.early_losses.unwrap_or(0);
+    Ok(Outcome { report, deliveries: world.metrics.latency.subscribers.unwrap_or_default(), parents, early_losses })
 }
 
 /// The duration of a publishing step. A burst takes no time, so it counts until its last delivery.

@@ -31,6 +31,8 @@ pub struct Study {
     /// The first run in full, if schemes are compared.
     #[serde(skip)]
     first: Option<Compared>,
+    #[serde(skip)]
+    warning: Option<String>,
 }
 
 /// The runs of one scheme with one combination of values.
@@ -59,20 +61,26 @@ struct Outcome {
     measures: Figures,
     schemes: Vec<(&'static str, Figures)>,
     violation: Option<String>,
+    warning: Option<String>,
     compared: Option<Compared>,
 }
 
 impl Outcome {
     fn of(scenario: Scenario, seed: u64, compares: bool) -> Result<Outcome, ScenarioError> {
-        let (report, compared) = match compares {
-            true => Compared::run(scenario, seed).map(|(report, compared)| (report, Some(compared)))?,
-            false => (Run::new(scenario, seed)?.run()?, None),
+        let (report, early_losses, compared) = if compares {
+            let (report, compared) = Compared::run(scenario, seed)?;
+            // A comparison lets the network converge before the first step.
+            (report, 0, Some(compared))
+        } else {
+            let (report, world) = Run::new(scenario, seed)?.run_and_keep()?;
+            (report, world.metrics.early_losses.unwrap_or(0), None)
         };
+        let warning = report.early_loss_warning(early_losses);
         let measures = measures(&report).to_vec();
         let titled = || measures.iter().map(|&(what, value)| (column_title(what), value)).collect();
         let schemes = compared.as_ref().map_or_else(|| vec![("enroute", titled())], Compared::figures);
         let violation = report.first_violation().map(|wrong| format!("seed {seed}: {wrong}"));
-        Ok(Outcome { seed, measures, schemes, violation, compared })
+        Ok(Outcome { seed, measures, schemes, violation, warning, compared })
     }
 }
 
@@ -102,7 +110,8 @@ impl Study {
         let outcomes = in_parallel(scenarios.len() * seeds, run, progress);
         let mut outcomes = outcomes.into_iter().collect::<Result<Vec<_>, _>>()?;
         let swept = Swept { name: scenarios[0].1.name.clone(), seeds: seeds as u64, lines: Vec::new() };
-        let mut study = Study { swept, series: Vec::new(), first: outcomes[0].compared.take() };
+        let warning = outcomes.iter().find_map(|outcome| outcome.warning.clone());
+        let mut study = Study { swept, warning, series: Vec::new(), first: outcomes[0].compared.take() };
         for ((set, _), outcomes) in scenarios.into_iter().zip(outcomes.chunks(seeds)) {
             for (place, &(scheme, _)) in outcomes[0].schemes.iter().enumerate() {
                 let sample = |it: &Outcome| Sample { seed: it.seed, figures: it.schemes[place].1.clone() };
@@ -119,6 +128,11 @@ impl Study {
     /// Whether no run had a violation.
     pub fn is_good(&self) -> bool {
         self.swept.is_good()
+    }
+
+    /// The first [`Findings::warning`](crate::Findings::warning) of any run.
+    pub fn warning(&self) -> Option<String> {
+        self.warning.clone()
     }
 
     /// The comparison of the first run, if schemes were compared.

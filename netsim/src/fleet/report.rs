@@ -2,7 +2,9 @@
 
 use super::HUBS;
 use super::plan::Usage;
+use crate::report::verdict::counted;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -105,6 +107,38 @@ impl FleetReport {
         self.runs().all(|(_, run)| run.violations.is_empty())
     }
 
+    /// A warning if real brokers have played a phase that skips time.
+    pub fn warning(&self) -> Option<String> {
+        let phases = self.real.iter().flat_map(|real| &real.phases);
+        let skipping =
+            BTreeSet::from_iter(phases.map(|it| it.phase).filter(|it| ["suspend", "long-sleep"].contains(it)));
+        (!skipping.is_empty()).then(|| {
+            format!(
+                "the real figures of `{}` and the total are too high: skipping time makes all leaves reconnect, and not \
+                 only those that slept",
+                Vec::from_iter(skipping).join("`, `")
+            )
+        })
+    }
+
+    fn write_verdict(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let violations = Vec::from_iter(self.runs().flat_map(|(_, run)| &run.violations));
+        match violations.len() as u64 {
+            0 => writeln!(f, "Verdict: no violation, so every message that was due has arrived.")?,
+            count => {
+                let violations = counted(count, "violation", "violations");
+                writeln!(f, "Verdict: {violations} of a guarantee or a check. The list is at the end.")?;
+            }
+        }
+        for (name, Outcome { publications, deliveries, .. }) in self.runs() {
+            writeln!(f, "  Published at {name} brokers: {publications}. Delivered: {deliveries}.")?;
+        }
+        if let Some(first) = violations.first() {
+            writeln!(f, "  First violation: {}", first.lines().next().unwrap_or_default())?;
+        }
+        writeln!(f)
+    }
+
     fn runs(&self) -> impl Iterator<Item = (&'static str, &Outcome)> {
         std::iter::once(("simulated", &self.simulated)).chain(self.real.iter().map(|real| ("real", real)))
     }
@@ -130,6 +164,7 @@ impl FleetReport {
 
 impl Display for FleetReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.write_verdict(f)?;
         writeln!(f, "A fleet of {HUBS} hubs and {} leaves", self.leaves)?;
         let mut uplinks = Vec::new();
         for (name, run) in self.runs() {
@@ -152,6 +187,9 @@ impl Display for FleetReport {
             ]);
         }
         self.table(f, "Mean bytes of TCP payload per uplink", &uplinks)?;
+        if let Some(warning) = self.warning() {
+            writeln!(f, "  warning: {warning}")?;
+        }
         self.table(f, "First hub / second hub", &hubs)?;
         if let Some(Month { usage, site_megabytes, site_megabytes_with_headers, hub_log_megabytes }) = self.month {
             let Usage { readings_per_hour, commands_per_hour } = usage;
@@ -175,5 +213,24 @@ impl Display for FleetReport {
             violations.iter().try_for_each(|violation| writeln!(f, "  {violation}"))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn real_figures_of_a_phase_that_skips_time_have_a_warning() {
+        let text = |phase, is_real: bool| {
+            let phases = vec![Measurement::new(phase, Duration::ZERO, &[0], &[1], Default::default())];
+            let run = Outcome { phases, publications: 1, deliveries: 1, redeliveries: 0, violations: Vec::new() };
+            FleetReport { leaves: 1, real: is_real.then(|| run.clone()), simulated: run, month: None }.to_string()
+        };
+        for phase in ["suspend", "long-sleep"] {
+            assert!(text(phase, true).contains(&format!("warning: the real figures of `{phase}`")));
+            assert!(!text(phase, false).contains("warning"));
+        }
+        assert!(text("sleep", true).starts_with("Verdict: no violation") && !text("sleep", true).contains("warning"));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::print::{MAX_ROWS, table};
 use super::usage::{Basis, LinkUsage};
+use super::verdict::FurtherLosses;
 use super::{export, html, listed_links};
 use crate::{Extended, LinkLine, Report, World};
 use serde::ser::SerializeMap;
@@ -17,6 +18,8 @@ pub struct Findings {
     basis: Option<Basis>,
     /// In the order of the report's links.
     usage: Vec<LinkUsage>,
+    /// The deliveries that were lost before the first `settle` and the first fault.
+    early_losses: u64,
 }
 
 /// An entry of a released report with further fields.
@@ -43,13 +46,30 @@ impl Findings {
             }
         });
         let usage = usage.collect();
-        Findings { usage, basis: Some(record.basis()), extended: Extended::of(report, world) }
+        let early_losses = world.metrics.early_losses.unwrap_or(0);
+        Findings { usage, early_losses, basis: Some(record.basis()), extended: Extended::of(report, world) }
     }
 
     /// The findings of real brokers, with the bytes that each end of each link has sent.
     pub fn measured(report: Report, wire_bytes: Vec<[u64; 2]>) -> Findings {
         let usage = wire_bytes.into_iter().map(|bytes| LinkUsage { wire_bytes: Some(bytes), ..LinkUsage::default() });
-        Findings { extended: Extended { report, ..Extended::default() }, basis: None, usage: usage.collect() }
+        Findings {
+            extended: Extended { report, ..Extended::default() },
+            basis: None,
+            usage: usage.collect(),
+            early_losses: 0,
+        }
+    }
+
+    /// Sets the number of deliveries that real brokers have lost before the first `settle` and the first fault.
+    #[must_use]
+    pub fn with_early_losses(self, early_losses: u64) -> Findings {
+        Findings { early_losses, ..self }
+    }
+
+    /// A warning if the scenario lacks a first `settle`, and has lost deliveries for that reason.
+    pub fn warning(&self) -> Option<String> {
+        self.report().early_loss_warning(self.early_losses)
     }
 
     /// The released part.
@@ -90,7 +110,13 @@ impl Findings {
             true => "bytes on the wire",
             false => "uncompressed frames (set links.compression for the bytes on the wire)",
         };
-        match self.basis {
+        let sentence = match self.basis {
+            Some(Basis::Cycles { period, .. }) => {
+                format!(
+                    "usage in a workload of {:.1} s, including its repeated outages, in {bytes}",
+                    period.as_secs_f64()
+                )
+            }
             Some(Basis::Workload { period, waited }) if !waited.is_zero() => {
                 let [period, waited] = [period, waited].map(|time| time.as_secs_f64());
                 format!(
@@ -102,6 +128,12 @@ impl Findings {
             }
             Some(Basis::Burst(_)) => format!("usage while each link carries a burst, in {bytes}"),
             None => format!("usage in {bytes}"),
+        };
+        match self.basis {
+            Some(basis) if !basis.has_month() => format!(
+                "{sentence}; there is no month, because the workload takes less than a second (add `gap_us` or a `wait`)"
+            ),
+            _ => sentence,
         }
     }
 
@@ -177,6 +209,8 @@ impl Serialize for Merged<'_> {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let further = FurtherLosses { early: self.early_losses, undetectable: self.extended.undetectable };
+        self.report().write_verdict(f, further)?;
         self.extended.with(Merged(self)).fmt(f)
     }
 }

@@ -1,10 +1,11 @@
 //! The measurements that a world takes while it runs.
 
+use super::cycles::Part;
 use super::incidents::Incidents;
 use super::latency::{LatencyTracker, Subscriber};
 use super::load::Load;
-use super::period::Period;
 use super::usage::Usage;
+use crate::oracle::history::number_of;
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
@@ -88,6 +89,10 @@ pub(crate) struct Metrics {
     /// The subscriptions that were confirmed at their timeout.
     pub(crate) partial: u64,
     pub(super) settles: Vec<Settle>,
+    /// The number of publications before the first convergence and the first fault.
+    early_publications: usize,
+    /// The lost deliveries of those, once the network has converged.
+    pub(crate) early_losses: Option<u64>,
 }
 
 /// The number of seconds for which traffic is recorded individually.
@@ -164,7 +169,10 @@ impl Metrics {
 
     pub(crate) fn count_publication(&mut self, event: &Event, now: Time) {
         self.latency.published(event, now);
-        self.change_period(|period| period.has_publications = true);
+        self.change_usage(|usage| usage.note_publication(now));
+        if self.early_losses.is_none() && self.incidents.list.is_empty() {
+            self.early_publications = number_of(event).map_or(self.early_publications, |number| number + 1);
+        }
     }
 
     /// Records a delivery, and returns its latency unless it is a redelivery.
@@ -180,15 +188,32 @@ impl Metrics {
         Some(at.since(published))
     }
 
-    /// Changes the period of the workload, if the usage of links is measured.
-    pub(crate) fn change_period(&mut self, change: impl FnOnce(&mut Period)) {
+    /// Changes the usage of links, if that is measured.
+    pub(crate) fn change_usage(&mut self, change: impl FnOnce(&mut Usage)) {
         if let Some(usage) = &mut self.usage {
-            change(&mut usage.period);
+            change(usage);
         }
     }
 
-    /// Attributes the missing publications of a period to its faults, and starts the next period.
-    pub(crate) fn end_period(&mut self, missing: Vec<usize>, publications: usize) {
+    /// Records that a broker or a link goes down.
+    pub(crate) fn note_outage(&mut self, part: Part, now: Time) {
+        self.change_usage(|usage| usage.cycles.note_outage(part, now));
+    }
+
+    /// Records that a broker or a link works again, which a `settle` step may have waited for.
+    pub(crate) fn note_repair(&mut self, now: Time) {
+        self.change_usage(|usage| usage.cycles.include(now..now));
+    }
+
+    /// Attributes the missing publications of a period to its faults, and starts the next period. `total` has the
+    /// deliveries of the whole run so far.
+    pub(crate) fn end_period(&mut self, missing: Vec<usize>, publications: usize, total: Verdict) {
+        if self.early_losses.is_none() {
+            let early = missing.iter().filter(|number| **number < self.early_publications).count() as u64;
+            // A fault also loses the earlier events that are in flight, but these have complete receipts.
+            let explained = if self.incidents.list.is_empty() { total.lost() } else { total.lost_incomplete };
+            self.early_losses = Some(early.min(explained));
+        }
         for published in missing.into_iter().filter_map(|number| self.latency.moment(number)) {
             self.incidents.lost(published);
         }

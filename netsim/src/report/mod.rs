@@ -1,5 +1,6 @@
 //! The results of a run, and the measurements and formats behind them.
 
+pub(crate) mod cycles;
 pub(crate) mod diff;
 pub mod export;
 pub(crate) mod extended;
@@ -12,6 +13,7 @@ pub(crate) mod metrics;
 pub(crate) mod period;
 pub(crate) mod print;
 pub(crate) mod usage;
+pub(crate) mod verdict;
 
 use crate::world::network::link::Edge;
 use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};

@@ -41,8 +41,7 @@ impl Report {
             writeln!(f, "\noverloaded: {}", overloaded.len())?;
             overloaded.iter().take(MAX_ROWS).try_for_each(|line| writeln!(f, "  {line}"))?;
         }
-        // Duplicates and misses are violations even if no complaint describes them.
-        writeln!(f, "\nviolations: {}", self.complaints.len().max(usize::from(!self.is_good())))?;
+        writeln!(f, "\nviolations: {}", self.violations())?;
         self.complaints.iter().try_for_each(|complaint| writeln!(f, "  {complaint}"))
     }
 
@@ -114,6 +113,10 @@ impl Report {
         writeln!(f, "\nevents crossed links {} times ({} bytes)", self.events.messages, self.events.bytes)?;
         if let Some(comparison) = self.path_comparison() {
             writeln!(f, "  {comparison}")?;
+            writeln!(
+                f,
+                "  that tree has its root at the first broker, whereas that of `compare` has it at the centre"
+            )?;
         }
         if let Some(flooding) = Some(self.flooding).filter(|&flooding| flooding > 0) {
             writeln!(f, "  flooding the best-effort events would have crossed links {flooding} times")?;

@@ -1,11 +1,13 @@
 //! The figures that a planner needs of each link: its utilisation, its backlog and its volume in a month.
 //!
 //! A link's rate is that of the workload's events, whenever they cross it, and of its upkeep during the workload. Both
-//! are divided by the [period](super::period) of the workload. Costs that arise once count only for the whole run.
+//! are divided by the [period](super::period) of the workload. Costs that arise once count only for the whole run,
+//! unless the workload has [cycles](super::cycles).
 //!
 //! A link's **backlog** consists of the events that its sender has, and that cross the link later.
 
 use super::OVERLOAD_THRESHOLD;
+use super::cycles::Cycles;
 use super::period::{MIN_PERIOD, Membership, Pace, Period};
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
@@ -66,6 +68,9 @@ struct Direction {
     upkeep: Volume,
     upkeep_in_period: Volume,
     doubtful_upkeep: Volume,
+    /// The upkeep since the first cycle began, and all other traffic since then.
+    upkeep_in_cycles: Volume,
+    rest_in_cycles: Volume,
     /// Samples of the time for which it had been sending until then, at least [`MIN_WAIT`] apart.
     busy: Vec<(Time, Duration)>,
     /// The waits of events at its sender. A limited link also has them with their time at earlier brokers.
@@ -121,6 +126,7 @@ struct Link {
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) period: Period,
+    pub(crate) cycles: Cycles,
     links: Vec<Link>,
     /// The time at which a publication first reached a broker over a link.
     reached: HashMap<(usize, usize), Time>,
@@ -131,6 +137,8 @@ pub(crate) struct Usage {
 pub(super) enum Basis {
     /// The period of the workload, and the time of the `wait` steps outside it.
     Workload { period: Duration, waited: Duration },
+    /// A broker or a link goes down repeatedly, in a workload of this length that begins at this time.
+    Cycles { period: Duration, start: Time },
     /// The workload takes less than a second, so each link has the time that it needs for its own events.
     Burst(Duration),
     /// Nothing is published, and the scenario waits for this long.
@@ -138,8 +146,16 @@ pub(super) enum Basis {
 }
 
 impl Basis {
+    /// Whether the workload is long enough to be extrapolated.
+    pub(super) fn has_month(self) -> bool {
+        self.length() >= MIN_PERIOD
+    }
+
     pub(super) fn length(self) -> Duration {
-        let (Basis::Workload { period, .. } | Basis::Burst(period) | Basis::Idle(period)) = self;
+        let (Basis::Workload { period, .. }
+        | Basis::Cycles { period, .. }
+        | Basis::Burst(period)
+        | Basis::Idle(period)) = self;
         period
     }
 }
@@ -151,6 +167,11 @@ impl Usage {
     }
 
     pub(super) fn basis(&self) -> Basis {
+        if let Some(Range { start, end }) = self.cycles.span()
+            && end.since(start) >= MIN_PERIOD
+        {
+            return Basis::Cycles { period: end.since(start), start };
+        }
         let period = self.period.length();
         let waited = self.period.waited;
         match self.period.has_publications {
@@ -173,6 +194,27 @@ impl Usage {
             }
         }
         self.period.begin_step(pace, incidents, now);
+        if pace != Pace::Other {
+            self.cycles.include(now..now);
+        }
+    }
+
+    pub(crate) fn end_step(&mut self, pace: Pace, incidents: usize, now: Time) {
+        self.period.end_step(incidents, now);
+        if pace != Pace::Other {
+            self.cycles.include(now..now);
+        }
+    }
+
+    /// Adds time in which a client publishes beside the steps.
+    pub(crate) fn include(&mut self, time: Range<Time>) {
+        self.period.include(time.clone());
+        self.cycles.include(time);
+    }
+
+    pub(super) fn note_publication(&mut self, now: Time) {
+        self.period.has_publications = true;
+        self.cycles.include(now..now);
     }
 
     /// Records that a link gets a new connection.
@@ -189,8 +231,14 @@ impl Usage {
         if kind == TrafficKind::Upkeep {
             self.count_upkeep(link, side, at, volume);
         }
+        let is_in_cycles = self.cycles.has_begun(at);
         let link = self.link(link);
         let direction = &mut link.directions[side];
+        if is_in_cycles && kind == TrafficKind::Upkeep {
+            direction.upkeep_in_cycles += volume;
+        } else if is_in_cycles {
+            direction.rest_in_cycles += volume;
+        }
         if !volume.time.is_zero() && direction.busy.last().is_none_or(|(last, _)| at.since(*last) >= MIN_WAIT) {
             direction.busy.push((at, direction.total.time));
         }
@@ -241,17 +289,21 @@ impl Usage {
         let Link { directions, burst_time, outages, .. } = std::mem::take(self.link(link));
         let period = match basis {
             Basis::Burst(period) => period.max(burst_time + Duration::from_micros(edge.delay)),
-            Basis::Workload { period, .. } | Basis::Idle(period) => period,
+            Basis::Workload { period, .. } | Basis::Cycles { period, .. } | Basis::Idle(period) => period,
         };
         let rates = |size: fn(Volume) -> u64| {
             let rate = |volume, span: Duration| size(volume) as f64 / span.as_secs_f64();
             directions.each_ref().map(|it| match basis {
                 Basis::Workload { .. } => rate(it.events, period) + rate(it.upkeep_in_period, period),
+                // The upkeep continues through a final `settle`.
+                Basis::Cycles { start, .. } => {
+                    rate(it.rest_in_cycles, period) + rate(it.upkeep_in_cycles, end.since(start).max(period))
+                }
                 Basis::Burst(_) | Basis::Idle(_) => rate(it.events, period) + rate(it.upkeep, end.since(Time(0))),
             })
         };
         let month = |size: fn(Volume) -> u64| {
-            (period >= MIN_PERIOD).then(|| (rates(size).iter().sum::<f64>() * HOURS_PER_MONTH * 3_600.0) as u64)
+            basis.has_month().then(|| (rates(size).iter().sum::<f64>() * HOURS_PER_MONTH * 3_600.0) as u64)
         };
         let shares = || rates(|it| it.time.as_nanos() as u64).map(|nanoseconds| (nanoseconds / 1e9).min(1.0));
         let is_limited = edge.bandwidth.is_some() || directions.iter().any(|it| !it.total.time.is_zero());

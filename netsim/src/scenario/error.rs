@@ -9,7 +9,7 @@ pub enum ScenarioError {
     #[error("{0}")]
     Read(std::io::Error),
     /// The file is not a valid scenario.
-    #[error("{0}")]
+    #[error("{}", with_suggestion(.0))]
     Syntax(#[from] toml::de::Error),
     /// There are no core brokers, or too many.
     #[error("the number of core brokers must be between 1 and {limit}, but is {brokers}")]
@@ -105,6 +105,23 @@ pub enum ScenarioError {
 impl ScenarioError {
     pub(crate) fn value(what: impl Into<String>) -> ScenarioError {
         ScenarioError::Value { what: what.into() }
+    }
+}
+
+/// The least Jaro-Winkler similarity of a suggested name.
+const MIN_SIMILARITY: f64 = 0.85;
+
+/// The text of an error. For an unknown field, a similar name replaces the list of all.
+fn with_suggestion(error: &toml::de::Error) -> String {
+    let text = error.to_string();
+    let unknown = error.message().strip_prefix("unknown field `").and_then(|rest| rest.rsplit_once("`, expected "));
+    let Some((name, listed)) = unknown else { return text };
+    let scored = listed.split('`').skip(1).step_by(2).map(|it| (strsim::jaro_winkler(it, &name.to_lowercase()), it));
+    match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        Some((similarity, known)) if similarity >= MIN_SIMILARITY => {
+            text.replace(error.message(), &format!("unknown field `{name}`; did you mean `{known}`?"))
+        }
+        _ => text,
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) use step::StepExt as Step;
 
 use crate::{Capacity, Domain, Leaves, Lines, LinkPlan, LinkSettings, Population, ScenarioError, Topology, read_text};
 use enroute_broker::Config;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use setup::MAX_CLIENTS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -208,12 +208,26 @@ pub struct ClientPlan {
     pub name: String,
     /// The name of its broker.
     pub broker: String,
-    /// Its subscriptions: names and filters.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Its subscriptions: names and filters. A file may give one filter instead, which gets the name `s1`.
+    #[serde(default, deserialize_with = "named_filters", skip_serializing_if = "BTreeMap::is_empty")]
     pub subscribe: BTreeMap<String, String>,
-    /// Its advertisements: names and filters.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Its advertisements, in the same form.
+    #[serde(default, deserialize_with = "named_filters", skip_serializing_if = "BTreeMap::is_empty")]
     pub advertise: BTreeMap<String, String>,
+}
+
+/// Reads a table of names and filters, or one filter, which is named as that of a population.
+fn named_filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a filter, or a table of names and filters")]
+    enum Written {
+        One(String),
+        Named(BTreeMap<String, String>),
+    }
+    Ok(match Written::deserialize(deserializer)? {
+        Written::One(filter) => [("s1".to_owned(), filter)].into(),
+        Written::Named(filters) => filters,
+    })
 }
 
 /// Clients with the same filter, each on a different random core broker.

@@ -113,6 +113,9 @@ fn parse_steps<F: DeserializeOwned>(
             check_names(&step, place, &lines)?;
             // The error of the whole scenario would not have the line of the wrong field.
             read_step::<Step>(&step, place, &lines)?;
+            if let Some(warning) = ignored_fields(&step) {
+                eprintln!("netsim: warning: {}", lines.name(("step", place, ""), ScenarioError::value(warning)));
+            }
             steps.push(step);
         }
     }
@@ -139,6 +142,28 @@ fn check_names(step: &Written<'_>, place: usize, lines: &Lines) -> Result<(), Sc
         Some(name) => Runner::Later.check(name).map_err(|error| lines.name(("step", place, "step"), error)),
         None => Ok(()),
     }
+}
+
+/// The steps that have no fields, each with the step that acts on one thing. They have always ignored any field.
+const FIELDLESS: [(&str, Option<&str>); 6] = [
+    ("unsubscribe-all", Some("unsubscribe")),
+    ("connect-all", Some("connect")),
+    ("heal-all", Some("heal")),
+    ("restart-all", Some("restart")),
+    ("check-fresh", None),
+    ("check-empty", None),
+];
+
+/// A warning if a step, or the one that it schedules, ignores a field.
+fn ignored_fields(step: &Written<'_>) -> Option<String> {
+    std::iter::successors(Some(step), |step| step.get_ref().get("step")).find_map(|step| {
+        let (name, single) = FIELDLESS.into_iter().find(|(name, _)| name_of(step) == Some(name))?;
+        let fields = step.get_ref().as_table()?.keys().map(|field| field.get_ref().escape_debug().to_string());
+        let fields = Vec::from_iter(fields.filter(|field| field != "do"));
+        let advice = single.map(|single| format!("; did you mean `{single}`?")).unwrap_or_default();
+        (!fields.is_empty())
+            .then(|| format!("`{name}` ignores `{}` and acts on everything{advice}", fields.join("`, `")))
+    })
 }
 
 /// Reads a step. An error has the line of the wrong field.
@@ -223,12 +248,40 @@ mod tests {
 
     #[test]
     fn a_misspelt_field_is_named_in_every_step() {
-        // These steps have no fields, and have always ignored any.
-        let lenient = ["unsubscribe-all", "connect-all", "heal-all", "restart-all", "check-fresh", "check-empty"];
+        let lenient = FIELDLESS.map(|(name, _)| name);
         for name in Runner::Run.steps().into_iter().filter(|name| !lenient.contains(name)) {
             let error = error_of(&format!("do = '{name}'\nbrokr = 'b00'"));
             assert!(error.starts_with("line 6: unknown field `brokr`"), "{name}: {error}");
         }
+    }
+
+    #[test]
+    fn a_field_that_a_step_ignores_draws_a_warning() {
+        let warning = |text| ignored_fields(&DeValue::parse(text).expect("a table"));
+        let expected = "`heal-all` ignores `link` and acts on everything; did you mean `heal`?";
+        assert_eq!(warning("{ do = 'heal-all', link = ['a', 'b'] }").as_deref(), Some(expected));
+        assert!(warning("{ do = 'later', after_ms = 1, step = { do = 'restart-all', broker = 'a' } }").is_some());
+        assert_eq!(warning("{ do = 'later', after_ms = 1, step = { do = 'restart-all' } }"), None);
+        assert_eq!(warning("{ do = 'heal', link = ['a', 'b'] }"), None);
+    }
+
+    #[test]
+    fn a_client_takes_one_filter_without_a_name() {
+        let client = |fields: &str| {
+            let text = format!("topology.brokers = 1\nclient = [{{ name = 'c', broker = 'b00', {fields} }}]");
+            Scenario::parse(&text).map(|scenario| scenario.clients).map_err(|error| error.to_string())
+        };
+        let named = client("subscribe = { s1 = 'a > 1' }, advertise = { s1 = 'b = 1' }").expect("a client");
+        assert_eq!(client("subscribe = 'a > 1', advertise = 'b = 1'"), Ok(named));
+        assert!(client("subscribe = 7").unwrap_err().contains("a filter, or a table of names and filters"));
+    }
+
+    #[test]
+    fn a_misspelt_setting_gets_one_suggestion() {
+        let error = |text| Scenario::parse(text).expect_err(text).to_string();
+        assert!(error("steps = []").trim_end().ends_with("unknown field `steps`; did you mean `step`?"));
+        assert!(error("times.keepalive_ms = 1").trim_end().ends_with("did you mean `keep_alive_ms`?"));
+        assert!(error("colour = 1").contains("expected one of `name`"));
     }
 
     #[test]

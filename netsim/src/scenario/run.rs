@@ -92,12 +92,12 @@ impl Run {
             if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
                 world.play(number, script.expand(number, injected)?);
             }
-            world.begin_step(&step);
+            let pace = world.begin_step(&step);
             match step {
                 Step::Settle { within_ms: None } => world.settle_at(number, None),
                 step => world.play(number, script.expand(number, step)?),
             }
-            world.end_step();
+            world.end_step(pace);
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
@@ -111,7 +111,7 @@ impl Run {
 
 impl World {
     /// Tells the period of the workload what a step does with its time.
-    fn begin_step(&mut self, step: &Step) {
+    fn begin_step(&mut self, step: &Step) -> Pace {
         let pace = match step {
             Step::Publish { .. } | Step::Replay { .. } | Step::Traffic(_) | Step::Chaos(_) => Pace::Publishes,
             Step::Wait { .. } => Pace::Waits { during_outage: self.has_outage() },
@@ -120,11 +120,12 @@ impl World {
         if let Some(usage) = &mut self.metrics.usage {
             usage.begin_step(pace, self.metrics.incidents.list.len(), self.now);
         }
+        pace
     }
 
-    fn end_step(&mut self) {
+    fn end_step(&mut self, pace: Pace) {
         let incidents = self.metrics.incidents.list.len();
-        self.metrics.change_period(|period| period.end_step(incidents, self.now));
+        self.metrics.change_usage(|usage| usage.end_step(pace, incidents, self.now));
     }
 
     /// Whether a link is cut or stalled, or a broker that has run is down or suspended.

@@ -233,7 +233,8 @@ impl World {
         let truth = GroundTruth { paths, homes: &homes, brokers: &brokers, leaves, park };
         let crossed = self.oracle.judge(truth);
         self.advance_gap_horizons();
-        self.metrics.end_period(self.oracle.history.take_missing(), self.oracle.publications());
+        let missing = self.oracle.history.take_missing();
+        self.metrics.end_period(missing, self.oracle.publications(), self.oracle.history.total());
         self.check_settled();
         self.check_leaves();
         self.check_leaves_have_room();

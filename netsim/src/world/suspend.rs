@@ -3,6 +3,7 @@
 //! Its clients go on, like those on other machines. Their requests wait until it wakes.
 
 use super::SimEvent;
+use crate::report::cycles::Part;
 use crate::{Order, World};
 use enroute_broker::Time;
 use std::time::Duration;
@@ -25,6 +26,7 @@ impl World {
         self.trace(host, &"is suspended");
         self.metrics.incidents.add(self.now, || format!("suspend {}", self.hosts[host].name));
         let until = self.now + span;
+        self.metrics.note_outage(Part::Broker(host), self.now);
         self.hosts[host].suspension = Some(Suspension { since: self.now, until, waiting: Vec::new() });
         self.break_links_of(host);
         let wake = move |world: &mut World| {
@@ -49,6 +51,7 @@ impl World {
         let Some(Suspension { since, waiting, .. }) = self.hosts[host].suspension.take() else { return };
         self.oracle.disturb();
         self.trace(host, &"wakes");
+        self.metrics.note_repair(self.now);
         self.hosts[host].woke_at = self.now;
         if let Some(core) = &mut self.hosts[host].core {
             core.note_suspend(self.now.since(since), self.now);

@@ -77,6 +77,52 @@ fn a_periodic_workload_keeps_its_interval_through_an_outage_of_another_site() {
 }
 
 #[test]
+fn the_month_of_a_site_that_goes_down_repeatedly_is_what_its_cycles_carry() {
+    let reading = r#"{ do = 'publish', client = 'south-1', event = '{"x":1}', mode = 'durable' }"#;
+    let suspend = "{ do = 'suspend', broker = 'south', ms = 3_600_000 }";
+    let stall = "{ do = 'stall', link = ['south', 'hub'], ms = 3_600_000 }";
+    let stop = "{ do = 'stop', broker = 'south' }";
+    let restart = "{ do = 'restart', broker = 'south' }";
+    for cycle in [
+        &[CUT, reading, HOUR, HEAL, MINUTE][..],
+        &[stall, reading, HOUR, MINUTE],
+        &[reading, suspend, SETTLE],
+        &[stop, HOUR, restart, SETTLE, reading, SETTLE],
+    ] {
+        let cycle: Vec<_> =
+            cycle.iter().map(|it| it.replace(SETTLE, "{ do = 'settle', within_ms = 7_200_000 }")).collect();
+        let cycle = Vec::from_iter(cycle.iter().map(String::as_str));
+        let [short, long] =
+            [6, 12].map(|times| figures(&sites("64 kbit/s"), &[&[BACKEND, SETTLE], &cycle.repeat(times)[..]].concat()));
+        let number = |value: &Value| value.as_f64().unwrap();
+        let seconds = (number(&long["virtual_time_us"]) - number(&short["virtual_time_us"])) / 1e6;
+        assert_near(&long["workload_us"], 2e6 * seconds, 0.01);
+        for link in 0..2 {
+            let bytes = |made: &Value, side: usize| number(&made["links"][link]["wire_bytes"][side]);
+            let rates = [0, 1].map(|side| (bytes(&long, side) - bytes(&short, side)) / seconds);
+            assert_near(&long["links"][link]["month_bytes"], (rates[0] + rates[1]) * 30.0 * 86_400.0, 0.1);
+            assert_near(&long["links"][link]["utilisation"][0], rates[0] / 8_000.0, 0.1);
+        }
+    }
+}
+
+#[test]
+fn single_outages_of_different_parts_stay_outside_the_workload() {
+    let crash = "{ do = 'crash', broker = 'north' }, { do = 'restart', broker = 'north' }";
+    let made = figures(&sites("64 kbit/s"), &[SETTLE, &readings(10, 3_000), CUT, CUT, crash, HOUR, HEAL]);
+    assert_eq!(made["workload_us"], 30_000_000);
+}
+
+#[test]
+fn a_burst_has_no_month_however_long_it_drains() {
+    let findings = run(&sites("8 kbit/s"), &[BACKEND, SETTLE, &readings(500, 0)]);
+    assert!(findings.to_string().contains("no month, because the workload takes less than a second"), "{findings}");
+    let south = serde_json::to_value(findings).unwrap()["links"][1].take();
+    assert!(south["drain_us"].as_u64() > Some(1_000_000) && south["utilisation"].is_array(), "{south}");
+    assert!(south["month_bytes"].is_null() && south["month_bytes_with_headers"].is_null(), "{south}");
+}
+
+#[test]
 fn a_cut_hides_no_overload() {
     let cut = format!("{{ do = 'later', after_ms = 30_000, step = {CUT} }}");
     let heal = format!("{{ do = 'later', after_ms = 600_000, step = {HEAL} }}");

@@ -37,6 +37,7 @@ mod scenarios;
 mod seek;
 mod shared_filters;
 mod spoofing;
+mod verdicts;
 mod warm_start;
 mod wide_filters;
 

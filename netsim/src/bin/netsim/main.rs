@@ -121,6 +121,12 @@ fn print(report: &(impl Display + Serialize), json: bool, is_good: bool) -> bool
     is_good
 }
 
+fn warn(warning: Option<String>) {
+    if let Some(warning) = warning {
+        eprintln!("netsim: warning: {warning}");
+    }
+}
+
 /// Replaces the progress line, if standard error is a terminal. An empty text erases it.
 fn show_progress(text: impl Display) {
     if std::io::stderr().is_terminal() {
@@ -150,6 +156,7 @@ fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf
     let scenario = Scenario::read(file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
     let failures = progress(|told| Ranking::of(scenario, seed, brokers, told)).map_err(wrong)?;
+    warn(failures.warning());
     if let Some(path) = html {
         write(path, |path| std::fs::write(path, failures.page()))?;
     }
@@ -161,6 +168,7 @@ fn study(file: &Path, sweep: &Sweep, options: StudyOptions, csv: Option<PathBuf>
     csv.clone().map_or(Ok(()), |folder| write(folder, |folder| std::fs::create_dir_all(folder)))?;
     let study = progress(|told| Study::run(sweep, file, options, told));
     let study = study.map_err(|error| Failure::Scenario { path: file.to_owned(), error })?;
+    warn(study.warning());
     csv.map_or(Ok(()), |folder| write(folder, |folder| study.write_csv(folder)))?;
     Ok(study)
 }
@@ -216,6 +224,7 @@ fn run(
     let report = run.run_with_usage();
     show_progress("");
     let report = report.map_err(wrong)?;
+    warn(report.warning());
     if let Some(path) = html {
         write(path, |path| std::fs::write(path, report.page()))?;
     }

@@ -10,7 +10,7 @@ impl World {
     pub(crate) fn keep_publishing(&mut self, client: usize, event: Event, mode: Mode, count: u32, interval: Duration) {
         if let Some(left) = count.checked_sub(1) {
             self.oracle.disturb();
-            self.metrics.change_period(|period| period.include(self.now..self.now + interval));
+            self.metrics.change_usage(|usage| usage.include(self.now..self.now + interval));
             self.publish_as(client, &event, mode);
             self.later(interval, Box::new(move |world| world.keep_publishing(client, event, mode, left, interval)));
         }

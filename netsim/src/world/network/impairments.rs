@@ -2,6 +2,7 @@
 
 use super::round_trip::round_trip;
 use crate::World;
+use crate::report::cycles::Part;
 use crate::wire::Channel;
 use crate::world::SimEvent;
 use enroute_broker::Time;
@@ -96,6 +97,9 @@ impl World {
         let was_cut = std::mem::replace(&mut edge.cut, true);
         edge.impairments.silence.get_or_insert(if was_cut { Silence::Cut } else { Silence::Stalled });
         let until = edge.impairments.stalled_until;
+        if !was_cut {
+            self.metrics.note_outage(Part::Link(link), self.now);
+        }
         self.oracle.disturb();
         self.note_cuts();
         self.break_connections(|_, connection| connection.edge == link, Some(noticed));

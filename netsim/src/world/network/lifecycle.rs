@@ -4,6 +4,7 @@ use crate::World;
 use crate::oracle::loss::Cause;
 use crate::oracle::requests::belongs_to_request;
 use crate::process::Process;
+use crate::report::cycles::Part;
 use crate::world::SimEvent;
 use crate::world::network::impairments::Silence;
 use crate::world::network::link::{Connection, End, EndState};
@@ -38,6 +39,7 @@ impl World {
         self.oracle.disturb();
         if self.hosts[host].generation > 0 {
             self.metrics.incidents.add(self.now, || format!("restart {}", self.hosts[host].name));
+            self.metrics.note_repair(self.now);
         }
         self.create(host);
         self.restart_timer(host);
@@ -355,6 +357,7 @@ impl World {
             self.oracle.disturb();
             self.trace_link(link, &"cut");
             self.note_incident(link, "cut");
+            self.metrics.note_outage(Part::Link(link), self.now);
             self.net.edges[link].cut = true;
             self.note_cuts();
             self.break_connections(|_, connection| connection.edge == link, None);
@@ -378,6 +381,7 @@ impl World {
         self.oracle.disturb();
         self.trace_link(link, &"healed");
         self.note_incident(link, "heal");
+        self.metrics.note_repair(self.now);
         self.net.edges[link].cut = false;
         self.note_cuts();
         self.redial_link(link);
@@ -442,6 +446,7 @@ impl World {
     pub(crate) fn lose_memory(&mut self, host: usize, cause: &str) {
         self.oracle.disturb();
         self.metrics.incidents.add(self.now, || format!("{cause} {}", self.hosts[host].name));
+        self.metrics.note_outage(Part::Broker(host), self.now);
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
