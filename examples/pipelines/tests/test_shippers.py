@@ -1,11 +1,14 @@
 """Runs the recipes of docs/guides/logs.md."""
 
 import json
+import subprocess
 
-from support import program, recipe
+from support import program, recipe, require
 
 
 def test_syslog_ng_delivers_all_valid_lines_once(broker, spawn, tmp_path):
+    version = subprocess.run([program("syslog-ng"), "--version"], capture_output=True, text=True, check=False).stdout
+    require("http" in version.replace(",", " ").split(), "syslog-ng's module http")
     lines = [json.dumps({"n": n, "city": "Zürich"}, ensure_ascii=False) for n in range(1000)]
     lines[150] = '{"n":150,"n":151}'
     (tmp_path / "app.jsonl").write_text("\n".join(lines) + "\n", "utf-8")

@@ -108,6 +108,9 @@ impl Findings {
     pub(super) fn basis(&self) -> String {
         let bytes = match self.usage.iter().any(|it| it.wire_bytes.is_some()) {
             true => "bytes on the wire",
+            false if matches!(self.basis, Some(Basis::Cycles { .. })) => {
+                "uncompressed frames, without the cost of connecting (set links.compression for the bytes on the wire)"
+            }
             false => "uncompressed frames (set links.compression for the bytes on the wire)",
         };
         let sentence = match self.basis {

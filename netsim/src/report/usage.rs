@@ -252,6 +252,13 @@ impl Usage {
         }
     }
 
+    /// A simulated handshake does not occupy its line, but repeated ones belong to the utilisation.
+    pub(crate) fn count_handshake_time(&mut self, link: usize, side: usize, at: Time, time: Duration) {
+        if self.cycles.has_begun(at) {
+            self.link(link).directions[side].rest_in_cycles.time += time;
+        }
+    }
+
     /// Adds upkeep to the rate of a link, but not to the bytes that it has carried.
     pub(crate) fn count_upkeep(&mut self, link: usize, side: usize, at: Time, volume: Volume) {
         let membership = self.period.membership(at);

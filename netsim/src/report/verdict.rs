@@ -59,7 +59,7 @@ impl Report {
         let Verdict { expected, received, optional, .. } = self.total;
         let published = format!("Published: {}.", counted(self.publications as u64, "event", "events"));
         let delivered = match expected {
-            0 => "No active subscription was due any.".to_owned(),
+            0 => "Delivered: none was due to a subscriber.".to_owned(),
             _ => format!("Delivered: {received} of the {expected} that were due to subscribers."),
         };
         match optional {
@@ -75,7 +75,7 @@ impl Report {
             (total.missed, "lost without a fault that explains it. This is a violation."),
             (total.duplicates, "delivered again. This is a violation."),
             (total.wrong, "delivered without a matching subscription. This is a violation."),
-            (total.lost_with_link, "lost with a failed link or broker, or in a full queue."),
+            (total.lost_with_link, "lost on the way, because a link or a broker was down or a queue was full."),
             (total.lost_without_path, "lost because no path led to the subscriber."),
             (total.lost_incomplete, "lost because the publisher's broker did not know all subscriptions yet."),
             (total.lost_and_told, "lost because no log or buffer had the event any more. The subscriber was told."),

@@ -37,10 +37,7 @@ fn a_report_begins_with_what_was_delivered_and_lost() {
     assert_eq!(verdict(&[SETTLE, CRASH, SETTLE, PUBLISH]), expected);
     assert!(verdict(&[PUBLISH]).ends_with(REMEDY));
     let wrong = verdict(&[SETTLE, "{ do = 'expect', client = 'reader', received = 1 }"]);
-    assert!(
-        wrong.starts_with("Verdict: 1 violation") && wrong.contains("First violation: reader received 0"),
-        "{wrong}"
-    );
+    assert!(wrong.starts_with("Verdict: 1 violation") && wrong.contains("us: reader received 0"), "{wrong}");
 }
 
 #[test]

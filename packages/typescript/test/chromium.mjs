@@ -1,8 +1,8 @@
 // Chromium, and a web server for its pages.
 
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
 import { createServer } from "node:http";
 import { delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
@@ -10,8 +10,9 @@ import { LONG } from "./support.mjs";
 
 const executablePath = ["chromium", "chromium-browser", "google-chrome"]
   .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
-  .find(existsSync);
-export const skip = !executablePath && !process.env.ENROUTE_REQUIRE_TOOLS && "Chromium is not installed";
+  // Ubuntu has scripts of these names that only ask for a snap.
+  .find((file) => spawnSync(file, ["--version"]).status === 0);
+export const skip = !executablePath && !process.env.ENROUTE_REQUIRE_TOOLS && "no working Chromium is installed";
 
 /** Starts a web server and a browser that stop with the test. `uncaught` collects the page's exceptions. */
 export async function startBrowser(t, serve) {

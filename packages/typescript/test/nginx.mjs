@@ -1,13 +1,15 @@
 // nginx with its default limits, in front of a broker.
 
-import { spawn } from "node:child_process";
-import { existsSync, writeFileSync } from "node:fs";
+import { spawn, spawnSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { scratch } from "./support.mjs";
 
 const directories = [...process.env.PATH.split(delimiter), "/usr/sbin"];
-const program = directories.map((directory) => join(directory, "nginx")).find(existsSync);
-export const skipNginx = !program && !process.env.ENROUTE_REQUIRE_TOOLS && "nginx is not installed";
+// The option -e needs version 1.19.5.
+const isFit = (file) => spawnSync(file, ["-e", "stderr", "-v"]).status === 0;
+const program = directories.map((directory) => join(directory, "nginx")).find(isFit);
+export const skipNginx = !program && !process.env.ENROUTE_REQUIRE_TOOLS && "no nginx 1.19.5 or later is installed";
 
 /** Starts a proxy that stops with the test, and returns its URL. `locations` maps each path to a server. */
 export async function startNginx(t, locations) {

@@ -600,9 +600,13 @@ mod tests {
         let (mut peers, now) = (Peers::default(), Instant::now());
         let all = [1, 2, 3].map(|port| format!("/ip4/192.0.2.1/tcp/{port}").parse::<Multiaddr>().unwrap());
         peers.add(all[0].clone(), now);
-        all.iter().for_each(|address| peers.add_discovered(address.clone(), now));
+        for address in &all {
+            peers.add_discovered(address.clone(), now);
+        }
         peers.add(all[1].clone(), now);
-        all.iter().for_each(|address| peers.remove_discovered(address));
+        for address in &all {
+            peers.remove_discovered(address);
+        }
         assert_eq!(Vec::from_iter(peers.take_due(now).into_iter().map(|(_, address)| address)), all[..2]);
     }
 }

@@ -84,8 +84,10 @@ impl World {
         };
         let keep_alive = self.keep_alive_at(edge, 1);
         let terms = Terms { compression, has_own_contexts: edge < MAX_LINKS_WITH_CONTEXTS, keep_alive, dialler };
+        let time = HANDSHAKE.at(self.line(edge).bandwidth).time;
         for side in 0..2 {
             self.metrics.count_traffic(edge, side, self.now, HANDSHAKE, TrafficKind::Setup);
+            self.metrics.change_usage(|usage| usage.count_handshake_time(edge, side, self.now, time));
         }
         let random = seeded(self.settings.seed, &format!("wire {}", self.net.next_connection));
         Some(Box::new(TimedWire { wire: Wire::new(terms, self.line(edge), up_at, random), wake_at: None }))

@@ -224,22 +224,22 @@ async fn a_restricted_user_learns_neither_the_names_nor_the_interests_of_sites()
 }
 
 #[tokio::test]
-async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_more_about_sites() {
+async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_of_others_if_restricted() {
     let rules = "access.rule = [
         { name = 'admins', who = ['user:ann', 'user:bob'], admin = true, publish = 'n = 1' },
         { name = 'others', who = ['user:eve'], publish = 'n = 1' }]";
     let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("bob", "bob's") + &user("eve", "eve's");
     let node = Node::builder().listen("/memory/0".parse().unwrap());
     let hub = Site::of(node.access(move || Ok(AccessRules::from_toml(rules).unwrap())), &users).await;
-    let clinic = Node::builder().leaf([hub.node.addresses()[0].clone()]).start().await.unwrap();
-    soon(clinic.joined(1)).await.unwrap();
+    let _other = Node::builder().peer(hub.node.addresses()[0].clone()).start().await.unwrap();
+    soon(hub.node.joined(1)).await.unwrap();
     let [ann, bob] = ann_and_bob(&hub);
     let line = |n: u8| format!("GET /v1/trace?event=%7B%22n%22:{n}%7D");
     soon(async { while ann.ok(&line(1), Value::Null).await["complete"] != true {} }).await;
-    for (api, n, leaves) in [(ann, 1, 1), (ann, 2, 0), (bob, 2, 1)] {
+    for (api, n, brokers) in [(ann, 1, 1), (ann, 2, 0), (bob, 2, 1)] {
         let trace = api.ok(&line(n), Value::Null).await;
         assert!(
-            trace["leaves"].as_array().unwrap().len() == leaves && (n == 1 || trace["complete"] == false),
+            trace["brokers"].as_array().unwrap().len() == brokers && (n == 1 || trace["complete"] == false),
             "{trace}"
         );
     }
