@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod figures;
 mod filter_sets;
+mod first_runs;
 mod fleet;
 mod groups;
 mod import;
@@ -37,7 +38,6 @@ mod scenarios;
 mod seek;
 mod shared_filters;
 mod spoofing;
-mod verdicts;
 mod warm_start;
 mod wide_filters;
 
