@@ -1,7 +1,7 @@
 //! A disk that fills up.
 
 use super::TempDir;
-use enroute_testkit::{ProcessGuard, find_program, skip};
+use enroute_testkit::{ProcessGuard, find_program};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -24,7 +24,8 @@ impl Volume {
         let mut holder = ProcessGuard::spawn(&mut command).unwrap();
         let is_mounted = BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().is_some();
         if !is_mounted {
-            skip("no permission to mount a file system");
+            // `ENROUTE_REQUIRE_TOOLS` does not apply, because CI may lack this right and cannot install it.
+            let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
         }
         Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
     }
