@@ -48,7 +48,7 @@ async function traceEvent() {
   byId("others").parentElement.hidden = !others.length;
 }
 
-function sumUp({ subscriptions, durable, groups, complete }, brokers) {
+function sumUp({ subscriptions, durable, groups, complete, denial }, brokers) {
   const links = new Set(ways.flatMap((way) => way.slice(1).map((id, index) => [way[index], id].sort().join())));
   const here = subscriptions.filter((one) => one.wants).length + durable.length;
   const words = [
@@ -58,7 +58,8 @@ function sumUp({ subscriptions, durable, groups, complete }, brokers) {
     here ? `${counted(here, "local subscription")} would match.` : "No local subscription would match.",
     durable.length && `It would be stored for ${durable.join(", ")}.`,
     groups.length && `One member of each of ${groups.join(", ")} would receive it.`,
-    !complete && "Subscriptions are still synchronizing, so the result may be incomplete.",
+    denial && `Other brokers may want it too. Fetching their filters needs the right to publish it, but ${denial}.`,
+    !complete && !denial && "Subscriptions are still synchronizing, so the result may be incomplete.",
   ];
   return words.filter(Boolean).join(" ");
 }

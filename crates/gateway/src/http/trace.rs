@@ -22,6 +22,9 @@ struct Traced {
     trace: Trace,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hints: Vec<Hint>,
+    /// The missing right to publish the event, which leaves the trace incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    denial: Option<String>,
 }
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
@@ -46,7 +49,8 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
         let may_publish = denial.is_none() && caller.authorize_publish(&event).is_ok();
         privacy::redact_trace(&mut trace, may_publish, &app.observer_of(&caller).await?.report().await?, &caller);
     }
-    Ok(json(&Traced { hints: hints(&trace, &event), trace }))
+    let denial = denial.map(|denial| denial.to_string());
+    Ok(json(&Traced { hints: hints(&trace, &event), trace, denial }))
 }
 
 /// Checks the filters that match too, because `after IS NULL` is true for an object.

@@ -242,6 +242,8 @@ async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_of_oth
             trace["brokers"].as_array().unwrap().len() == brokers && (n == 1 || trace["complete"] == false),
             "{trace}"
         );
+        let names_rule = trace["denial"].as_str().map(|denial| denial.contains("the access rule 'admins'"));
+        assert_eq!(names_rule, (n == 2).then_some(true), "{trace}");
     }
     for n in [1, 2] {
         let refused = hub.call(&line(n), "authorization: Bearer eve's", "").await;
