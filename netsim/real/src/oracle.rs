@@ -98,6 +98,10 @@ pub(crate) struct Oracle {
     is_past_start: bool,
     /// The deliveries that were lost before that.
     pub(crate) early_losses: u64,
+    /// The publications that were not made, because their client was disconnected.
+    pub(crate) skipped: u64,
+    /// The deliveries that were not made, because the subscriber was disconnected at the publication.
+    pub(crate) while_disconnected: u64,
 }
 
 impl Oracle {

@@ -74,10 +74,15 @@ impl Run {
     /// Publishes an event, if the client is connected.
     pub(crate) async fn publish(&mut self, client: usize, mode: Mode, event: &Event) {
         let person = &self.clients[client];
-        let Some(session) = &person.session else { return };
+        let Some(session) = &person.session else { return self.oracle.with(|oracle| oracle.skipped += 1) };
         let (number, event) = self.oracle.with(|oracle| oracle.publish(client, mode, event));
         let advertised = &person.advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
+        if allowed {
+            let disconnected = self.clients.iter().filter(|it| it.session.is_none());
+            let count = disconnected.filter(|it| it.subscriptions.values().any(|it| it.matches(&event))).count();
+            self.oracle.with(|oracle| oracle.while_disconnected += count as u64);
+        }
         // This waits only while too many receipts are outstanding.
         let Ok(publication) = session.client.publish_as_nowait(mode, event).await else { return };
         let oracle = self.oracle.clone();

@@ -365,14 +365,20 @@ pub async fn measure(trial: Trial, settings: Settings) -> Result<(Report, Vec<[u
 /// # Errors
 /// Those of [`run`].
 pub async fn examine(trial: Trial, settings: Settings) -> Result<Findings, RealError> {
-    let Outcome { report, wire_bytes, early_losses } = play(trial, settings).await?;
-    Ok(Findings::measured(report, wire_bytes).with_early_losses(early_losses))
+    let Outcome { report, wire_bytes, early_losses, disconnects } = play(trial, settings).await?;
+    let findings = Findings::measured(report, wire_bytes).with_early_losses(early_losses);
+    Ok(match disconnects {
+        Some((skipped, while_disconnected)) => findings.with_disconnects(skipped, while_disconnected),
+        None => findings,
+    })
 }
 
 struct Outcome {
     report: Report,
     wire_bytes: Vec<[u64; 2]>,
     early_losses: u64,
+    /// The arguments of [`Findings::with_disconnects`], if a client was ever disconnected.
+    disconnects: Option<(u64, u64)>,
 }
 
 async fn play(trial: Trial, settings: Settings) -> Result<Outcome, RealError> {
@@ -384,10 +390,12 @@ async fn play(trial: Trial, settings: Settings) -> Result<Outcome, RealError> {
     run.steps(script).await?;
     let report = run.report();
     let wire_bytes = run.network.all_links().iter().map(|link| link.wire_bytes()).collect();
+    let has_disconnects = run.clients.iter().any(|it| it.session.is_none() || it.sessions > 1);
+    let disconnects = has_disconnects.then(|| run.oracle.with(|oracle| (oracle.skipped, oracle.while_disconnected)));
     for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }
-    Ok(Outcome { report, wire_bytes, early_losses: run.oracle.with(|oracle| oracle.early_losses) })
+    Ok(Outcome { report, wire_bytes, disconnects, early_losses: run.oracle.with(|oracle| oracle.early_losses) })
 }
 
 /// The path of an executable in the same directory as `program`.

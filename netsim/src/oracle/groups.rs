@@ -28,6 +28,10 @@ pub(crate) struct GroupOracle {
 }
 
 impl GroupOracle {
+    pub(crate) fn is_used(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
     /// Whether a name is that of a group.
     pub(crate) fn is_group(&self, name: &str) -> bool {
         self.wanted.keys().any(|(_, group)| **group == *name)

@@ -117,7 +117,7 @@ impl Copies {
     }
 
     /// The most deliveries over any one connection of a client. Duplicates across connections are allowed.
-    fn most(&self, client: usize) -> u64 {
+    pub(super) fn most(&self, client: usize) -> u64 {
         self.0.range((client, 0)..=(client, u64::MAX)).map(|(_, &copies)| copies).max().unwrap_or(0)
     }
 }

@@ -45,6 +45,7 @@ mod routes;
 pub(crate) mod sessions;
 pub(crate) mod shared;
 pub(crate) mod undetectable;
+pub(crate) mod unjudged;
 mod uploads;
 pub(crate) mod wills;
 
@@ -174,6 +175,10 @@ pub(crate) struct Oracle {
     region_copies: regions::RegionCopies,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
+    /// See [`Unjudged::skipped`](unjudged::Unjudged::skipped).
+    pub(crate) skipped: u64,
+    /// The clients that lack each publication because they were disconnected, unless their verdicts count it.
+    disconnected: BTreeMap<usize, BTreeSet<usize>>,
     pub(crate) flooding: u64,
     /// Whether the network has converged and nothing has changed since.
     pub(crate) settled: bool,
@@ -307,6 +312,7 @@ impl Oracle {
     /// Records that a broker has refused a publication.
     pub(crate) fn refused(&mut self, number: usize, now: Time) {
         self.refused += 1;
+        self.disconnected.remove(&number);
         self.reliable.refused(number);
         self.retained.refused(number);
         if let Some(publication) = self.moved(number, now) {
@@ -417,6 +423,9 @@ impl Oracle {
             let complaint = format!("client {client} received event {}, which was never published", delivery.id);
             return self.history.complain(complaint);
         };
+        if let Some(clients) = self.disconnected.get_mut(&number) {
+            clients.remove(&client);
+        }
         if self.reliable.get(number).is_some() {
             return self.reliable.delivered(to, number, delivery, &mut self.history);
         }
@@ -496,6 +505,9 @@ impl Oracle {
         for publication in std::mem::take(&mut self.publications).into_values() {
             self.flooding += publication.flooding;
             let audience = self.audience(&publication, truth);
+            if let Some(clients) = self.disconnected.get_mut(&publication.number) {
+                clients.retain(|client| !audience.must.contains(client));
+            }
             for client in 0..self.history.clients() {
                 if self.history.judge(client, publication.number, &audience, &publication.copies) {
                     self.explain(&publication, client, truth);

@@ -13,7 +13,7 @@
 use crate::Bounds;
 use crate::oracle::attachments::Attachments;
 use crate::oracle::gaps::ReportedGaps;
-use crate::oracle::history::History;
+use crate::oracle::history::{History, Subscription};
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::oracle::undetectable::Undetectable;
 use crate::world::restrictions::is_permitted;
@@ -102,6 +102,17 @@ pub(crate) struct Home {
     pub(crate) on_leaf: bool,
     pub(crate) broker: BrokerId,
     pub(crate) connection: u64,
+}
+
+impl Home {
+    /// Whether the client must receive an event that was published at a broker at a moment.
+    pub(super) fn is_owed(&self, source: usize, event: &Event, asked: u64, bounds: &Bounds, history: &History) -> bool {
+        let claims = |it: &Subscription| {
+            let active = if self.on_leaf { it.active_since() } else { it.answered };
+            it.withdrawal_asked.is_none() && active.is_some_and(|moment| moment < asked)
+        };
+        history.matching(self.client, event).any(claims) && is_permitted(bounds, [source, self.host], event)
+    }
 }
 
 /// The receiver of a delivery.
@@ -254,13 +265,8 @@ impl ReliableOracle {
                 if self.judged.contains(&(home.client, number)) || !joins(publication.host, home.host) {
                     continue;
                 }
-                let claims = |it: &crate::oracle::history::Subscription| {
-                    let active = if home.on_leaf { it.active_since() } else { it.answered };
-                    it.withdrawal_asked.is_none() && active.is_some_and(|moment| moment < publication.asked)
-                };
-
                 let may_get = is_permitted(bounds, [publication.host, home.host], &publication.event);
-                let must = may_get && history.matching(home.client, &publication.event).any(claims);
+                let must = home.is_owed(publication.host, &publication.event, publication.asked, bounds, history);
                 let outcome = self.outcome(home, number, publication, id, logs);
                 if let Outcome::Undetectable(loss) = outcome {
                     history.excuse(loss, must.into());
@@ -290,6 +296,20 @@ impl ReliableOracle {
                 gaps.note_convergence(is_reachable, history.moment());
             }
         }
+    }
+
+    /// The publications that a client must receive, and that are neither delivered nor judged.
+    pub(super) fn awaited_by(
+        &self,
+        home: Home,
+        bounds: &Bounds,
+        history: &History,
+    ) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        self.publications.iter().map(|(number, it)| (*number, it)).filter(move |(number, it)| {
+            home.is_owed(it.host, &it.event, it.asked, bounds, history)
+                && !self.judged.contains(&(home.client, *number))
+                && !self.deliveries.contains(&(home.connection, *number))
+        })
     }
 
     fn outcome(

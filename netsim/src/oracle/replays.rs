@@ -16,6 +16,7 @@ use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::undetectable::Undetectable;
+use crate::oracle::unjudged::Awaited;
 use crate::world::clients::PendingRequest;
 use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -84,6 +85,8 @@ pub(crate) struct ClockJump {
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
     by_client: BTreeMap<usize, Replay>,
+    /// The events that replays have delivered, without repetitions.
+    pub(super) deliveries: u64,
     /// For each broker, the sources of durable events that it could reach in a settled network since its start.
     known_sources: BTreeMap<usize, BTreeSet<usize>>,
     /// The part of those that its log has recorded, which a crash does not take.
@@ -155,6 +158,16 @@ impl Replays {
         if let Some(replay) = self.by_client.get_mut(&client) {
             replay.gaps.push(gap);
         }
+    }
+
+    /// The promised deliveries that have neither happened nor been judged.
+    pub(super) fn awaited(&self, reliable: &ReliableOracle) -> impl Iterator<Item = Awaited> {
+        self.by_client.values().flat_map(move |it| {
+            let is_open = move |number: &usize| !it.received.contains(number) && !it.judged.contains(number);
+            let awaited =
+                reliable.acknowledged().filter(move |(number, event)| is_open(number) && it.wants(event, &[]));
+            awaited.map(move |(_, event)| Awaited { ends: [event.host, it.host], has_consumer: it.requested.is_some() })
+        })
     }
 
     /// Judges the replays of a settled network. `joins` says whether there is a path between two brokers.
@@ -295,6 +308,7 @@ impl World {
         let is_read_again = replay.received_earlier.remove(&number)
             && self.hosts[event.host].was_restored
             && replay.gaps[replay.earlier_gaps..].iter().any(is_announced);
+        self.oracle.replays.deliveries += u64::from(!replay.received.contains(&number));
         let fault = if !replay.received.insert(number) && !is_read_again && !may_repeat {
             "twice"
         } else if is_disordered {

@@ -120,6 +120,10 @@ impl SessionModel {
         since.is_some_and(|since| !event.is_older(*since)) && !self.received.contains(&number)
     }
 
+    pub(crate) fn has_received(&self, number: usize) -> bool {
+        self.received.contains(&number)
+    }
+
     /// Notes that a broker's disk has failed, after which its state is in memory only.
     pub(crate) fn lose_disk(&mut self, host: usize) {
         self.known_at.remove(&host);

@@ -4,6 +4,7 @@ use super::print::{MAX_ROWS, table};
 use super::usage::{Basis, LinkUsage};
 use super::verdict::FurtherLosses;
 use super::{export, html, listed_links};
+use crate::oracle::unjudged::Unjudged;
 use crate::{Extended, LinkLine, Report, World};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -20,6 +21,7 @@ pub struct Findings {
     usage: Vec<LinkUsage>,
     /// The deliveries that were lost before the first `settle` and the first fault.
     early_losses: u64,
+    unjudged: Unjudged,
 }
 
 /// An entry of a released report with further fields.
@@ -47,7 +49,8 @@ impl Findings {
         });
         let usage = usage.collect();
         let early_losses = world.metrics.early_losses.unwrap_or(0);
-        Findings { usage, early_losses, basis: Some(record.basis()), extended: Extended::of(report, world) }
+        let unjudged = world.unjudged();
+        Findings { usage, early_losses, unjudged, basis: Some(record.basis()), extended: Extended::of(report, world) }
     }
 
     /// The findings of real brokers, with the bytes that each end of each link has sent.
@@ -58,6 +61,7 @@ impl Findings {
             basis: None,
             usage: usage.collect(),
             early_losses: 0,
+            unjudged: Unjudged::default(),
         }
     }
 
@@ -65,6 +69,12 @@ impl Findings {
     #[must_use]
     pub fn with_early_losses(self, early_losses: u64) -> Findings {
         Findings { early_losses, ..self }
+    }
+
+    /// Notes that clients of real brokers were disconnected, with the publications and deliveries that they have left out.
+    #[must_use]
+    pub fn with_disconnects(self, skipped: u64, while_disconnected: u64) -> Findings {
+        Findings { unjudged: Unjudged { skipped, while_disconnected, may_lack_more: true, ..self.unjudged }, ..self }
     }
 
     /// A warning if the scenario lacks a first `settle`, and has lost deliveries for that reason.
@@ -212,7 +222,11 @@ impl Serialize for Merged<'_> {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let further = FurtherLosses { early: self.early_losses, undetectable: self.extended.undetectable };
+        let further = FurtherLosses {
+            early: self.early_losses,
+            undetectable: self.extended.undetectable,
+            unjudged: self.unjudged,
+        };
         self.report().write_verdict(f, further)?;
         self.extended.with(Merged(self)).fmt(f)
     }

@@ -1,6 +1,7 @@
 //! The first lines of a text report: what was delivered, what was lost and why, and whether that is a violation.
 
-use crate::{Report, Verdict};
+use crate::Report;
+use crate::oracle::unjudged::Unjudged;
 use std::fmt;
 
 /// The steps that a scenario usually publishes with.
@@ -13,6 +14,7 @@ pub(super) struct FurtherLosses {
     pub(super) early: u64,
     /// See [`Extended::undetectable`](crate::Extended::undetectable).
     pub(super) undetectable: u64,
+    pub(super) unjudged: Unjudged,
 }
 
 /// A number with its noun.
@@ -24,30 +26,54 @@ fn deliveries(count: u64) -> String {
     counted(count, "delivery", "deliveries")
 }
 
+/// Rewrites the time at the start of a violation in seconds.
+fn in_seconds(violation: &str) -> String {
+    let parts = violation.strip_prefix("at ").and_then(|rest| rest.split_once(" us: "));
+    match parts.and_then(|(time, what)| Some((time.parse::<f64>().ok()?, what))) {
+        Some((microseconds, what)) => format!("at {:.3} s: {what}", microseconds / 1e6),
+        None => violation.to_owned(),
+    }
+}
+
 impl Report {
     pub(super) fn write_verdict(&self, f: &mut fmt::Formatter<'_>, further: FurtherLosses) -> fmt::Result {
-        let lost = self.total.lost() + further.undetectable;
-        match (self.violations(), lost) {
-            (0, 0) => writeln!(f, "Verdict: no violation, and nothing was lost.")?,
-            (0, _) => {
-                writeln!(f, "Verdict: no violation, but a loss of {} that the guarantees allow.", deliveries(lost))?
-            }
-            (count, _) => {
-                let violations = counted(count as u64, "violation", "violations");
-                writeln!(f, "Verdict: {violations} of a guarantee or a check. The list is at the end.")?;
-            }
-        }
-        writeln!(f, "  {}", self.describe_deliveries())?;
-        for (count, what) in self.findings(further).into_iter().filter(|(count, _)| *count > 0) {
+        writeln!(f, "Verdict: {}", self.headline(further))?;
+        let published = counted(self.publications as u64, "event", "events");
+        // The verdicts lack the deliveries to a subscriber that was cut off or gone when the network converged.
+        let delivered =
+            (self.delays.deliveries + further.unjudged.untimed).max(self.total.received + self.total.optional);
+        writeln!(f, "  Published: {published}. Delivered to subscribers: {delivered}.")?;
+        // The oracle of real brokers does not see where an event was lost, and blames a link by default.
+        let is_all_early = self.real && further.early > 0 && further.early == self.total.lost();
+        let losses = self.losses().into_iter().filter(|_| !is_all_early);
+        for (count, what) in losses.chain(self.findings(further)).filter(|(count, _)| *count > 0) {
             writeln!(f, "  {count} {what}")?;
         }
-        if further.early > 0 {
+        if is_all_early {
+            writeln!(f, "  {} lost because the network was not ready. {}", further.early, self.remedy())?;
+        } else if further.early > 0 {
             writeln!(f, "  {} of the losses came before the network was ready. {}", further.early, self.remedy())?;
         }
         if let Some(first) = self.complaints.first() {
-            writeln!(f, "  First violation: {}", first.lines().next().unwrap_or_default())?;
+            writeln!(f, "  First violation: {}", in_seconds(first.lines().next().unwrap_or_default()))?;
         }
         writeln!(f)
+    }
+
+    fn headline(&self, FurtherLosses { undetectable, unjudged, .. }: FurtherLosses) -> String {
+        let missing = self.total.lost() + undetectable + unjudged.missing();
+        if self.violations() > 0 {
+            let violations = counted(self.violations() as u64, "violation", "violations");
+            format!("{violations} of a guarantee or a check. The list is at the end.")
+        } else if missing > 0 {
+            format!("no violation, but {} missing.", counted(missing, "delivery is", "deliveries are"))
+        } else if unjudged.skipped > 0 {
+            format!("no violation, but {} skipped.", counted(unjudged.skipped, "publication was", "publications were"))
+        } else if unjudged.may_lack_more || self.unjudged > 0 || self.unanswered > 0 {
+            "no violation.".to_owned()
+        } else {
+            "no violation, and nothing was lost.".to_owned()
+        }
     }
 
     /// The number of violations. Duplicates and misses are violations even if no complaint describes them.
@@ -55,30 +81,49 @@ impl Report {
         self.complaints.len().max(usize::from(!self.is_good()))
     }
 
-    fn describe_deliveries(&self) -> String {
-        let Verdict { expected, received, optional, .. } = self.total;
-        let published = format!("Published: {}.", counted(self.publications as u64, "event", "events"));
-        let delivered = match expected {
-            0 => "Delivered: none was due to a subscriber.".to_owned(),
-            _ => format!("Delivered: {received} of the {expected} that were due to subscribers."),
+    /// The losses that the verdicts count, each with its explanation.
+    fn losses(&self) -> [(u64, &'static str); 4] {
+        let total = &self.total;
+        let without_path = match self.real {
+            true => "lost or still waiting, because no path led to the subscriber.",
+            false => "lost because no path led to the subscriber.",
         };
-        match optional {
-            0 => format!("{published} {delivered}"),
-            _ => format!("{published} {delivered} Subscriptions that were starting or ending got {optional} more."),
-        }
+        [
+            (total.lost_with_link, "lost on the way, because a link or a broker was down or a queue was full."),
+            (total.lost_without_path, without_path),
+            (total.lost_incomplete, "lost because the publisher's broker did not know all subscriptions yet."),
+            (total.lost_and_told, "lost because no log or buffer had the event any more. The subscriber was told."),
+        ]
     }
 
-    /// The counts of everything but a proper delivery, each with its explanation.
-    fn findings(&self, further: FurtherLosses) -> [(u64, &'static str); 11] {
+    /// The counts of everything else but a proper delivery.
+    fn findings(&self, further: FurtherLosses) -> [(u64, &'static str); 12] {
         let total = &self.total;
+        let unjudged = &further.unjudged;
         [
             (total.missed, "lost without a fault that explains it. This is a violation."),
             (total.duplicates, "delivered again. This is a violation."),
             (total.wrong, "delivered without a matching subscription. This is a violation."),
-            (total.lost_with_link, "lost on the way, because a link or a broker was down or a queue was full."),
-            (total.lost_without_path, "lost because no path led to the subscriber."),
-            (total.lost_incomplete, "lost because the publisher's broker did not know all subscriptions yet."),
-            (total.lost_and_told, "lost because no log or buffer had the event any more. The subscriber was told."),
+            (
+                unjudged.cut_off,
+                "still undelivered at the end, because no path leads to the subscriber. Add `heal` or `restart` to see \
+                 what arrives.",
+            ),
+            (
+                unjudged.without_consumer,
+                "still undelivered at the end, because the consumer is not connected. Connect it to see what arrives.",
+            ),
+            (unjudged.overdue, "still undelivered at the end, although the consumer is connected and has a path."),
+            (
+                unjudged.while_disconnected,
+                "not delivered, because the subscriber was disconnected or its broker was down. Only a durable \
+                 subscription (`subscribe-durably`) keeps events meanwhile.",
+            ),
+            (
+                unjudged.skipped,
+                "not published, because the publisher was disconnected or its broker was down. Add `connect` or \
+                 `restart`, and then `settle`, before it publishes.",
+            ),
             (further.undetectable, "lost where no surviving process could know it."),
             (self.refused, "refused by the publisher's broker, and so not published."),
             (self.unanswered, "not acknowledged to the publisher, because its broker went down."),

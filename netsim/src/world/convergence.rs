@@ -260,13 +260,16 @@ impl World {
         }
     }
 
+    /// The place of a client, if it is connected.
+    pub(crate) fn home_of(&self, client: usize) -> Option<Home> {
+        let Client { host, session, .. } = self.clients[client];
+        let on_leaf = self.net.is_leaf(host);
+        Some(Home { client, host, on_leaf, broker: self.hosts[host].id, connection: session?.0 })
+    }
+
     /// Judges the reliable and durable publications.
     fn judge_reliable(&mut self) {
-        let home = |(client, state): (usize, &Client)| {
-            let (host, on_leaf) = (state.host, self.net.is_leaf(state.host));
-            Some(Home { client, host, on_leaf, broker: self.hosts[host].id, connection: state.session?.0 })
-        };
-        let homes: Vec<Home> = self.clients.iter().enumerate().filter_map(home).collect();
+        let homes: Vec<Home> = (0..self.clients.len()).filter_map(|client| self.home_of(client)).collect();
         let parts = self.net.graph_with_leaves().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
         self.find_witnesses(joins);

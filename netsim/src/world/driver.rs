@@ -232,6 +232,7 @@ impl World {
         };
         if let Some(latency) = self.metrics.count_delivery(subscriber, client, delivery, self.now) {
             self.readers.count_delivery(session, latency);
+            self.mqtt.timed_deliveries += u64::from(self.mqtt.owns(session));
         }
     }
 

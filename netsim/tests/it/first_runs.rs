@@ -1,12 +1,13 @@
 //! The first lines of a text report, and the warning about a missing `settle`.
 
-use enroute_netsim::{Findings, Run, Scenario};
+use enroute_netsim::{Findings, Report, Run, Scenario, Verdict};
 use enroute_testkit::TempDir;
 use std::process::Command;
 
 const SETTLE: &str = "{ do = 'settle' }";
 const PUBLISH: &str = r#"{ do = 'publish', client = 'till', event = '{"total":250}', count = 20 }"#;
 const CRASH: &str = "{ do = 'crash', broker = 'hub' }";
+const WAIT: &str = "{ do = 'wait', ms = 30_000 }";
 const REMEDY: &str = r#"Add the step { do = "settle" } before step 0 (`publish`)."#;
 
 fn text(steps: &[&str]) -> String {
@@ -29,26 +30,74 @@ fn verdict(steps: &[&str]) -> String {
 #[test]
 fn a_report_begins_with_what_was_delivered_and_lost() {
     let expected = "Verdict: no violation, and nothing was lost.
-  Published: 20 events. Delivered: 20 of the 20 that were due to subscribers.";
+  Published: 20 events. Delivered to subscribers: 20.";
     assert_eq!(verdict(&[SETTLE, PUBLISH]), expected);
-    let expected = "Verdict: no violation, but a loss of 20 deliveries that the guarantees allow.
-  Published: 20 events. Delivered: 0 of the 20 that were due to subscribers.
+    let expected = "Verdict: no violation, but 20 deliveries are missing.
+  Published: 20 events. Delivered to subscribers: 0.
   20 lost because no path led to the subscriber.";
     assert_eq!(verdict(&[SETTLE, CRASH, SETTLE, PUBLISH]), expected);
     assert!(verdict(&[PUBLISH]).ends_with(REMEDY));
     let wrong = verdict(&[SETTLE, "{ do = 'expect', client = 'reader', received = 1 }"]);
-    assert!(wrong.starts_with("Verdict: 1 violation") && wrong.contains("us: reader received 0"), "{wrong}");
+    assert!(wrong.starts_with("Verdict: 1 violation") && wrong.contains(" s: reader received 0"), "{wrong}");
+}
+
+#[test]
+fn events_behind_a_fault_that_is_not_repaired_are_missing_for_every_kind_of_subscriber() {
+    let publish =
+        "{ do = 'publish', client = 'till', event = '{\"n\":1,\"topic\":\"t\"}', mode = 'durable', count = 5 }";
+    for subscribe in [
+        "{ do = 'subscribe', client = 'reader', name = 'n', filter = 'n = 1' }",
+        "{ do = 'subscribe-durably', client = 'reader', name = 'n', filter = 'n = 1' }",
+        "{ do = 'subscribe-since', client = 'reader', filter = 'n = 1', since_ms = 1000 }",
+        "{ do = 'start-reader', reader = 'r', broker = 'office', kind = 'durable', filter = 'n = 1' }",
+        "{ do = 'connect-device', device = 'd', broker = 'office', subscribe = ['t'] }",
+    ] {
+        let steps = [SETTLE, subscribe, WAIT, SETTLE, publish, WAIT, CRASH, publish, publish];
+        let expected = "Verdict: no violation, but 10 deliveries are missing.
+  Published: 15 events. Delivered to subscribers: 5.
+  10 still undelivered at the end, because no path leads to the subscriber.";
+        let cut_off = verdict(&steps);
+        assert!(cut_off.starts_with(expected), "{subscribe}: {cut_off}");
+        let repaired = verdict(&[&steps[..], &["{ do = 'restart', broker = 'hub' }", WAIT, WAIT]].concat());
+        assert!(repaired.ends_with("Delivered to subscribers: 15."), "{subscribe}: {repaired}");
+    }
+}
+
+#[test]
+fn disconnected_clients_are_named_as_the_cause() {
+    let reliable = PUBLISH.replace("count", "mode = 'reliable', count");
+    let crash = "{ do = 'crash', broker = 'office' }";
+    for steps in [&[SETTLE, crash, PUBLISH][..], &[SETTLE, PUBLISH, crash], &[SETTLE, CRASH, &reliable, WAIT, crash]] {
+        let text = verdict(steps);
+        assert!(text.starts_with("Verdict: no violation, but 20 deliveries are missing."), "{steps:?}: {text}");
+    }
+    let text = verdict(&[SETTLE, crash, PUBLISH]);
+    assert!(text.contains("20 not delivered, because the subscriber was disconnected"), "{text}");
+    let text = verdict(&[SETTLE, "{ do = 'crash', broker = 'shop' }", PUBLISH]);
+    assert!(text.contains("20 publications were skipped") && text.contains("20 not published, because"), "{text}");
+    let subscribe = "{ do = 'subscribe-durably', client = 'till', name = 'n', filter = 'n = 1' }";
+    let publish = r#"{ do = 'publish', client = 'reader', event = '{"n":1}', mode = 'durable' }"#;
+    let text = verdict(&[subscribe, SETTLE, "{ do = 'disconnect', client = 'till' }", publish]);
+    assert!(text.contains("1 still undelivered at the end, because the consumer is not connected"), "{text}");
+}
+
+#[test]
+fn real_brokers_blame_no_link_for_their_early_losses() {
+    let total = Verdict { expected: 20, lost_with_link: 20, ..Verdict::default() };
+    let findings = Findings::measured(Report { real: true, total, ..Report::default() }, Vec::new());
+    assert!(findings.to_string().contains("20 lost on the way"));
+    let text = findings.with_early_losses(20).to_string();
+    assert!(text.contains("20 lost because the network was not ready") && !text.contains("on the way"), "{text}");
 }
 
 #[test]
 fn only_losses_before_the_first_settle_and_the_first_fault_draw_the_warning() {
-    let wait = "{ do = 'wait', ms = 30_000 }";
     for (steps, warns) in [
         (&[PUBLISH][..], true),
-        (&[PUBLISH, wait, CRASH, PUBLISH], true),
+        (&[PUBLISH, WAIT, CRASH, PUBLISH], true),
         (&[PUBLISH, SETTLE, CRASH, PUBLISH], true),
         (&[CRASH, PUBLISH], false),
-        (&[wait, PUBLISH, CRASH], false),
+        (&[WAIT, PUBLISH, CRASH], false),
         (&[SETTLE, PUBLISH, CRASH], false),
     ] {
         let findings = run(steps);

@@ -49,6 +49,9 @@ struct Answer<'a> {
     trace: &'a Trace,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hints: Vec<Hint>,
+    /// The missing right to publish the event, which leaves the trace incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    denial: Option<String>,
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
@@ -76,7 +79,7 @@ async fn print(client: &Client, event: Event, json: bool, details: bool) -> Resu
         if denial.is_some() {
             crate::output::tell(format_args!("warning: {}", incompleteness(denial.as_ref())));
         }
-        output.json(&Answer { trace: &trace, hints })?;
+        output.json(&Answer { trace: &trace, hints, denial: denial.map(|denial| denial.to_string()) })?;
     } else {
         let report = client.status_report().await.map_err(failed)?;
         if !details {

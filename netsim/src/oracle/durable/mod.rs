@@ -16,6 +16,7 @@ use crate::oracle::history::History;
 use crate::oracle::loss::{Cause, Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::shared::SharedDeliveries;
+use crate::oracle::unjudged::Awaited;
 use enroute_broker::{EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::cmp::Ordering;
@@ -395,6 +396,18 @@ impl DurableOracle {
             it.is_owed(event) && !event.is_older(began) && !it.finished.contains(&number)
         };
         self.subscriptions.iter().filter(move |(_, it)| is_owed(it)).map(|(place, _)| place.clone())
+    }
+
+    /// The promised deliveries that have neither happened nor been judged.
+    pub(super) fn awaited(&self, reliable: &ReliableOracle) -> impl Iterator<Item = Awaited> {
+        self.subscriptions.iter().flat_map(move |((host, _), it)| {
+            let is_open = move |number: &usize| {
+                !it.delivered.contains_key(number) && !it.finished.contains(number) && !it.judged.contains(number)
+            };
+            let awaited = reliable.acknowledged().filter(move |(number, event)| is_open(number) && it.is_owed(event));
+            let has_consumer = !it.consumers.is_empty();
+            awaited.map(move |(_, event)| Awaited { ends: [event.host, *host], has_consumer })
+        })
     }
 
     /// The first confirmation since which all filters of a subscription have matched an event.

@@ -289,6 +289,7 @@ impl World {
     }
 
     fn end_session(&mut self, client: usize) -> Option<ClientId> {
+        self.oracle.note_disconnect(self.home_of(client)?);
         let session = self.clients[client].session.take()?;
         self.clients.sessions.remove(&session);
         if let Some(workload) = &mut self.workload {
@@ -423,7 +424,10 @@ impl World {
         event: &Event,
         purpose: Purpose,
     ) -> Option<(PendingRequest, Event)> {
-        let session = self.clients[client].session?;
+        let Some(session) = self.clients[client].session else {
+            self.oracle.skipped += 1;
+            return None;
+        };
         let host = self.clients[client].host;
         self.oracle.history.tick();
         // The oracle does not predict the paths to sessions, filter sets, readers and maps of retained messages.
@@ -438,6 +442,7 @@ impl World {
             }
             _ => self.oracle.publish(client, host, self.now, calm, self.core_ancestors(), event),
         };
+        self.note_disconnected_subscribers(number, host, &event);
         if matches!(purpose, Purpose::Request(_)) {
             self.oracle.requests.ask(number, session);
         }

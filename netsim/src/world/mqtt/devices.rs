@@ -7,6 +7,7 @@ use super::wills::with_will;
 use super::{Request, commands};
 use crate::World;
 use crate::oracle::sessions::{Opening, Queued, SessionModel};
+use crate::oracle::unjudged::Awaited;
 use crate::oracle::wills::Wills;
 use enroute_broker::session_delivery::REDELIVERY;
 use enroute_broker::{ClientId, Delivery, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
@@ -266,8 +267,21 @@ impl World {
             false if is_redelivery => "session_messages_redelivered",
             false => "session_messages_delivered",
         });
+        let is_new = !device.session.has_received(number);
         let checked = device.session.delivered(Queued { sequence, number, publisher, is_redelivery });
+        self.mqtt.deliveries += u64::from(is_new);
         self.report(format_args!("device {name}"), checked.map_err(|what| format!("{what}: publication {number}")));
+    }
+
+    /// The acknowledged messages that the devices have subscribed to, but not received.
+    pub(crate) fn awaited_by_devices(&self) -> impl Iterator<Item = Awaited> {
+        self.mqtt.devices.values().flat_map(move |device| {
+            let has_consumer = device.connection.is_some_and(|client| self.is_session_open(client));
+            let acknowledged = self.oracle.reliable.acknowledged();
+            let lacking = acknowledged.filter(move |(number, event)| device.session.lacks(*number, event));
+            // An offline device is at no broker, so it lacks no path.
+            lacking.map(move |(_, it)| Awaited { ends: [it.host, device.host.unwrap_or(it.host)], has_consumer })
+        })
     }
 
     fn acknowledge_messages(&mut self, client: ClientId) {

@@ -124,6 +124,7 @@ impl World {
     /// Publishes a retained message with QoS 1, or deletes that of a topic.
     pub(crate) fn retain(&mut self, client: usize, topic: &str, is_deletion: bool, expiry_s: Option<u32>) {
         if self.clients[client].session.is_none() {
+            self.oracle.skipped += 1;
             return;
         }
         let (host, number) = (self.clients[client].host, self.oracle.publications());

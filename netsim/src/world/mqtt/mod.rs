@@ -44,6 +44,10 @@ pub(crate) struct Mqtt {
     warned: BTreeSet<usize>,
     /// The last time at which a broker sent an event frame.
     pub(crate) last_frame: Time,
+    /// The messages that persistent sessions have delivered, without repetitions.
+    pub(crate) deliveries: u64,
+    /// The part of those that the latency counts.
+    pub(crate) timed_deliveries: u64,
 }
 
 #[derive(Default)]

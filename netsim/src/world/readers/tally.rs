@@ -3,6 +3,7 @@
 use super::Readers;
 use super::check::is_reported_lost;
 use super::session::Reader;
+use crate::oracle::unjudged::Awaited;
 use crate::{ClientLine, Histogram, Verdict, World};
 use enroute_broker::ClientId;
 use std::collections::BTreeMap;
@@ -83,6 +84,16 @@ impl World {
             reader.tally.expected = expected;
         }
         self.readers = readers;
+    }
+
+    /// The promised events that the readers have neither received nor been told to be lost.
+    pub(crate) fn awaited_by_readers(&self) -> impl Iterator<Item = Awaited> {
+        self.readers.by_name.values().flat_map(move |reader| {
+            let has_consumer = reader.connection.id.is_some() && self.hosts[reader.host].is_serving();
+            self.promised(reader)
+                .filter(move |(number, event)| !reader.model.has(*number) && !is_reported_lost(reader, event))
+                .map(move |(_, event)| Awaited { ends: [event.host, reader.host], has_consumer })
+        })
     }
 
     /// The sum of the verdicts of all clients and readers.
