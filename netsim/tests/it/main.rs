@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod figures;
 mod filter_sets;
+mod first_runs;
 mod fleet;
 mod groups;
 mod import;

@@ -22,6 +22,9 @@ struct Traced {
     trace: Trace,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hints: Vec<Hint>,
+    /// The missing right to publish the event, which leaves the trace incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    denial: Option<String>,
 }
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
@@ -41,11 +44,13 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     };
     // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await?;
-    let mut trace = client.trace(event.clone()).await?;
+    let (mut trace, denial) = client.trace_with_denial(event.clone()).await?;
     if !caller.may_see_others() {
-        privacy::redact_trace(&mut trace, &event, &app.observer_of(&caller).await?.report().await?, &caller);
+        let may_publish = denial.is_none() && caller.authorize_publish(&event).is_ok();
+        privacy::redact_trace(&mut trace, may_publish, &app.observer_of(&caller).await?.report().await?, &caller);
     }
-    Ok(json(&Traced { hints: hints(&trace, &event), trace }))
+    let denial = denial.map(|denial| denial.to_string());
+    Ok(json(&Traced { hints: hints(&trace, &event), trace, denial }))
 }
 
 /// Checks the filters that match too, because `after IS NULL` is true for an object.

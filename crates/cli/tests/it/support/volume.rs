@@ -24,6 +24,7 @@ impl Volume {
         let mut holder = ProcessGuard::spawn(&mut command).unwrap();
         let is_mounted = BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().is_some();
         if !is_mounted {
+            // `ENROUTE_REQUIRE_TOOLS` does not apply, because CI may lack this right and cannot install it.
             let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
         }
         Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
