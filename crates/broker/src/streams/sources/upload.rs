@@ -468,7 +468,10 @@ impl Sources {
             None => core_of(net).to_string(),
         };
         if !net.interest.has_path_to_core() {
-            Holdup { cause: "this leaf is not connected to a hub".into(), remedy: "restore the uplink" }
+            Holdup {
+                cause: "this leaf is not connected to a hub".into(),
+                remedy: "restore the uplink; the leaf's log has the address and the error",
+            }
         } else if self.upload.offer.is_none() {
             Holdup {
                 cause: format!("broker {broker} has not said yet which of this leaf's events are wanted"),
@@ -479,7 +482,7 @@ impl Sources {
                 cause: format!("broker {broker} is absent, and may need this leaf's events"),
                 remedy: "start that broker, or remove it with `enroute fleet retire` at a hub",
             }
-        } else if self.unsent(pacer, net).is_late {
+        } else if self.unsent(pacer, net).events > 0 {
             Holdup {
                 cause: format!("this leaf's events are still on their way to broker {broker}"),
                 remedy: "keep the leaf connected; if this persists, its uplink is too slow for its events",
@@ -492,7 +495,7 @@ impl Sources {
         } else if awaited.is_none() {
             Holdup {
                 cause: format!("broker {broker} has not said yet whether the core brokers have this leaf's events"),
-                remedy: "keep the leaf connected, and read its status again",
+                remedy: "keep the leaf connected for longer",
             }
         } else {
             Holdup {
