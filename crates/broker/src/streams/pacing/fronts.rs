@@ -72,6 +72,15 @@ impl Fronts {
         self.by_wait.remove(&place);
     }
 
+    /// Lists the following message of a listed flow. If that flow `may_be_alone` and is, it skips the indexes.
+    pub(super) fn advance(&mut self, flow: Flow, may_be_alone: bool, next: impl FnOnce() -> Option<NextEvent>) {
+        let is_alone = may_be_alone && self.private.len() + self.events.len() == 1;
+        if !is_alone || self.private.is_empty() {
+            self.remove(flow);
+            self.insert(flow, if is_alone { None } else { next() });
+        }
+    }
+
     /// Passes the turn to the next flow, by rules 2 to 5 of [`replays`](super::replays).
     pub(super) fn choose(&mut self, now: Time) -> Option<Flow> {
         if let Some(first) = self.private.first() {

@@ -121,9 +121,9 @@ impl Outbox {
         let queue = self.queues.get_mut(&flow)?;
         let waiting = queue.pop_front();
         match queue.front() {
+            // The queues of its companions may only be empty until their responses continue.
             Some(next) if flow.is_replay() => {
-                self.fronts.remove(flow);
-                self.fronts.insert(flow, next.next_event().filter(|_| self.can_share));
+                self.fronts.advance(flow, !self.is_sharing, || next.next_event().filter(|_| self.can_share));
             }
             Some(_) => {}
             None => self.drop_flow(flow),
