@@ -139,9 +139,9 @@ def main() -> None:
     parser.add_argument("--enroute", default="target/release/enroute", help="the program")
     parser.add_argument("--brokers", type=int, default=8, choices=range(4, 51), metavar="4..50", help="in each region")
     parser.add_argument("--events", type=int, default=300, help="for each figure of copies")
-    other = parser.add_mutually_exclusive_group()
-    other.add_argument("--recovery", action="store_true", help="instead, measure the recovery behind a narrow link")
-    other.add_argument("--replays", action="store_true", help="instead, measure many pages and leaves behind one link")
+    tables = parser.add_mutually_exclusive_group()
+    tables.add_argument("--recovery", action="store_true", help="instead, measure the recovery behind a narrow link")
+    tables.add_argument("--replays", action="store_true", help="instead, measure many pages and leaves behind one link")
     options = parser.parse_args()
     Enroute.program = str(Path(options.enroute).resolve(strict=True))
     if options.recovery or options.replays:
