@@ -86,8 +86,8 @@ pub fn replication_share(limit: u64) -> u64 {
     REPLICATION_BYTES.min(limit / 4)
 }
 
-/// The parts of the limit, in bytes. The account derives the share of input itself, and the rest is for subscriptions,
-/// connections, checkpoints and the allocator.
+/// The shares of the limit, in bytes. The account derives the share of input itself. The shares overlap, and add up to
+/// more than the limit, because they are rarely full at the same time. The measured memory guards the total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shares {
     pub(crate) limit: u64,
