@@ -35,7 +35,7 @@ enum Failure {
     FleetOutput,
     #[error("{}: not a report from `netsim run --json`: {error}", path.display())]
     Report { path: PathBuf, error: serde_json::Error },
-    #[error("{}: {error}; build it with `cargo build --release`, or `cargo install --path netsim/real`", path.display())]
+    #[error("{}: {error}; build it with `cargo build`, in the same profile as netsim, or `cargo install --path netsim/real`", path.display())]
     Real { path: PathBuf, error: std::io::Error },
 }
 
