@@ -450,7 +450,7 @@ impl Sources {
         let source = &mut self.streams[origin];
         // An event that only waits for its turn on a slow uplink stays.
         let upto = source.visible_head(is_pushing);
-        // A suspend must not end a reliable event. A durable one is in a log, whose retention counts a suspend too.
+        // A suspend must not end a reliable event. A durable one can still be read from the log.
         let is_old = |kept: &Retained| match origin.1 {
             Stream::Reliable => now >= kept.awake + age,
             Stream::Durable => net.cx.uptime() >= kept.published + age,
