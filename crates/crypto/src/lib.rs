@@ -9,7 +9,7 @@ mod validity;
 
 use ml_kem::MlKem768;
 use ml_kem::kem::{Decapsulate, Encapsulate, Kem, KeyExport};
-use rustls::crypto::ring::{default_provider, kx_group::X25519};
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup};
 use rustls::ffdhe_groups::FfdheGroup;
 use rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
@@ -28,7 +28,8 @@ const CIPHERTEXT_LEN: usize = 1088;
 /// Also installs it as the process default, unless there is one already. Other libraries may enable rustls's aws-lc
 /// backend, and with two backends and no default, rustls panics.
 pub fn provider() -> CryptoProvider {
-    let ring = default_provider();
+    #[allow(deprecated, reason = "rustls 0.23.48 deprecates it for lacking the key exchange that is added here")]
+    let ring = rustls::crypto::ring::default_provider();
     let groups = [X25519MLKEM768].into_iter().chain(ring.kx_groups).collect();
     let provider = CryptoProvider { kx_groups: groups, ..ring };
     // This fails if the program has installed its own provider, which then stays.
