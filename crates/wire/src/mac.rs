@@ -31,12 +31,10 @@ pub fn hash_of_part(part: &InterestPart) -> [u8; 32] {
 }
 
 /// Whether the destination should accept a message, given the link state that it holds of the source. If the message
-/// has a MAC and the source has a key, `is_valid` decides. Otherwise the message is accepted unless `all_signed` is
-/// set.
+/// has a MAC and the source has a key, `is_valid` decides. Otherwise the message is refused.
 pub fn verify_mac(
     message: &Routed,
     source: Option<&LinkState>,
-    all_signed: bool,
     is_valid: impl FnOnce(&[u8; 32], &[u8; 16]) -> bool,
 ) -> bool {
     // The broker ignores messages from any other incarnation anyway.
@@ -45,7 +43,7 @@ pub fn verify_mac(
     };
     match (&source.letter_key, &message.mac) {
         (Some(key), Some(mac)) => is_valid(key, mac),
-        _ => !all_signed,
+        _ => false,
     }
 }
 

@@ -71,7 +71,7 @@ impl Claim {
 /// The reason for rejecting a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyError {
-    /// The record is unsigned, and signatures are required.
+    /// The record has no signature.
     Unsigned,
     /// The signature is not that of the record's origin.
     Forged,
@@ -80,20 +80,15 @@ pub enum VerifyError {
 /// Verifies a record that a neighbour has forwarded. Other messages always pass.
 ///
 /// # Errors
-/// The record is forged, or it is unsigned although `all_signed` is set.
-pub fn check_record(
-    message: &Message,
-    all_signed: bool,
-    is_signed: impl FnOnce(&Claim) -> bool,
-) -> Result<(), VerifyError> {
+/// The record is forged or unsigned.
+pub fn check_record(message: &Message, is_signed: impl FnOnce(&Claim) -> bool) -> Result<(), VerifyError> {
     let seal = match message {
         Message::LinkState(record) => &record.seal,
         Message::Scope(record) => &record.seal,
         _ => return Ok(()),
     };
     match (seal, Claim::of(message)) {
-        (None, _) if all_signed => Err(VerifyError::Unsigned),
-        (None, _) => Ok(()),
+        (None, _) => Err(VerifyError::Unsigned),
         (Some(_), Some(claim)) if is_signed(&claim) => Ok(()),
         (Some(_), _) => Err(VerifyError::Forged),
     }

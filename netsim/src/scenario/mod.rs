@@ -77,7 +77,7 @@ pub struct Scenario {
     /// behind get a gap notification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_parts: Option<NonZeroUsize>,
-    /// Whether brokers require signatures on relayed records, as with `signatures = "require"`.
+    /// Whether brokers require signatures on relayed records, as real brokers always do.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub signed: bool,
     /// Brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.

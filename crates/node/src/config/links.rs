@@ -38,13 +38,13 @@ impl Compression {
     }
 }
 
-/// The policy for signatures on the routing records that other brokers forward.
+/// The values of the setting `signatures`. Both mean the same, because routing records always need their signatures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Signatures {
-    /// Reject invalid signatures, but accept unsigned records, which brokers of release 0.1.0 send.
+    /// `"check"`
     #[default]
     Check,
-    /// Reject unsigned records too.
+    /// `"require"`
     Require,
 }

@@ -70,7 +70,7 @@ pub struct Settings {
     /// such as those of release 0.1.1, before retention can delete them. A file cannot set this. Default: false.
     #[serde(skip)]
     pub expects_mqtt: bool,
-    /// The policy for signatures on routing records. Default: `check`.
+    /// Has no effect: routing records always need their signatures.
     pub signatures: Signatures,
     /// When the events on links to other brokers are compressed. Default: `auto`, or `on` with the `metered`
     /// [profile](Settings::link_profile).

@@ -9,7 +9,6 @@
 //! A broker that is refused because it is revoked gets its revocation with the refusal, whichever side has dialled.
 
 use crate::channels::swarm::DialFailure;
-use crate::config::links::Signatures;
 use crate::endpoints::activity::Activity;
 use crate::endpoints::connection::{Connection, is_unsupported};
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
@@ -213,7 +212,7 @@ pub(crate) async fn dial(
         }
         return Err(HandshakeError::RefusedLocally(refusal));
     }
-    check_signature_support(context, &answer)?;
+    check_signature_support(&answer)?;
     if answer.role != expected {
         return Err(HandshakeError::Protocol(format!(
             "expected a reply to the role {role:?}, but it has the role {:?}",
@@ -408,7 +407,7 @@ fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(),
     if let Err(error) = check_id(peer, hello) {
         return refuse(RefusalCode::Unreadable, error.to_string());
     }
-    check_signature_support(context, hello)?;
+    check_signature_support(hello)?;
     match hello.role {
         Role::Core if context.local.is_leaf() => {
             let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
@@ -454,11 +453,11 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     )))
 }
 
-/// Refuses a core broker that cannot forward signatures if this broker requires them.
-fn check_signature_support(context: &LinkContext, hello: &Hello) -> Result<(), HandshakeError> {
+/// Refuses a core broker that cannot forward signatures.
+fn check_signature_support(hello: &Hello) -> Result<(), HandshakeError> {
     let supports_signatures =
         BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::supports_signatures);
-    if supports_signatures || hello.role != Role::Core || context.local.settings.signatures == Signatures::Check {
+    if supports_signatures || hello.role != Role::Core {
         return Ok(());
     }
     let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";

@@ -2,7 +2,6 @@
 //! verifies inbound ones before the core sees them. A MAC costs about 1 µs, and the key exchange about 50 µs for each
 //! incarnation of another broker.
 
-use crate::config::links::Signatures;
 use crate::local::LocalBroker;
 use enroute_broker::{Broker, ControlBatch, InterestPart, Routed};
 use enroute_wire::{hash_of_part, mac_input, verify_mac};
@@ -51,7 +50,6 @@ impl MacKeys {
     /// Removes the messages for this broker that fail authentication, and returns their number.
     pub(crate) fn remove_forged(&mut self, batch: &mut ControlBatch, broker: &Broker) -> usize {
         let me = self.local.broker;
-        let all_signed = self.local.settings.signatures == Signatures::Require;
         let count = batch.0.len();
         batch.0.retain(|message| {
             if message.destination.broker != me {
@@ -59,7 +57,7 @@ impl MacKeys {
             }
             let source = broker.link_state(message.source.broker).map(|record| &**record);
             let is_right = |key: &[u8; 32], mac: &[u8; 16]| self.mac(message, key).verify_truncated_left(mac).is_ok();
-            verify_mac(message, source, all_signed, is_right)
+            verify_mac(message, source, is_right)
         });
         count - batch.0.len()
     }

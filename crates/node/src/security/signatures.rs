@@ -1,6 +1,5 @@
 //! Signs this broker's routing records, and verifies those of other brokers before the core sees them.
 
-use crate::config::links::Signatures;
 use crate::local::LocalBroker;
 use crate::security::admission::{Admission, BoundUpdate};
 use crate::security::refusals::Refusals;
@@ -117,9 +116,8 @@ impl RecordVerifier {
                 return RecordCheck::Accepted;
             }
         };
-        let all_signed = self.local.settings.signatures == Signatures::Require;
         let is_known = seal.as_ref().is_some_and(|seal| self.verified_records.contains(key, seal));
-        match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
+        match check_record(message, |claim| is_known || is_signed(claim)) {
             Ok(()) => {}
             Err(VerifyError::Unsigned) => return RecordCheck::Unverified("forwards unsigned records"),
             Err(VerifyError::Forged) => {
@@ -146,13 +144,11 @@ impl RecordVerifier {
         RecordCheck::Outsider(BrokerId::of_peer(&record.peer_id))
     }
 
-    /// The change to its origin's filters that an accepted message implies. An unsigned record may present an old
-    /// invitation of that broker, so it cannot lift the restriction.
+    /// The change to its origin's filters that an accepted message implies.
     pub(crate) fn bound_update(&self, message: &Message) -> Option<BoundUpdate> {
         let Message::LinkState(record) = message else { return None };
         let presented = record.invitation.as_ref().filter(|_| record.origin != self.local.broker)?;
-        let (broker, bound) = self.admission.bound_update(&record.peer_id.parse().ok()?, Some(presented))?;
-        (bound.is_some() || record.seal.is_some()).then_some((broker, bound))
+        self.admission.bound_update(&record.peer_id.parse().ok()?, Some(presented))
     }
 }
 

@@ -2,18 +2,16 @@
 
 use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
 use crate::support::{
-    address, assert_delivers, can_reach, client, event, fast_forward, filter, linked, loopback, now, plain, refusal_of,
-    start, take, unresponsive, until, within,
+    address, assert_delivers, can_reach, client, event, fast_forward, filter, linked, linked_to, listening, loopback,
+    now, plain, refusal_of, start, take, unresponsive, until, within,
 };
 use enroute_broker::{
     BrokerId, BrokerIncarnation, CloseReason, ControlBatch, Digest, Interest, InterestPart, LinkEnd, LinkState,
     Message, Payload, Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_client::{Builder, ClientError};
-use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings, Signatures};
-use enroute_wire::{
-    BROKER_VERSIONS, ControlFrame, Goodbye, RefusalCode, Traffic, VersionRange, seal_link_state, seal_scope,
-};
+use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings};
+use enroute_wire::{BROKER_VERSIONS, Goodbye, RefusalCode, VersionRange, seal_link_state, seal_scope};
 use libp2p::identity::Keypair;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +20,6 @@ use std::time::Duration;
 const OLD: VersionRange = VersionRange { min: 1, max: 1 };
 /// A forger never synchronizes its link, and subscriptions wait for it until that link times out.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
-
-async fn start_with(signatures: Signatures, peer: Option<&Node>) -> Node {
-    let mut settings = Settings::default();
-    settings.signatures = signatures;
-    let builder = Node::builder().settings(settings).listen(loopback()).mesh(false);
-    let builder = peer.map(address).into_iter().fold(builder, |builder, peer| builder.peer(peer));
-    start(builder).await
-}
 
 /// The records of a later incarnation of a broker, without links or publishers.
 fn later_incarnation(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
@@ -51,8 +41,8 @@ fn later_incarnation(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord
 
 #[tokio::test]
 async fn a_neighbour_that_forwards_forged_records_is_disconnected() {
-    let node = start_with(Signatures::Check, None).await;
-    let victim = start_with(Signatures::Check, Some(&node)).await;
+    let node = listening().await;
+    let victim = linked_to(&node).await;
     linked(&node, &[&victim]).await;
     let status = victim.status().await.expect("it runs");
     let (links, scope) = later_incarnation(&status.broker.peer_id, status.broker.incarnation);
@@ -76,9 +66,9 @@ async fn a_neighbour_that_forwards_forged_records_is_disconnected() {
 }
 
 #[tokio::test]
-async fn unsigned_records_are_ignored_if_signatures_are_required() {
-    let node = start_with(Signatures::Require, None).await;
-    let victim = start_with(Signatures::Require, Some(&node)).await;
+async fn unsigned_records_are_ignored() {
+    let node = listening().await;
+    let victim = linked_to(&node).await;
     linked(&node, &[&victim]).await;
     let mut forger = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
@@ -97,10 +87,9 @@ async fn unsigned_records_are_ignored_if_signatures_are_required() {
 
 #[tokio::test]
 async fn a_forged_message_cannot_withdraw_an_interest() {
-    // A wrong MAC is refused even where unsigned messages are accepted.
-    for (signatures, mac) in [(Signatures::Check, Some([7; 16])), (Signatures::Require, None)] {
-        let node = start_with(signatures, None).await;
-        let victim = start_with(signatures, Some(&node)).await;
+    for mac in [Some([7; 16]), None] {
+        let node = listening().await;
+        let victim = linked_to(&node).await;
         linked(&node, &[&victim]).await;
         let [publisher, subscriber] = [client(&node).await, client(&victim).await];
         assert_delivers(&publisher, &subscriber, 1).await;
@@ -173,7 +162,7 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
 
 #[tokio::test]
 async fn a_record_without_a_valid_peer_id_is_refused() {
-    let node = start_with(Signatures::Check, None).await;
+    let node = listening().await;
     let mut forger = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
     let (links, _) = later_incarnation("any text that has the wanted hash", 1);
@@ -183,51 +172,19 @@ async fn a_record_without_a_valid_peer_id_is_refused() {
 }
 
 #[tokio::test]
-async fn brokers_without_signatures_are_counted_or_refused() {
-    let node = start_with(Signatures::Check, None).await;
+async fn a_core_broker_without_signatures_is_refused() {
+    let node = listening().await;
     let mut old = RawPeer::connect(address(&node)).await;
-    let (mut control, _data) = link_in(&mut old, OLD).await;
-    let status = until(&node, "the link", |status| status.broker.links.len() == 1).await;
-    let peer_id = old.id.to_string();
-    let (mut record, _) = later_incarnation(&peer_id, 0);
-    // The old broker becomes reachable once it lists the link exactly as the node does.
-    let me = BrokerId::of_peer(&status.broker.peer_id);
-    let mut frames = vec![Message::Offer { held: vec![], last: true }, Message::Synced, Message::SyncedAck];
-    frames.push(Message::LinkState(Arc::new(record.clone())));
-    send_messages(&mut control, frames).await;
-    let link = within("the node's link state", own_link(&mut control, me)).await;
-    record.version.sequence += 1;
-    record.links = vec![LinkEnd { neighbour: me, ..link }];
-    send_messages(&mut control, [Message::LinkState(record.into())]).await;
-    until(&node, "one that does not sign", |status| status.broker.unsigned == 1).await;
-
-    let strict = start_with(Signatures::Require, None).await;
-    let mut old = RawPeer::connect(address(&strict)).await;
     let hello = hello_of(&old, OLD);
     let refused = refused_hello(&mut old, hello).await;
     assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("signs nothing"), "{refused:?}");
-}
-
-/// Waits for the link state in which a broker lists its only link.
-async fn own_link(control: &mut libp2p::Stream, origin: BrokerId) -> LinkEnd {
-    let mut reader = enroute_wire::FrameReader::new(Traffic::Control);
-    loop {
-        let frame = crate::raw::next_frame(control, &mut reader).await;
-        if let Ok(ControlFrame::Message(Message::LinkState(record))) = ControlFrame::decode(&frame)
-            && record.origin == origin
-            && let [link] = record.links[..]
-        {
-            assert_eq!(record.seal, None, "an old neighbour could not read it");
-            return link;
-        }
-    }
 }
 
 #[tokio::test]
 async fn admission_is_not_transitive() {
     let [closed_key, middle_key] = [0; 2].map(|_| Keypair::generate_ed25519());
     let middle = start(plain().keypair(middle_key.clone())).await;
-    let guest = start_with(Signatures::Check, Some(&middle)).await;
+    let guest = linked_to(&middle).await;
     linked(&middle, &[&guest]).await;
     let closed = Node::builder().keypair(closed_key).allow(middle_key.public().to_peer_id()).mesh(false);
     let closed = start(closed.peer(address(&middle))).await;

@@ -3,13 +3,12 @@
 //! `testdata/promised` holds one frame per line: its sender and its bytes. These files must never change.
 
 use crate::raw::{RawPeer, next_frame};
-use crate::support::{address, event, filter, listening, until, within};
+use crate::support::{address, event, filter, listening, within};
 use enroute_broker::{BrokerId, Delivery, EventId, Receipt, Reply};
 use enroute_filter::Limits;
 use enroute_node::{Client, ClientError, Options};
 use enroute_wire::{
-    BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL, Frame, FrameReader, Kind, ServerFrame, ServerHello, ShortText,
-    Traffic,
+    BROKER_PROTOCOL, CLIENT_PROTOCOL, Frame, FrameReader, Kind, ServerFrame, ServerHello, ShortText, Traffic,
 };
 use futures::AsyncWriteExt;
 use libp2p::identity::Keypair;
@@ -152,7 +151,7 @@ async fn replay_recorded_broker(mut stream: DuplexStream) {
 }
 
 #[tokio::test]
-async fn the_recorded_broker_becomes_a_neighbour() {
+async fn the_recorded_broker_is_refused_because_it_signs_nothing() {
     let node = listening().await;
     let key = Keypair::ed25519_from_bytes([1; 32]).expect("a key");
     let mut peer = RawPeer::connect_as(key, address(&node)).await;
@@ -160,10 +159,6 @@ async fn the_recorded_broker_becomes_a_neighbour() {
     let mut control = peer.open(BROKER_PROTOCOL, &hellos[0].1[0]).await;
     let answer = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
     // The recorded broker supports only version 1.
-    assert_eq!((answer.kind, &answer.content[..2]), (Kind::HelloAck, &[1, 0][..]), "{answer:?}");
-    let data = &hellos[0].1[1];
-    let mut events = peer.open(EVENT_PROTOCOL, data).await;
-    let answer = next_frame(&mut events, &mut FrameReader::new(Traffic::Data)).await;
-    assert_eq!(answer, frame(Traffic::Data, data));
-    until(&node, "a link", |status| status.broker.links.len() == 1).await;
+    assert_eq!(answer.kind, Kind::HelloRefused);
+    assert!(String::from_utf8_lossy(&answer.content).contains("signs nothing"), "{answer:?}");
 }

@@ -91,13 +91,13 @@ impl World {
             other => other,
         };
         let is_signed = |claim: &Claim| claim.signature == sign(&claim.peer_id, &claim.signed)[..];
-        check_record(&message, true, is_signed).ok()?;
+        check_record(&message, is_signed).ok()?;
         let Message::Routed(ControlBatch(mut batch)) = message else { return Some(message) };
         let me = core.id();
         batch.retain(|routed| {
             let source = core.link_state(routed.source.broker).map(|record| &**record);
             let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == compute_mac(routed, me, routed.source.broker);
-            routed.destination.broker != me || verify_mac(routed, source, true, is_right)
+            routed.destination.broker != me || verify_mac(routed, source, is_right)
         });
         Some(Message::Routed(ControlBatch(batch)))
     }
