@@ -24,6 +24,9 @@ x-broker: &broker
 x-settings: &settings
   # A broker skips its own address, so all can share one list.
   ENROUTE_RUN_PEERS: broker1:7440,broker2:7440,broker3:7440
+  # Anybody who reaches port 7440 may join as a broker, and read and publish without the token.
+  ENROUTE_RUN_OPEN_NETWORK: "true"
+  ENROUTE_RUN_REQUIRE_CLIENT_INVITATION: "false"
   ENROUTE_RUN_GATEWAY_HTTP: 0.0.0.0:7480
   ENROUTE_RUN_GATEWAY_MQTT: 0.0.0.0:1883
   ENROUTE_RUN_TOKEN_FILE: /run/secrets/token

@@ -27,7 +27,7 @@ fn start(
     })
 }
 
-/// Starts a node. `settings` is TOML with the broker's settings, such as "listen = ['0.0.0.0:7440']", or
+/// Starts a node. `settings` is TOML with the broker's settings, such as "listen = ['127.0.0.1:7440']", or
 /// "leaf = ['192.0.2.1:7440']" for a leaf broker. It can set `data_dir` for a lasting identity, and `invitation`.
 /// enroute_node_start_file() reads a whole configuration file.
 ///

@@ -102,7 +102,7 @@ def test_a_private_ca_is_trusted_only_with_ca_file(tmp_path):
             writer.close()
 
     async def main():
-        async with enroute.aio.node(listen="ws://127.0.0.1:0") as node:
+        async with enroute.aio.node(listen="ws://127.0.0.1:0", open_network=True) as node:
 
             async def proxy(reader, writer):
                 upstream = await asyncio.open_connection("127.0.0.1", int(node.addresses[0].split("/")[4]))

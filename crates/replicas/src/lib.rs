@@ -81,5 +81,5 @@ pub use compat::{Relay, RelayLink};
 pub use error::Error;
 pub use proxy::{Bytestream, GatewayPort, Incoming, Proxy, ProxyLink, Serving};
 pub use set::{DEFAULT_PORT, Replica, ReplicaConfig, SetFile, Tenure, move_replica, query_status};
-pub use store::{Detached, backup, detach, is_replica};
+pub use store::{Detached, backup, detach, is_replica, stored_membership};
 pub use types::ReplicaId;

@@ -72,10 +72,10 @@ pub(crate) struct NetworkKey {
 /// The options of `enroute run` that change the membership settings stored in the data directory.
 #[derive(Args)]
 pub(crate) struct MembershipOptions {
-    /// Discard the invitation and allow-list stored in the data directory, so that any broker can join
+    /// Let anybody connect from other machines. This discards the invitation and allow-list stored in the data directory
     #[arg(long, conflicts_with_all = ["invitation", "allow"])]
     open_network: bool,
-    /// Refuse clients without an invitation. Stored in the data directory; --require-client-invitation=false ends it
+    /// Refuse clients without an invitation. Stored in the data directory; --require-client-invitation=false admits all
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     require_client_invitation: Option<bool>,
 }

@@ -36,8 +36,8 @@ impl Config {
         std::iter::empty()
     }
 
-    pub(crate) fn anonymous_addresses(&self) -> Vec<SocketAddr> {
-        Vec::new()
+    pub(crate) fn has_users(&self) -> bool {
+        false
     }
 
     pub(crate) fn serves_mqtt(&self) -> bool {

@@ -142,14 +142,41 @@ fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
 }
 
 #[test]
-fn config_check_warns_if_any_broker_can_bypass_the_rules() {
-    let scratch = TempDir::new("bypass");
-    let allow = "allow = ['12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo']";
-    for (settings, warns) in [("", true), (allow, false), ("leaf = ['127.0.0.1:1']", false)] {
-        let text = format!("listen = ['0.0.0.0:7440']\n{settings}\n[[access.rule]]\nname = 'a'\nwho = ['*']");
-        let check = run(&["config", "check", &scratch.write("enroute.toml", &text)], "");
-        assert_eq!((check.code, check.stderr.contains("bypass")), (Some(0), warns), "{check:?}");
+fn the_check_and_the_start_ask_who_may_connect_and_accept_the_lines_that_they_print() {
+    let scratch = TempDir::new("exposed");
+    let user = format!("[[gateway.users]]\nname = 'ann'\ntoken = 'sha256:{}'", "0".repeat(64));
+    for (more, count) in [("", 1), (user.as_str(), 2)].into_iter().take(if cfg!(feature = "gateway") { 2 } else { 1 }) {
+        // WebSocket needs the decision on loopback too.
+        let text = format!("listen = 'ws://127.0.0.1:0'\n{more}");
+        let file = scratch.write("enroute.toml", &text);
+        let refusals = [&["config", "check", &file], &["run", "--config", &file]].map(|command| {
+            let stderr = run(command, "").fails("no setting says who may connect").stderr;
+            let lines = stderr.lines().skip_while(|line| !line.contains("open_network = "));
+            lines.filter(|line| line.contains("  # ")).collect::<Vec<_>>().join("\n")
+        });
+        assert!(refusals[0] == refusals[1] && refusals[0].lines().count() == count, "{refusals:?}");
+        scratch.write("enroute.toml", &format!("{}\n{text}", refusals[0]));
+        run(&["config", "check", &file], "").succeeds();
+        Broker::of(Running::start(&["run", "--config", &file])).status();
     }
+}
+
+#[test]
+fn a_closed_directory_answers_for_brokers_and_is_never_told_to_open() {
+    let scratch = TempDir::new("exposed-closed");
+    let (key, dir) = (scratch.path("network"), scratch.path("data"));
+    run(&["network", "init", "--network-key", &key], "").succeeds();
+    let invitation = run(&["invite", "--network-key", &key, "--data-dir", &dir], "").succeeds().stdout;
+    Broker::start(&["--data-dir", &dir, "--invitation", invitation.trim()]).running.kill();
+
+    let file = scratch.write("enroute.toml", &format!("listen = 'ws://127.0.0.1:0'\ndata_dir = '{dir}'"));
+    for command in [&["config", "check", &file], &["run", "--config", &file]] {
+        let stderr = run(command, "").fails("require_client_invitation = true").stderr;
+        assert!(!stderr.to_lowercase().replace('-', "_").contains("open_network"), "{stderr}");
+    }
+    Broker::of(Running::start(&["run", "--config", &file, "--require-client-invitation"])).running.kill();
+    run(&["config", "check", &file], "").succeeds();
+    Broker::of(Running::start(&["run", "--config", &file])).run(&["status"], "").fails("requires an invitation");
 }
 
 #[test]

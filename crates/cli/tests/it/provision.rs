@@ -201,8 +201,7 @@ fn the_files_are_private_and_pass_the_check_without_a_warning() {
 
     let hub = office.read("hubs/hub-1/enroute.toml").replace("require_client_invitation = true", "");
     office.0.write("hubs/hub-1/enroute.toml", hub.split("[[access.rule]]").next().unwrap());
-    let warnings = office.run("config check hubs/hub-1/enroute.toml").succeeds().stderr;
-    assert!(warnings.contains("any client") && warnings.contains("require_client_invitation"), "{warnings}");
+    office.run("config check hubs/hub-1/enroute.toml").fails("require_client_invitation = true");
 }
 
 #[test]

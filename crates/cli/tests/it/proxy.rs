@@ -95,7 +95,7 @@ fn check_modules(nginx: &Path) -> Result<(), String> {
 }
 
 fn websocket_broker(more: &[&str]) -> Broker {
-    Broker::start_at("ws://127.0.0.1:0", more)
+    Broker::start_at("ws://127.0.0.1:0", &[&["--open-network"], more].concat())
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_consumer_follows_an_announced_url_to_the_home() {
     let (direct, url) = (blocked.local_addr().unwrap().to_string(), proxy.url());
     let other = websocket_broker(&["--no-mesh"]);
     let options = ["--data-dir", &data_dir, "--peer", &other.address, "--announce", &direct, "--announce", &url];
-    let _home = Broker::start_at(&listen, &options);
+    let _home = Broker::start_at(&listen, &[&options[..], &["--open-network"]].concat());
     let listed = || other.run(&["durable", "list", "--ca-file", &proxy.ca_file], "").stdout;
     until("the subscription is found", listed, |list| list.contains("orders"));
     let consumed = other.run(&["sub", "--durable", "orders", "--count", "1", "--ca-file", &proxy.ca_file], "");
@@ -183,9 +183,7 @@ fn mistakes_get_a_hint() {
         run(&["run", "--listen", "127.0.0.1:0", "--ca-file", &file], "").fails(reason);
         run(&["config", "check", &scratch.write("broker.toml", &format!("ca_file = '{file}'"))], "").fails(reason);
     }
-    let open = "listen = ['ws://127.0.0.1:7441']\n[[access.rule]]\nname = 'all'\nwho = ['*']\nsubscribe = 'TRUE'";
-    let check = run(&["config", "check", &scratch.write("open.toml", open)], "").succeeds();
-    assert!(check.stderr.contains("any broker can join"), "loopback is public behind a proxy: {check:?}");
+    run(&["run", "--listen", "ws://127.0.0.1:0"], "").fails("who may connect");
 
     let hub = websocket_broker(&[]);
     let Some(proxy) = Proxy::start(&scratch, &hub, &Credentials::from_private_ca(), "TLSv1.3") else { return };

@@ -1,7 +1,7 @@
 //! The operator's commands, options, probes and reloads.
 
 use crate::set::{Addresses, Set, eventually, request};
-use crate::support::{DEADLINE, Running, enroute, run};
+use crate::support::{DEADLINE, Finished, Running, enroute, run};
 use enroute_testkit::mqtt::{Client, Connect, Kind};
 use serde_json::Value;
 use std::fs;
@@ -159,4 +159,41 @@ fn status_refuses_a_broker_option_beside_the_file_but_not_the_variable() {
     status(&[]).fails("missing.toml");
     let refused = status(&["--broker", "127.0.0.1:3"]);
     assert!(refused.code == Some(2) && refused.stderr.contains("are alternatives"), "{refused:?}");
+}
+
+#[test]
+fn a_follower_reads_the_stored_membership_to_know_who_may_connect() {
+    let set = Set::prepare("replicas-exposed");
+    set.create(&[]);
+    let (file, network) = (set.file(), set.scratch.path("network"));
+    run(&["network", "init", "--network-key", &network], "").succeeds();
+    let invitation = run(&["invite", "--network-key", &network, "--replicas", &file], "").succeeds().stdout;
+    let start = |index: usize, more: &[&str]| {
+        let Addresses { replica, broker, .. } = &set.addresses[index];
+        // WebSocket needs the decision on loopback too.
+        let (dir, listen) = (set.data_dir(index), format!("ws://{broker}"));
+        let own = ["run", "--replicas", &file, "--data-dir", &dir, "--replica-listen", replica, "--listen", &listen];
+        Running::start(&[&own, more].concat())
+    };
+    start(0, &[]).end().fails("no setting says who may connect");
+
+    let closed = ["--invitation", invitation.trim(), "--require-client-invitation=false"];
+    let replicas = [0, 1, 2].map(|index| start(index, &closed));
+    let broker = format!("ws://{}", set.addresses[0].broker);
+    let succeeded = |done: Finished| if done.code == Some(0) { Ok(done) } else { Err(done) };
+    eventually("a stored event", || succeeded(run(&["pub", "--durable", "--broker", &broker], "{}")));
+    eventually("three equal logs", || {
+        let status =
+            succeeded(run(&["replicas", "status", "--json", "--replicas", &file], "")).map_err(|it| it.stderr)?;
+        let replicas = status.json()["replicas"].as_array().cloned().unwrap_or_default();
+        let is_complete = replicas.iter().filter(|it| it["ready"] == true && it["lag"] == 0).count() == 3;
+        is_complete.then_some(()).ok_or(status.stdout)
+    });
+    replicas.into_iter().for_each(Running::kill);
+
+    for index in 0..3 {
+        let refused = start(index, &[]).end().fails("who may connect as a client");
+        assert!(!refused.stderr.contains("open_network"), "{}", refused.stderr);
+    }
+    assert!(start(0, &["--require-client-invitation=false"]).line().starts_with("id "));
 }

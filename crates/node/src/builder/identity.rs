@@ -6,11 +6,13 @@ use crate::neighbours::peers;
 use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
 use crate::storage::data_dir::{self, DataDir};
+use crate::storage::file_writer::read_small_file;
 use crate::storage::replication::ReplicatedFiles;
-use crate::{NodeConfig, NodeError, Settings};
+use crate::{NodeConfig, NodeError, Settings, membership};
 use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// What the broker presents to others, and what it requires of them.
 pub(super) struct Credentials {
@@ -24,6 +26,7 @@ impl Credentials {
     pub(super) fn new(keypair: Keypair, rules: RuleSource, plan: &Plan) -> Result<Credentials, NodeError> {
         let access = Access::load(rules, &plan.config, &plan.settings)?;
         let (admission, invitation) = admission_of(&plan.config, &plan.settings, keypair.public().to_peer_id())?;
+        plan.settings.check_exposure(&plan.config, access.has_written_rules())?;
         Ok(Credentials { keypair, invitation, admission, access })
     }
 }
@@ -56,12 +59,10 @@ pub(super) fn restore_membership(
 ) -> Result<(), NodeError> {
     let Plan { config, settings, .. } = plan;
     let own = keypair.public().to_peer_id();
-    let restored = settings.restore_membership_from(replicated, config, Some(own))?.join(", ");
+    let read = |dir: &Path| read_small_file(dir, replicated, membership::file::FILE);
+    let restored = settings.restore_membership_from(read, config, Some(own))?.join(", ");
     if !restored.is_empty() {
-        tracing::info!(
-            restored,
-            "the broker stays closed, with settings from its data directory; --open-network opens it"
-        );
+        tracing::info!(restored, "the broker stays closed, with settings from its data directory");
     }
     if settings.network.is_some() && settings.invitation.is_none() && restored.contains("network") {
         tracing::warn!(

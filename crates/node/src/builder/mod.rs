@@ -81,7 +81,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adds an address to listen on.
+    /// Adds an address to listen on. Beyond loopback, or for WebSocket, the [`Settings`] must say who may connect: see
+    /// [`Settings::invitation`] and [`Settings::open_network`].
     #[must_use]
     pub fn listen(mut self, address: Multiaddr) -> NodeBuilder {
         self.config.listen.push(address);

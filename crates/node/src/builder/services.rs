@@ -117,17 +117,11 @@ impl Services {
 
     /// Spawns the tasks that accept peers, renew their invitations and choose neighbours.
     pub(super) fn spawn_for_peers(&self, acceptors: Acceptors, file_writer: Option<FileWriter>) {
-        let Handles { local, tasks, core, swarm, access, admission, renewals, .. } = &*self.handles;
+        let Handles { local, tasks, core, swarm, admission, renewals, .. } = &*self.handles;
         acceptors.spawn(&self.links, &self.clients);
-        if admission.network().is_some() {
-            if !local.config.listen.is_empty() {
-                tasks.spawn_until_stopped(roster::follow(core.clone(), admission.clone(), renewals.clone()));
-                tasks.spawn_until_stopped(renewals.clone().follow());
-            }
-        } else if !access.is_open()
-            && let Some(warning) = local.settings.bypass_warning(&local.config)
-        {
-            tracing::warn!("{warning}");
+        if admission.network().is_some() && !local.config.listen.is_empty() {
+            tasks.spawn_until_stopped(roster::follow(core.clone(), admission.clone(), renewals.clone()));
+            tasks.spawn_until_stopped(renewals.clone().follow());
         }
         if neighbours::link_limits(local).is_some() {
             let watch = neighbours::watch(core.clone(), swarm.clone(), tasks.dials_ended.clone(), file_writer);

@@ -70,6 +70,10 @@ pub struct Settings {
     /// such as those of release 0.1.1, before retention can delete them. A file cannot set this. Default: false.
     #[serde(skip)]
     pub expects_mqtt: bool,
+    /// Whether a gateway with users will use this node. [`Settings::open_network`] then does not suffice for a listener
+    /// beyond loopback, at which clients would need no token. A file cannot set this. Default: false.
+    #[serde(skip)]
+    pub has_gateway_users: bool,
     /// Has no effect: routing records always need their signatures.
     pub signatures: Signatures,
     /// When the events on links to other brokers are compressed. Default: `auto`, or `on` with the `metered`
@@ -86,9 +90,10 @@ pub struct Settings {
     pub trusted_networks: Vec<PeerId>,
     /// Whether clients that connect over the network must present an invitation. It does not apply to clients in the
     /// same process, such as the gateway's users. Default: as at the last start with this data directory, else false.
+    /// A closed broker without access rules listens beyond loopback only if this is set, or stored as true.
     pub require_client_invitation: Option<bool>,
-    /// Whether to discard the network, invitation and allow-list that the data directory holds, so that any broker can
-    /// join. Default: false.
+    /// Whether anybody may connect at a listener beyond loopback. It discards the network, invitation and allow-list
+    /// that the data directory holds. Default: false.
     pub open_network: bool,
     /// The defaults for this broker's links: `standard` or `metered`. Default: `standard`.
     pub link_profile: LinkProfile,
@@ -143,6 +148,7 @@ impl Default for Settings {
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
             expects_mqtt: false,
+            has_gateway_users: false,
             signatures: Signatures::Check,
             compression: None,
             network: None,

@@ -7,7 +7,8 @@
 //! | [`COMBINATIONS`] | accepts, because options may complete the file; the check warns | refuses |
 //!
 //! What depends on the machine is checked where it is read: `ca_file`, an automatic `memory_limit`, and the
-//! [membership](Settings::restore_membership) that the data directory completes.
+//! [membership](Settings::restore_membership) that the data directory completes, on which a listener's
+//! [exposure](Settings::check_exposure) depends.
 
 use crate::config::peers::address_with_cost;
 use crate::{MemoryLimit, NodeConfig, NodeError, Settings};

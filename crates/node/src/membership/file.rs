@@ -2,16 +2,15 @@
 
 use crate::invitation::read_invitation;
 use crate::membership::own_renewal;
-use crate::storage::data_dir::{read_if_exists, replace};
-use crate::storage::file_writer::FileWriter;
+use crate::storage::file_writer::{FileWriter, read_small_file};
 use crate::storage::replication::ReplicatedFiles;
 use crate::{NodeConfig, NodeError, Settings};
-use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, PeerId};
+use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-const FILE: &str = "membership";
+/// The name of the file.
+pub const FILE: &str = "membership";
 const REMEDY: &str = "Restore the file, or delete it and start the broker with its invitation or allow-list";
 
 /// The settings that decide who may connect, as the broker last ran with them.
@@ -34,23 +33,20 @@ impl Membership {
     }
 
     /// A directory without the file belongs to an open broker.
-    fn read(dir: &Path, replicated: Option<&ReplicatedFiles>) -> Result<Membership, NodeError> {
-        let path = dir.join(FILE);
-        let stored = replicated.map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
+    fn parse(dir: &Path, stored: Option<Vec<u8>>) -> Result<Membership, NodeError> {
         let Some(bytes) = stored else { return Ok(Membership::default()) };
         serde_json::from_slice(&bytes)
-            .map_err(|error| NodeError::Damaged { path, reason: format!("{error}. {REMEDY}") })
+            .map_err(|error| NodeError::Damaged { path: dir.join(FILE), reason: format!("{error}. {REMEDY}") })
     }
 
     /// Writes the file if it differs. If that fails, the broker still starts, and `file_writer` warns and keeps trying.
     pub(crate) fn store(&self, dir: &Path, replicated: Option<&ReplicatedFiles>, file_writer: &FileWriter) {
-        if Membership::read(dir, replicated).is_ok_and(|stored| stored == *self) {
+        let stored = read_small_file(dir, replicated, FILE).and_then(|stored| Membership::parse(dir, stored));
+        if stored.is_ok_and(|stored| stored == *self) {
             return;
         }
         let text = serde_json::to_string(self).expect("the fields are strings and a boolean") + "\n";
-        if replicated.is_some() || replace(dir, FILE, text.as_bytes()).is_err() {
-            file_writer.write((FILE, text));
-        }
+        file_writer.write_now(dir, (FILE, text));
     }
 
     /// Fills in the settings that are absent, and returns their names.
@@ -104,18 +100,22 @@ impl Settings {
         config: &mut NodeConfig,
         own: Option<PeerId>,
     ) -> Result<Vec<&'static str>, NodeError> {
-        self.restore_membership_from(None, config, own)
+        self.restore_membership_from(|dir| read_small_file(dir, None, FILE), config, own)
     }
 
-    pub(crate) fn restore_membership_from(
+    /// As [`Settings::restore_membership`], with a function that returns the stored file of a data directory.
+    ///
+    /// # Errors
+    /// Also those of `read`.
+    pub fn restore_membership_from(
         &mut self,
-        replicated: Option<&ReplicatedFiles>,
+        read: impl FnOnce(&Path) -> Result<Option<Vec<u8>>, NodeError>,
         config: &mut NodeConfig,
         own: Option<PeerId>,
     ) -> Result<Vec<&'static str>, NodeError> {
         let mut restored = Vec::new();
         if let Some(dir) = config.data_dir.clone().filter(|_| !self.open_network) {
-            let stored = match Membership::read(&dir, replicated) {
+            let stored = match Membership::parse(&dir, read(&dir)?) {
                 // Without these settings, the damaged file may be all that keeps the broker closed.
                 Err(NodeError::Damaged { path, .. })
                     if self.unattended && self.invitation.is_some() && self.require_client_invitation.is_some() =>
@@ -134,24 +134,6 @@ impl Settings {
         }
         self.check_membership(config)?;
         Ok(restored)
-    }
-
-    /// A warning if a broker on another machine can join without permission. Such a broker receives and publishes
-    /// events regardless of this broker's access rules.
-    pub fn bypass_warning(&self, config: &NodeConfig) -> Option<&'static str> {
-        let is_remote = |address: &Multiaddr| match address.iter().next() {
-            // A reverse proxy connects from loopback on behalf of other machines.
-            _ if enroute_transport::is_websocket(address) => true,
-            Some(Protocol::Ip4(ip)) => !ip.is_loopback(),
-            Some(Protocol::Ip6(ip)) => !ip.is_loopback(),
-            _ => false,
-        };
-        let is_closed = self.network.is_some() || self.invitation.is_some() || !config.allow.is_empty();
-        // A leaf broker accepts only other leaf brokers, to which its rules apply.
-        (!is_closed && config.leaf.is_empty() && config.listen.iter().any(is_remote)).then_some(
-            "any broker can join and bypass the access rules, which do not apply to core brokers: set `invitation` or \
-             `allow`",
-        )
     }
 
     pub(crate) fn check_membership(&self, config: &NodeConfig) -> Result<(), NodeError> {

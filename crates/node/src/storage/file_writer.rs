@@ -1,9 +1,12 @@
 //! Writes the small files of the data directory in the background, and retries until it succeeds.
 
+use crate::NodeError;
 use crate::storage::LogRequest;
-use crate::storage::data_dir::{DataDir, replace, stored_incarnation};
+use crate::storage::data_dir::{DataDir, read_if_exists, replace, stored_incarnation};
+use crate::storage::replication::ReplicatedFiles;
 use crate::tasks::Tasks;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -39,6 +42,13 @@ impl FileWriter {
         }
     }
 
+    /// Replaces a file in a local directory before it returns, and otherwise or after a failure schedules that.
+    pub(crate) fn write_now(&self, dir: &Path, (name, content): FileUpdate) {
+        if matches!(self, FileWriter::Replicated(_)) || replace(dir, name, content.as_bytes()).is_err() {
+            self.write((name, content));
+        }
+    }
+
     /// Schedules the storing of an incarnation. A replicated storage keeps it in order with the log's entries.
     pub(crate) fn write_incarnation(&self, incarnation: u64) {
         match self {
@@ -46,6 +56,15 @@ impl FileWriter {
             FileWriter::Replicated(requests) => drop(requests.send(LogRequest::Incarnation(incarnation))),
         }
     }
+}
+
+/// Reads a file of the data directory, or of the replica set that replaces it. Returns `None` if it does not exist.
+pub(crate) fn read_small_file(
+    dir: &Path,
+    replicated: Option<&ReplicatedFiles>,
+    name: &str,
+) -> Result<Option<Vec<u8>>, NodeError> {
+    replicated.map_or_else(|| read_if_exists(&dir.join(name)), |files| Ok(files.get(name)))
 }
 
 /// The pending writes.

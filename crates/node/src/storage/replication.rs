@@ -17,6 +17,7 @@ pub use super::summaries::settings as summary_settings;
 pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
 pub use crate::config::memory_limit::{memory_limit_bytes, replication_share};
+pub use crate::membership::file::FILE as MEMBERSHIP_FILE;
 pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;

@@ -34,7 +34,7 @@ use crate::lineage::Lineage;
 use crate::store::{SnapshotFiles, StateFiles};
 use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use enroute_node::replication::ReplicatedStorage;
-use entry::Header;
+use entry::{Header, Record};
 use event_log::EventLog;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -285,6 +285,25 @@ impl RaftSnapshotBuilder<Types> for Machine {
         };
         Ok(Snapshot { meta, snapshot: files.await.map_err(worker_ended)? })
     }
+}
+
+/// The last content that these entries give to a small file, if they write it. This blocks.
+pub(crate) fn last_written(
+    file: &str,
+    entries: impl Iterator<Item = Result<Entry, Error>>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let mut last = None;
+    for entry in entries {
+        let EntryPayload::Normal(Command::Batch(batch)) = entry?.payload else { continue };
+        for record in batch.records() {
+            if let Record::File { name, content } = record
+                && name == file
+            {
+                last = Some(content.to_vec());
+            }
+        }
+    }
+    Ok(last)
 }
 
 /// Applies the entries that follow the last snapshot, and stores a new one. This blocks, and needs no runtime.

@@ -13,6 +13,7 @@ mod disk;
 mod encoding;
 mod faults;
 mod lineage_note;
+mod membership;
 mod monitor;
 mod raft_log;
 mod state;
@@ -25,6 +26,7 @@ mod transfer;
 pub use backup::backup;
 pub use convert::{Detached, detach};
 pub use directory::is_replica;
+pub use membership::stored_membership;
 
 pub(crate) use convert::convert;
 pub(crate) use directory::Directory;

@@ -61,7 +61,7 @@ class Brokers(Enroute):
     def start_with(self, place: Place, *options: str) -> None:
         config = self.directory / "enroute.toml"
         config.write_text('compression = "off"\n')
-        command = [self.program, "run", "--config", str(config), "--listen", f"{host(place)}:7440"]
+        command = [self.program, "run", "--config", str(config), "--open-network", "--listen", f"{host(place)}:7440"]
         self.brokers[place] = self.spawn(place, [*command, "--data-dir", str(self.directory / host(place)), *options])
 
     def start_far(self, role: str) -> None:

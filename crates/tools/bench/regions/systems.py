@@ -89,7 +89,7 @@ class Enroute(Network):
     def start_broker(self, place: Place) -> None:
         peers = [(place[0], 0), ((place[0] + 1) % len(self.wan.devices), 0)]
         command = [self.program, "run", "--config", str(self.directory / "enroute.toml"), "--region", f"r{place[0]}"]
-        command += ["--listen", f"{host(place)}:7440", "--data-dir", str(self.directory / host(place))]
+        command += ["--open-network", "--listen", f"{host(place)}:7440", "--data-dir", str(self.directory / host(place))]
         self.brokers[place] = self.spawn(place, command + [f"--peer={host(peer)}:7440" for peer in peers])
 
     def status(self, place: Place) -> Event:

@@ -177,7 +177,8 @@ impl Host {
         let within = self.namespace.within();
         let mut command = Command::new(&within[0]);
         command.args(&within[1..]).arg(program).arg("run").arg("--data-dir").arg(&self.data_dir);
-        command.args(["--listen", &format!("0.0.0.0:{BROKER_PORT}")]);
+        // Only the run's own namespaces can reach this port.
+        command.args(["--listen", &format!("0.0.0.0:{BROKER_PORT}"), "--open-network"]);
         command.stdin(Stdio::null()).stdout(self.open_log()?).stderr(self.open_log()?).kill_on_drop(true);
         crate::platform::tie_to_this_process(&mut command)?;
         Ok(command)

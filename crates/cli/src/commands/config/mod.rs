@@ -3,7 +3,6 @@
 mod environment;
 #[cfg(feature = "gateway")]
 mod import;
-mod open_access;
 #[cfg(feature = "gateway")]
 mod password;
 mod secrets;
@@ -28,6 +27,9 @@ use std::path::{Path, PathBuf};
 
 /// The output of `config example`: every setting with its default.
 const EXAMPLE: &str = include_str!("example.toml");
+/// The check knows neither the options nor the working directory of `enroute run`.
+const OTHER_DIRECTORY: &str = "if this broker has a data directory already, or gets options from `enroute run`, first \
+                               repeat the check with variables for them, such as ENROUTE_RUN_DATA_DIR=DIR";
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -82,9 +84,6 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             match is_replicated {
                 true => replicas::check(&configuration)?,
                 false => configuration.check_membership()?,
-            }
-            for warning in configuration.open_access_warnings() {
-                tell(format_args!("warning: {warning}"));
             }
             print(format_args!("{sources}: ok"))
         }
@@ -150,6 +149,10 @@ impl Configuration {
                     ));
                 }
                 self.check_invited(own)?;
+                self.check_exposure().map_err(|error| match own {
+                    Some(_) => invalid(error),
+                    None => invalid(error).hint(OTHER_DIRECTORY),
+                })?;
             }
         }
         let invitation = self.settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
@@ -158,10 +161,12 @@ impl Configuration {
         {
             tell(format_args!("warning: {warning}: create a new one with `enroute invite --peer {}`", invitation.peer));
         }
-        if let Some(warning) = self.settings.bypass_warning(&self.node).filter(|_| self.access.count() > 0) {
-            tell(format_args!("warning: {warning}"));
-        }
         Ok(())
+    }
+
+    /// Checks that the settings say who may connect from other machines.
+    pub(crate) fn check_exposure(&self) -> Result<(), NodeError> {
+        self.settings.check_exposure(&self.node, self.access.count() > 0)
     }
 
     /// Checks that the invitation is for the key in the data directory.
@@ -304,7 +309,7 @@ fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
     let (text, paths) = table::split_off_all(&text, &["access_file", "data_dir_relative_to"]);
     let (text, tables) = table::split_off(&text, "table");
     let (text, replicas) = table::split_off_all(&text, replicas::SETTINGS);
-    let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
+    let (node, mut settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
     let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
     let paths: PathSettings = toml::from_str(&paths).map_err(|error| error.to_string())?;
@@ -312,6 +317,7 @@ fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
     let gateway = gateway::Config::read(&gateway)?;
+    settings.has_gateway_users = gateway.has_users();
     let tables = tables::Config::read(&tables)?;
     let replicas = toml::from_str(&replicas).map_err(|error| error.to_string())?;
     Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, paths))

@@ -115,18 +115,14 @@ impl Config {
         self.main_addresses().chain(self.gateway.listeners.iter().map(|listener| ("listeners", listener.address)))
     }
 
-    /// The addresses that serve clients without credentials, and without an ACL file that restricts them.
-    pub(crate) fn anonymous_addresses(&self) -> Vec<SocketAddr> {
+    /// Whether any listener asks clients who they are.
+    pub(crate) fn has_users(&self) -> bool {
         let gateway = &self.gateway;
-        let has_users = !gateway.users.is_empty() || !gateway.issuers.is_empty() || gateway.password_file.is_some();
-        let is_anonymous = |listener: &Listener| {
-            let needs_certificate = listener.client_ca.is_some() && !listener.client_certificate_optional;
-            let by_default = gateway.anonymous || !(has_users || listener.password_file.is_some());
-            let has_acl = listener.acl_file.is_some() || gateway.acl_file.is_some();
-            listener.anonymous.unwrap_or(by_default) && !needs_certificate && !has_acl
-        };
-        let main = self.main_addresses().map(|(_, address)| Listener::new(address));
-        main.chain(gateway.listeners.iter().cloned()).filter(is_anonymous).map(|listener| listener.address).collect()
+        let has_own_users = |listener: &Listener| listener.password_file.is_some() || listener.client_ca.is_some();
+        !gateway.users.is_empty()
+            || !gateway.issuers.is_empty()
+            || gateway.password_file.is_some()
+            || gateway.listeners.iter().any(has_own_users)
     }
 
     fn main_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {

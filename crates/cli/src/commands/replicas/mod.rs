@@ -7,7 +7,7 @@ mod set;
 mod settings;
 
 #[cfg(feature = "replicas")]
-pub(crate) use set::{invitation, read_and_check};
+pub(crate) use set::{check_exposure, invitation, read_and_check};
 pub(crate) use settings::{Config, SETTINGS};
 
 use super::config::Configuration;
@@ -88,7 +88,8 @@ pub(crate) fn run(command: ReplicasCommand) -> Result<(), Failure> {
 /// Fails if a replica would not start with this configuration.
 #[cfg(feature = "replicas")]
 pub(crate) fn check(configuration: &Configuration) -> Result<(), Failure> {
-    read_and_check(configuration).map(drop)
+    read_and_check(configuration)?;
+    set::check_stated_exposure(configuration)
 }
 
 #[cfg(not(feature = "replicas"))]

@@ -15,6 +15,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 const WOULD_NOT_START: &str = "cannot start the replica";
+const UNKNOWN_MEMBERSHIP: &str = "the settings do not say who may connect, and the stored ones cannot be read";
+const SAME_SETTINGS: &str =
+    "give all three replicas the same settings; those of a closed set are `invitation` and `require_client_invitation`";
 /// The least `memory_limit` that has room for the program, a busy broker and the buffers of replication.
 const MIN_MEMORY_LIMIT: u64 = 128 << 20;
 
@@ -136,7 +139,7 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     configuration.check_ports().map_err(Failure::new)?;
     node.check().context(WOULD_NOT_START)?;
     settings.check_ca_file().context(WOULD_NOT_START)?;
-    // The stored membership is part of the replicated state, which a follower cannot read yet.
+    // The settings must be consistent by themselves, because a new replica has no stored membership.
     let mut stateless = NodeConfig { data_dir: None, ..node.clone() };
     settings.clone().restore_membership(&mut stateless, Some(set.peer_id())).context(WOULD_NOT_START)?;
     configuration.check_invited(Some(set.peer_id()))?;
@@ -145,6 +148,34 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     }
     warn_of_small_memory_limit(settings);
     Ok(set)
+}
+
+/// Checks that the settings, or the membership that this stopped replica has stored, say who may connect.
+pub(crate) fn check_exposure(configuration: &Configuration, set: &SetFile) -> Result<(), Failure> {
+    // This spares most starts the reading of the Raft log.
+    if configuration.check_exposure().is_ok() {
+        return Ok(());
+    }
+    let mut node = configuration.node.clone();
+    let mut settings = configuration.settings.clone();
+    let stored = enroute_replicas::stored_membership(node.data_dir.as_deref().unwrap_or(Path::new("")));
+    let stored = stored.map_err(|error| Failure::new(UNKNOWN_MEMBERSHIP).because(&error).hint(SAME_SETTINGS))?;
+    settings.restore_membership_from(|_| Ok(stored), &mut node, Some(set.peer_id())).context(WOULD_NOT_START)?;
+    let checked = settings.check_exposure(&node, configuration.access.count() > 0);
+    checked.map_err(|error| Failure::new(WOULD_NOT_START).because(&error).hint(SAME_SETTINGS))
+}
+
+/// As [`check_exposure`], without opening the data directory, in which the replica may be running.
+pub(super) fn check_stated_exposure(configuration: &Configuration) -> Result<(), Failure> {
+    let Err(error) = configuration.check_exposure() else { return Ok(()) };
+    if !configuration.node.data_dir.as_deref().is_some_and(enroute_replicas::is_replica) {
+        return Err(Failure::new(WOULD_NOT_START).because(&error).hint(SAME_SETTINGS));
+    }
+    tell(
+        "warning: these settings do not say who may connect from other machines, so the replica starts only if it has \
+         stored the invitation of its set; that is not checked",
+    );
+    Ok(())
 }
 
 /// A limit that is unknown here is left to the replica's start, which refuses it.

@@ -19,7 +19,6 @@ use enroute_broker::BrokerId;
 use enroute_node::{Multiaddr, Node, NodeConfig, PeerId, StopReason};
 use futures::future::OptionFuture;
 use reload::Reloader;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use tokio::task::JoinSet;
@@ -252,11 +251,7 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
 
 /// Whether the broker listens only on loopback. One that announces an address has a proxy in front of it.
 fn is_local_only(config: &NodeConfig) -> bool {
-    let is_loopback = |address: &Multiaddr| {
-        let host = address.to_string().split('/').nth(2).and_then(|host| host.parse::<IpAddr>().ok());
-        host.is_some_and(|host| host.to_canonical().is_loopback())
-    };
-    config.announce.is_empty() && config.listen.iter().all(is_loopback)
+    config.announce.is_empty() && config.exposed_listener().is_none()
 }
 
 fn identity_lines(peer: PeerId, addresses: &[Multiaddr]) -> Vec<String> {

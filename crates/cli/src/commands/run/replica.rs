@@ -28,6 +28,7 @@ pub(super) async fn run(
     small_pages: SmallPages,
 ) -> Result<(), Failure> {
     let set = replicas::read_and_check(&configuration)?;
+    replicas::check_exposure(&configuration, &set)?;
     let gateway = Standby::new(&configuration.gateway)?;
     let (peer, node) = (set.peer_id(), &configuration.node);
     let fixed = fixed_settings(&configuration);

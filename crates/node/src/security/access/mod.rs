@@ -154,6 +154,11 @@ impl Access {
         !self.is_closed.load(Ordering::Acquire)
     }
 
+    /// Whether the source has rules. The one that follows from this broker's invitation does not count.
+    pub(crate) fn has_written_rules(&self) -> bool {
+        self.parts.lock().written.count() > 0
+    }
+
     /// Whether rules exist, or could exist after a reload or a renewal.
     pub(crate) fn may_have_rules(&self) -> bool {
         self.source.0.is_some() || self.enforces_invitation
