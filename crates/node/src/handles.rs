@@ -24,10 +24,11 @@ use crate::status::resources::ResourceMeter;
 use crate::storage::StorageContext;
 use crate::storage::replication::ReplicatedFiles;
 use crate::tasks::Tasks;
+use libp2p::Multiaddr;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// All shared parts. Only the builder and the [`Node`](crate::Node) have this.
 pub(crate) struct Handles {
@@ -42,6 +43,8 @@ pub(crate) struct Handles {
     pub(crate) problems: Arc<Problems>,
     pub(crate) remote_addresses: Arc<RemoteAddresses>,
     pub(crate) status: Arc<StatusReporter>,
+    /// The last peers that a reload has configured. It is never set to an empty list.
+    pub(crate) reloaded_peers: watch::Sender<Vec<Multiaddr>>,
     /// The events that the shutdown could not send.
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     refusals: Arc<Refusals>,
@@ -92,6 +95,7 @@ impl Handles {
             revocations,
             renewals: Arc::new(renewals),
             tasks: Arc::default(),
+            reloaded_peers: watch::Sender::default(),
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),
             budget: Arc::new(shares.map_or_else(Budget::default, |shares| Budget::fixed(shares.client_queues))),

@@ -249,6 +249,9 @@ impl Node {
     pub fn set_peers(&self, peers: &[Multiaddr], costs: &BTreeMap<String, u32>) -> Result<(), NodeError> {
         let configured = with_costs(peers, costs)?;
         self.handles.admission.set_configured(peers.iter().filter_map(peer_id_in));
+        if !peers.is_empty() {
+            self.handles.reloaded_peers.send_replace(peers.to_vec());
+        }
         let swarm = self.handles.swarm.clone();
         if let Err(TrySendError::Full(command)) = swarm.try_send(SwarmCommand::SetPeers(configured)) {
             self.handles.tasks.spawn_until_stopped(async move { _ = swarm.send(command).await });

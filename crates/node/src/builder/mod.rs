@@ -18,6 +18,7 @@ mod store;
 
 use crate::links::acceptors::Acceptors;
 use crate::links::transport;
+use crate::neighbours::address_book::AddressBook;
 use crate::run_clock::RunClock;
 use crate::security::access::RuleSource;
 use crate::storage::replication::ReplicatedStorage;
@@ -246,8 +247,10 @@ impl NodeBuilder {
         services.listen(&mut swarm).await?;
 
         let clock = store.start_clock();
+        let is_restored = store.is_restored();
         let storage = store.start(&services.handles, clock, files.as_ref())?;
         let file_writer = storage.as_ref().map(|storage| storage.file_writer.clone());
+        let remembered = services.rejoin(files.as_ref(), file_writer.as_ref(), is_restored);
         let mut core_task = CoreTask::new(core, &services.handles, clock);
         if let Some(storage) = storage {
             core_task.recover(storage)?;
@@ -256,7 +259,7 @@ impl NodeBuilder {
 
         services.spawn_basic(file_writer.clone());
         services.spawn_for_peers(acceptors, file_writer);
-        Ok(services.spawn_swarm::<true>(swarm, files.as_ref()))
+        Ok(services.spawn_swarm::<true>(swarm, remembered))
     }
 
     /// As [`NodeBuilder::start_node`], without the steps for a data directory, for listeners and for a core broker.
@@ -276,7 +279,7 @@ impl NodeBuilder {
         CoreTask::new(core, &services.handles, RunClock::start()).spawn(&services.handles.tasks);
 
         services.spawn_basic(None);
-        Ok(services.spawn_swarm::<false>(swarm, None))
+        Ok(services.spawn_swarm::<false>(swarm, AddressBook::default()))
     }
 }
 

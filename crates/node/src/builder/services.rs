@@ -15,6 +15,8 @@ use crate::links::transport::Behaviour;
 use crate::local::LocalBroker;
 use crate::membership::revocations::damage_problem;
 use crate::membership::{expiry, roster};
+use crate::neighbours::address_book::AddressBook;
+use crate::neighbours::rejoin::Rejoin;
 use crate::node::StopReason;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
@@ -101,6 +103,32 @@ impl Services {
         Ok(())
     }
 
+    /// Returns the brokers of earlier runs that this one may dial. Call this before the core starts, which ends the
+    /// evidence of a restore.
+    pub(super) fn rejoin(
+        &self,
+        files: Option<&ReplicatedFiles>,
+        file_writer: Option<&FileWriter>,
+        is_restored: bool,
+    ) -> AddressBook {
+        let Handles { local, tasks, core, problems, reloaded_peers, .. } = &*self.handles;
+        let Some((dir, file_writer)) = local.config.data_dir.as_deref().zip(file_writer) else {
+            return AddressBook::default();
+        };
+        // A leaf dials only its configured parents, and stores no address book of its own.
+        if local.is_leaf() && !is_restored {
+            return AddressBook::default();
+        }
+        let mut rejoin = Rejoin::read(dir, files);
+        for file in rejoin.start(&local.config.peers, is_restored) {
+            file_writer.write_now(dir, file);
+        }
+        let (members, task) =
+            rejoin.follow(core.clone(), problems.clone(), reloaded_peers.subscribe(), file_writer.clone());
+        tasks.spawn_until_stopped(task);
+        members
+    }
+
     /// Spawns the tasks that every node has.
     pub(super) fn spawn_basic(&self, file_writer: Option<FileWriter>) {
         let Handles { local, tasks, core, access, admission, problems, status, .. } = &*self.handles;
@@ -133,11 +161,12 @@ impl Services {
     pub(super) fn spawn_swarm<const MAY_CHOOSE_NEIGHBOURS: bool>(
         self,
         swarm: Swarm<Behaviour>,
-        files: Option<&ReplicatedFiles>,
+        remembered: AddressBook,
     ) -> Node {
         let Services { handles, links, clients, swarm_commands, failed_peers, listeners, incarnation, .. } = self;
         let Handles { local, tasks, remote_addresses, .. } = &*handles;
-        let task = SwarmTask::<MAY_CHOOSE_NEIGHBOURS>::new(links, remote_addresses.clone(), failed_peers, files, swarm);
+        let task =
+            SwarmTask::<MAY_CHOOSE_NEIGHBOURS>::new(links, remote_addresses.clone(), failed_peers, remembered, swarm);
         let stop = CancellationToken::new();
         let task = tokio::spawn(task.run(listeners, swarm_commands, stop.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);

@@ -56,6 +56,15 @@ impl Store {
         }
     }
 
+    /// Whether this is the first start from a backup.
+    pub(super) fn is_restored(&self) -> bool {
+        match self {
+            Store::None => false,
+            Store::Local { log, .. } => log.is_restored(),
+            Store::Replicated(storage) => storage.is_restored(),
+        }
+    }
+
     /// Returns the channel for the event loop. Call this once, because a replicated storage gives up its own.
     pub(super) fn channel(&mut self) -> ControlChannel {
         let mut channel = ControlChannel::new();

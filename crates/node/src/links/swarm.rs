@@ -7,11 +7,11 @@ use crate::config::peers::{ConfiguredPeer, with_costs};
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
 use crate::links::{self, LinkContext};
+use crate::neighbours::address_book::AddressBook;
 use crate::neighbours::peers::{Peers, peer_id_in};
 use crate::neighbours::{NeighbourSelector, id_of, link_limits};
 use crate::run_clock::RunClock;
 use crate::status::remote_addresses::RemoteAddresses;
-use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::BrokerId;
 use enroute_broker::mesh::{Action, Member, Purpose};
 use enroute_session::LinkReason;
@@ -81,7 +81,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         context: Arc<LinkContext>,
         remote_addresses: Arc<RemoteAddresses>,
         failed_peers: FailedPeers,
-        replicated: Option<&ReplicatedFiles>,
+        remembered: AddressBook,
         swarm: Swarm<Behaviour>,
     ) -> Self {
         let mut peers = if context.local.is_leaf() { Peers::uplinks() } else { Peers::default() };
@@ -93,7 +93,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         let configured = with_costs(&context.local.config.peers, &context.local.settings.peer_costs);
         peers.configure(&configured.unwrap_or_default(), now);
         let mesh = if MAY_CHOOSE_NEIGHBOURS {
-            link_limits(&context.local).map(|limits| NeighbourSelector::open(&context.local, replicated, limits, now))
+            link_limits(&context.local).map(|limits| NeighbourSelector::open(&context.local, remembered, limits, now))
         } else {
             None
         };

@@ -6,14 +6,10 @@ use enroute_broker::MAX_ADDRESSES;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Read};
 use std::net::IpAddr;
-use std::path::Path;
 
 pub(crate) const FILE: &str = "members";
 const MAX_MEMBERS: usize = 64;
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Peers and their addresses, without the peer ids at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +18,15 @@ pub(crate) struct AddressBook(BTreeMap<PeerId, Vec<Multiaddr>>);
 impl AddressBook {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&PeerId, &[Multiaddr])> {
         self.0.iter().map(|(peer, addresses)| (peer, addresses.as_slice()))
+    }
+
+    /// All addresses, each ending in its peer id.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = Multiaddr> {
+        self.iter().flat_map(|(peer, addresses)| addresses.iter().map(|it| it.clone().with(Protocol::P2p(*peer))))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn contains(&self, peer: &PeerId) -> bool {
@@ -52,18 +57,11 @@ impl AddressBook {
         changed
     }
 
-    /// Loads the file from a data directory. An unreadable file and invalid lines are skipped with a warning.
-    pub(crate) fn load(data_dir: &Path) -> AddressBook {
-        let path = data_dir.join(FILE);
-        let mut text = Vec::new();
-        match File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text)) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read the file of known brokers"),
-        }
-        let (members, bad) = AddressBook::parse(&String::from_utf8_lossy(&text));
+    /// Reads the text of a file. Invalid lines are skipped with a warning.
+    pub(super) fn read(file: &str, text: &str) -> AddressBook {
+        let (members, bad) = AddressBook::parse(text);
         if bad > 0 {
-            tracing::warn!(path = %path.display(), lines = bad, "ignoring lines that are not valid broker addresses");
+            tracing::warn!(file, lines = bad, "ignoring lines that are not valid broker addresses");
         }
         members
     }
@@ -90,10 +88,7 @@ impl AddressBook {
 
     /// The content of the file.
     pub(crate) fn to_text(&self) -> String {
-        let with_peer = |(peer, addresses): (&PeerId, &Vec<Multiaddr>)| {
-            addresses.iter().map(|address| format!("{address}/p2p/{peer}\n")).collect::<String>()
-        };
-        self.0.iter().map(with_peer).collect()
+        self.addresses().map(|address| format!("{address}\n")).collect()
     }
 }
 

@@ -5,8 +5,9 @@
 //! and connections. There the selector combines both into a [`View`] and applies the [rules](enroute_broker::mesh). The swarm
 //! task executes the resulting actions.
 
-mod address_book;
+pub(crate) mod address_book;
 pub(crate) mod peers;
+pub(crate) mod rejoin;
 mod undialable;
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
@@ -14,7 +15,6 @@ use crate::channels::swarm::{DialWarning, LinkLoss, SwarmCommand};
 use crate::local::LocalBroker;
 use crate::neighbours::peers::backoff;
 use crate::storage::file_writer::FileWriter;
-use crate::storage::replication::ReplicatedFiles;
 use address_book::{AddressBook, AddressScope, usable_addresses};
 use enroute_broker::mesh::{Action, Demands, LinkLimits, Member, Purpose, Reason, SwapDecision, View};
 use enroute_broker::mesh::{decide, decide_swap, reason_after};
@@ -111,16 +111,10 @@ impl NeighbourSelector {
     /// Creates the selector with the address book from the data directory.
     pub(crate) fn open(
         local: &LocalBroker,
-        replicated: Option<&ReplicatedFiles>,
+        mut remembered: AddressBook,
         limits: LinkLimits,
         now: Instant,
     ) -> NeighbourSelector {
-        let mut remembered = match replicated {
-            Some(files) => {
-                AddressBook::parse(&String::from_utf8_lossy(&files.get(address_book::FILE).unwrap_or_default())).0
-            }
-            None => local.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default(),
-        };
         remembered.retain(|peer| *peer != local.peer);
         let measures = !local.config.has_long_keep_alive();
         NeighbourSelector { measures, ..NeighbourSelector::new(local.broker, limits, remembered, now, rand::random()) }

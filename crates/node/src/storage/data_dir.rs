@@ -5,6 +5,7 @@
 //! | `identity.key` | the ed25519 key in libp2p's protobuf encoding, readable only by its owner |
 //! | `incarnation` | the current incarnation, in decimal. Without it, the clock is used |
 //! | `members` | known brokers, one address per line (`neighbours/address_book.rs`); optional |
+//! | `peers`, `members.discarded` | see `neighbours/rejoin.rs` |
 //! | `membership`, `revocations` | see `membership/file.rs` and `membership/revocations.rs` |
 //! | `renewals`, `renewed-invitation` | see `membership/renewals.rs` and `membership/own_renewal.rs` |
 //! | `log`, `log.*` | see `storage/mod.rs` |

@@ -29,6 +29,11 @@ pub(super) struct PendingGap {
     pub(super) until: Option<Position>,
 }
 
+/// Whether the directory is a backup that has not reported its gap yet.
+pub(super) fn has_restore(gaps: &[PendingGap]) -> bool {
+    gaps.iter().any(|gap| gap.cause == Cause::Restore)
+}
+
 pub(super) fn read(data_dir: &Path) -> Result<Vec<PendingGap>, NodeError> {
     let bytes = read_if_exists(&data_dir.join(FILE))?;
     Ok(bytes.map_or_else(Vec::new, |bytes| parse(&String::from_utf8_lossy(&bytes))))

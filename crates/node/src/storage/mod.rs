@@ -183,6 +183,10 @@ impl Storage {
         self.gaps.iter().any(|gap| gap.until.is_none())
     }
 
+    pub(crate) fn is_restored(&self) -> bool {
+        gaps::has_restore(&self.gaps)
+    }
+
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.

@@ -18,6 +18,7 @@ pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
 pub use crate::config::memory_limit::{memory_limit_bytes, replication_share};
 pub use crate::membership::file::FILE as MEMBERSHIP_FILE;
+pub use crate::neighbours::rejoin::{DISCARDED_FILE, PEERS_FILE};
 pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;
@@ -179,6 +180,10 @@ impl ReplicatedStorage {
 
     pub(crate) fn has_lost_tail(&self) -> bool {
         self.pending_gaps().iter().any(|gap| gap.until.is_none())
+    }
+
+    pub(crate) fn is_restored(&self) -> bool {
+        gaps::has_restore(&self.pending_gaps())
     }
 
     fn report_gaps(&self, context: &StorageContext) {

@@ -5,6 +5,7 @@ use crate::support::{
     until, within,
 };
 use enroute_node::{LinkReason, Node, NodeConfig};
+use enroute_testkit::TempDir;
 
 /// Starts a node with at most one configured peer.
 async fn member(min_links: usize, max_links: usize, peer: Option<&Node>) -> Node {
@@ -95,4 +96,56 @@ async fn a_damaged_file_of_members_does_no_harm() {
         }
     })
     .await;
+}
+
+async fn has_problem(node: &Node, kind: &str) -> bool {
+    node.status_ext().await.unwrap().problems.iter().any(|problem| problem.kind == kind)
+}
+
+/// A data directory that remembers a broker, and has stored that one as its peer.
+async fn directory_that_knows(other: &Node, name: &str) -> TempDir {
+    let dir = TempDir::new(name);
+    let node = start(Node::builder().listen(loopback()).data_dir(&*dir).peer(address(other))).await;
+    until(&node, "a member", |_| dir.join("members").exists()).await;
+    node.shutdown().await;
+    dir
+}
+
+#[tokio::test]
+async fn a_restored_backup_dials_nobody_and_has_a_problem_until_it_has_a_link() {
+    let other = listening().await;
+    let original = directory_that_knows(&other, "original").await;
+    let copy = TempDir::new("restored");
+    enroute_node::backup(&*original, copy.join("data")).unwrap();
+    let restored = || Node::builder().listen(loopback()).data_dir(copy.join("data"));
+    for _ in 0..2 {
+        let node = start(restored()).await;
+        assert!(node.status().await.unwrap().members.is_empty() && has_problem(&node, "not_rejoined").await);
+        node.shutdown().await;
+    }
+
+    let node = start(restored().peer(address(&other))).await;
+    let has_lines = |name: &str| std::fs::metadata(copy.join("data").join(name)).unwrap().len() > 0;
+    until(&node, "the files", |_| has_lines("members") && !has_lines("members.discarded")).await;
+    assert!(!has_problem(&node, "not_rejoined").await);
+    node.shutdown().await;
+    let node = start(restored()).await;
+    within("the remembered broker", node.joined(1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_backup_of_a_lone_broker_asks_for_no_peer() {
+    let scratch = TempDir::new("lone");
+    start(Node::builder().data_dir(scratch.join("data"))).await.shutdown().await;
+    enroute_node::backup(scratch.join("data"), scratch.join("copy")).unwrap();
+    assert!(!has_problem(&start(Node::builder().data_dir(scratch.join("copy"))).await, "not_rejoined").await);
+}
+
+#[tokio::test]
+async fn a_broker_that_starts_with_another_peer_forgets_its_network() {
+    let (first, second) = (listening().await, listening().await);
+    let dir = directory_that_knows(&first, "moved").await;
+    let moved = start(Node::builder().listen(loopback()).data_dir(&*dir).peer(address(&second))).await;
+    let members = until(&moved, "a member", |status| !status.members.is_empty()).await.members;
+    assert_eq!(Vec::from_iter(members.into_iter().map(|it| it.peer_id)), [second.peer_id().to_string()]);
 }

@@ -8,7 +8,7 @@ use super::state::{MANIFEST, STATE, log_files};
 use super::{Contents, Directory, Disk, Manifest, RaftLog, StateFiles, Store, encoding, is_replica};
 use crate::{Error, machine};
 use enroute_log::Settings;
-use enroute_node::replication::{GAPS_FILE, from_log, note_detached_tail};
+use enroute_node::replication::{DISCARDED_FILE, GAPS_FILE, MEMBERSHIP_FILE, PEERS_FILE, from_log, note_detached_tail};
 use enroute_node::{Keypair, PeerId};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 
 const LOG_FILES: [&str; 3] = ["log", "log.state", "log.summaries"];
 /// The files of a single broker that a replica keeps in its manifest.
-const SMALL_FILES: [&str; 4] = ["members", "membership", "revocations", GAPS_FILE];
+const SMALL_FILES: [&str; 6] = ["members", PEERS_FILE, DISCARDED_FILE, MEMBERSHIP_FILE, "revocations", GAPS_FILE];
 const INCARNATION: &str = "incarnation";
 /// A broker ignores a stored incarnation from this one on. As a time, it is thousands of years away.
 const MAX_INCARNATION: u64 = 1 << 48;

@@ -71,6 +71,7 @@ impl Health {
         "memory_full",
         "memory_low",
         "no_uplink",
+        "not_rejoined",
         "open_file_limit",
         "peer_unreachable",
         "producer_limit",
