@@ -248,7 +248,10 @@ impl Node {
     #[doc(hidden)]
     pub fn set_peers(&self, peers: &[Multiaddr], costs: &BTreeMap<String, u32>) -> Result<(), NodeError> {
         let configured = with_costs(peers, costs)?;
-        self.handles.admission.set_configured(peers.iter().filter_map(peer_id_in));
+        for peer in self.handles.admission.replace_configured(peers.iter().filter_map(peer_id_in)) {
+            let control = self.handles.core.control.clone();
+            self.handles.tasks.spawn_until_stopped(async move { _ = control.send(ControlInput::Evict(peer)).await });
+        }
         if !peers.is_empty() {
             self.handles.reloaded_peers.send_replace(peers.to_vec());
         }

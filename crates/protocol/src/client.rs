@@ -337,8 +337,8 @@ pub enum Refusal {
     /// The broker's access rules deny the request.
     #[error("{0}")]
     NotPermitted(Box<Denial>),
-    /// The access rules to be reloaded are invalid, so the broker keeps its current ones.
-    #[error("the new configuration is invalid, so the broker keeps its access rules and gateway settings: {reason}")]
+    /// A reload has failed, because the new configuration is invalid, or because a part of it needs a restart.
+    #[error("{reason}")]
     WrongRules {
         /// The problem.
         reason: String,

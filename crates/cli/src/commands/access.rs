@@ -47,8 +47,7 @@ pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
     match command {
         AccessCommand::Check(options) => check(&options),
         AccessCommand::Reload { broker } => broker.with_client(async |client| {
-            let rules =
-                client.reload_access().await.context("the reload failed, and the broker keeps its previous rules")?;
+            let rules = client.reload_access().await.context("the reload failed")?;
             print(format_args!("reloaded: {rules} access rules"))
         }),
     }

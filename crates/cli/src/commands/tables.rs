@@ -279,6 +279,10 @@ fn read_all(mut reader: impl Read) -> io::Result<Vec<u8>> {
 }
 
 impl Config {
+    pub(crate) fn has_same_tables(&self, other: &Config) -> bool {
+        self.table == other.table
+    }
+
     /// Parses a TOML text that contains only `[[table]]` sections.
     pub(crate) fn read(text: &str) -> Result<Config, String> {
         let config: Config = toml::from_str(text).map_err(|error| error.to_string())?;

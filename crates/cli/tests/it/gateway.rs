@@ -192,9 +192,17 @@ fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
     assert!(post(&gateway, "{}").starts_with("HTTP/1.1 401"));
     let status = ask(&gateway, &format!("GET /status?token={token}"), "");
     assert!(status.starts_with("HTTP/1.1 200") && !status.contains("reload_failed"), "{status}");
+    crate::support::until(
+        "the result",
+        || std::fs::read_to_string(&result).unwrap(),
+        |it| it.ends_with("after a restart: mesh\n"),
+    );
+
+    scratch.write("enroute.toml", &format!("{settings}{}", made.stdout));
+    broker.running.signal("HUP");
+    crate::support::until("the result", || std::fs::read_to_string(&result).unwrap(), |it| it == "ok\n");
     broker.running.interrupt();
     broker.running.end().succeeds();
-    assert_eq!(std::fs::read_to_string(result).unwrap(), "ok\n");
 }
 
 #[cfg(unix)]

@@ -41,6 +41,7 @@ mod proxy;
 #[cfg(unix)]
 mod real;
 mod recovery;
+mod reload;
 mod requests;
 #[cfg(target_os = "linux")]
 mod reserves;

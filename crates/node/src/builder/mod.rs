@@ -20,7 +20,7 @@ use crate::links::acceptors::Acceptors;
 use crate::links::transport;
 use crate::neighbours::address_book::AddressBook;
 use crate::run_clock::RunClock;
-use crate::security::access::RuleSource;
+use crate::security::access::{ReloadCheck, RuleSource};
 use crate::storage::replication::ReplicatedStorage;
 use crate::{AccessRules, DataDir, Node, NodeConfig, NodeError, Settings};
 use core_task::{ControlChannel, CoreTask, Run};
@@ -44,6 +44,7 @@ pub struct NodeBuilder {
     core: Option<Config>,
     keypair: Option<Keypair>,
     access: RuleSource,
+    reload_check: ReloadCheck,
     /// The source of a replica's connections, and the addresses of all replicas.
     proxied: Option<(Handover, Vec<Multiaddr>)>,
 }
@@ -174,6 +175,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Makes a client's reload fail with the error of `check`, which is called after the rules have been applied. A
+    /// program that reads further settings with its rules can thus report those that it cannot apply.
+    #[must_use]
+    pub fn check_reload(mut self, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) -> NodeBuilder {
+        self.reload_check = ReloadCheck(Some(Arc::new(check)));
+        self
+    }
+
     /// Takes inbound TCP and WebSocket connections from a replica's proxy instead of binding their ports, and announces
     /// the addresses of all `replicas`.
     #[doc(hidden)]
@@ -236,7 +245,8 @@ impl NodeBuilder {
         let data_dir = plan.config.data_dir.as_ref().filter(|_| replicated.is_none()).map(DataDir::open).transpose()?;
         let keypair = choose_keypair(data_dir.as_ref(), self.keypair)?;
         restore_membership(&mut plan, files.as_ref(), &keypair)?;
-        let credentials = Credentials::new(keypair, self.access, &plan)?;
+        let mut credentials = Credentials::new(keypair, self.access, &plan)?;
+        credentials.access.reload_check = self.reload_check;
 
         let mut store = Store::open(data_dir, replicated, &plan)?;
 

@@ -82,6 +82,17 @@ impl Admission {
         configured.extend(peers);
     }
 
+    /// As [`Admission::set_configured`]. Returns the brokers that were admitted only because they were configured.
+    pub(crate) fn replace_configured(&self, peers: impl Iterator<Item = PeerId>) -> Vec<PeerId> {
+        let former = self.configured.lock().clone();
+        self.set_configured(peers);
+        let is_excluded = |peer: &PeerId| {
+            let presented = self.known.lock().get(peer).map(|(presented, _)| presented.clone());
+            !self.is_listed(peer) && self.admit(peer, presented.as_ref(), Role::Leaf, unix_seconds()).is_err()
+        };
+        former.into_iter().filter(is_excluded).collect()
+    }
+
     fn is_listed(&self, peer: &PeerId) -> bool {
         self.allowed.contains(peer) || self.configured.lock().contains(peer)
     }

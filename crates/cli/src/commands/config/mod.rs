@@ -96,7 +96,7 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
 }
 
 /// The contents of a configuration file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Configuration {
     pub(crate) node: NodeConfig,
     pub(crate) settings: Settings,

@@ -3,6 +3,7 @@
 mod reload;
 #[cfg(feature = "replicas")]
 mod replica;
+mod restart;
 mod systemd;
 
 use super::config::{self, Configuration, Environment};
@@ -93,15 +94,11 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
         let mut hangups = Hangups::new();
         let environment = Environment::of_process();
-        let loaded = config::load(options.config.as_deref(), &environment)?;
+        let configuration = options.load(&environment)?;
         if !environment.is_empty() {
             tracing::info!("settings from the environment: {}", environment.names().join(", "));
         }
-        let (file, result_file) = (options.config.clone(), options.reload_result.clone());
-        let (reloader, has_peer_option) =
-            (Reloader::new(file, environment, &loaded, result_file), !options.peer.is_empty());
-        let configuration = configuration(options, loaded)?;
-        let reloader = reloader.with_peers(&configuration, has_peer_option);
+        let reloader = Reloader::new(options, environment, &configuration);
         if is_local_only(&configuration.node) {
             tracing::info!("{LOCAL_ONLY}");
         }
@@ -208,45 +205,46 @@ fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
     }
 }
 
-/// Lets the command line override the file and the variables.
-fn configuration(options: Options, mut loaded: Configuration) -> Result<Configuration, Failure> {
-    let Configuration { node: config, settings, tables, .. } = &mut loaded;
-    if !options.listen.is_empty() {
-        config.listen = options.listen;
+impl Options {
+    /// Reads the configuration, and lets the command line override the file and the variables.
+    fn load(&self, environment: &Environment) -> Result<Configuration, Failure> {
+        let mut loaded = config::load(self.config.as_deref(), environment)?;
+        let Configuration { node: config, settings, tables, .. } = &mut loaded;
+        if !self.listen.is_empty() {
+            config.listen = self.listen.clone();
+        }
+        if config.listen.is_empty() {
+            let default = DEFAULT_LISTEN.parse().context("invalid default address")?;
+            config.listen.push(default);
+        }
+        // Either option also overrides the file's choice between core and leaf.
+        if !self.peer.is_empty() || !self.leaf.is_empty() {
+            config.peers = self.peer.clone();
+            config.leaf = self.leaf.clone();
+        }
+        if !self.announce.is_empty() {
+            config.announce = self.announce.clone();
+        }
+        config.mesh &= !self.no_mesh;
+        if !self.allow.is_empty() {
+            config.allow = self.allow.clone();
+        }
+        config.data_dir = self.data_dir.clone().or(config.data_dir.take());
+        tables.joins_network = !config.peers.is_empty() || !config.leaf.is_empty();
+        let is_core = config.leaf.is_empty();
+        if config.data_dir.is_none() {
+            tables.check_without_log()?;
+        }
+        settings.ca_file = self.ca_file.clone().or(settings.ca_file.take());
+        settings.region = self.region.clone().or(settings.region.take());
+        settings.name = self.name.clone().or(settings.name.take());
+        settings.invitation = self.invitation.clone().or(settings.invitation.take());
+        self.membership.apply(settings);
+        let gateway = loaded.gateway.with(&self.gateway);
+        loaded.settings.expects_mqtt = gateway.serves_mqtt();
+        loaded.tables.reads_retained = is_core || gateway.serves_mqtt();
+        Ok(Configuration { gateway, replicas: self.replicas.clone().or(loaded.replicas), ..loaded })
     }
-    if config.listen.is_empty() {
-        let default = DEFAULT_LISTEN.parse().context("invalid default address")?;
-        config.listen.push(default);
-    }
-    // Either option also overrides the file's choice between core and leaf.
-    if !options.peer.is_empty() {
-        (config.peers, config.leaf) = (options.peer, Vec::new());
-    }
-    if !options.leaf.is_empty() {
-        (config.leaf, config.peers) = (options.leaf, Vec::new());
-    }
-    if !options.announce.is_empty() {
-        config.announce = options.announce;
-    }
-    config.mesh &= !options.no_mesh;
-    if !options.allow.is_empty() {
-        config.allow = options.allow;
-    }
-    config.data_dir = options.data_dir.or(config.data_dir.take());
-    tables.joins_network = !config.peers.is_empty() || !config.leaf.is_empty();
-    let is_core = config.leaf.is_empty();
-    if config.data_dir.is_none() {
-        tables.check_without_log()?;
-    }
-    settings.ca_file = options.ca_file.or(settings.ca_file.take());
-    settings.region = options.region.or(settings.region.take());
-    settings.name = options.name.or(settings.name.take());
-    settings.invitation = options.invitation.or(settings.invitation.take());
-    options.membership.apply(settings);
-    let gateway = loaded.gateway.with(&options.gateway);
-    loaded.settings.expects_mqtt = gateway.serves_mqtt();
-    loaded.tables.reads_retained = is_core || gateway.serves_mqtt();
-    Ok(Configuration { gateway, replicas: options.replicas.or(loaded.replicas), ..loaded })
 }
 
 /// Whether the broker listens only on loopback. One that announces an address has a proxy in front of it.

@@ -3,42 +3,51 @@
 //! Both ask the node to read its access rules again, and the node calls [`Reloader::read`] for them. That function
 //! applies the gateway's settings and the peers from the same reading of the file. A replica has a node only while it leads, so one
 //! reloader outlives many nodes.
+//!
+//! A reload that changes a setting which needs a restart applies the rest, and then fails.
 
-use crate::commands::config::{self, Configuration, Environment};
-use crate::commands::{gateway, replicas, tables};
+use super::{Options, restart};
+use crate::commands::config::{Configuration, Environment};
+use crate::commands::gateway;
 use crate::runtime::Hangups;
-use enroute_node::{AccessRules, Invitation, Multiaddr, Node, NodeBuilder, NodeConfig, Settings};
+use enroute_node::{AccessRules, Invitation, Multiaddr, Node, NodeBuilder, NodeConfig, NodeError, Settings};
 use parking_lot::Mutex;
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 const RELOAD_FAILED: &str = "reload_failed";
+const RESTART_NEEDED: &str = "restart_needed";
 const CERTIFICATE_EXPIRING: &str = "certificate_expiring";
 const NO_RULES_LEFT: &str = "the file no longer has any access rules";
 /// How often the certificate's expiry is compared with the clock.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The configured peers of a core broker, with their costs.
+#[derive(PartialEq)]
 struct Peers {
     addresses: Vec<Multiaddr>,
     costs: BTreeMap<String, u32>,
-    /// Whether the command line gives the addresses, which then override those of the file.
-    is_option: bool,
+}
+
+impl Peers {
+    /// `None` for a leaf broker.
+    fn of(Configuration { node, settings, .. }: &Configuration) -> Option<Peers> {
+        node.leaf.is_empty().then(|| Peers { addresses: node.peers.clone(), costs: settings.peer_costs.clone() })
+    }
 }
 
 pub(super) struct Reloader {
-    file: Option<PathBuf>,
+    options: Options,
     /// The variables cannot change, but the files that they name can.
     environment: Environment,
-    /// The file that receives the result of each SIGHUP.
-    result_file: Option<PathBuf>,
-    /// The file's settings at the start, to detect changes that need a restart.
-    initial: (NodeConfig, Settings, gateway::Config, tables::Config, replicas::Config),
+    /// The configuration with which the process has started.
+    start: Configuration,
+    /// The settings that the last successful reading has changed, and that need a restart.
+    unapplied: Mutex<Vec<String>>,
     /// The access rules of the last successful reading.
     rules: Mutex<AccessRules>,
     /// The peers of the last successful reading. `None` for a leaf broker.
@@ -54,36 +63,19 @@ pub(super) struct Reloader {
 }
 
 impl Reloader {
-    pub(super) fn new(
-        file: Option<PathBuf>,
-        environment: Environment,
-        initial: &Configuration,
-        result_file: Option<PathBuf>,
-    ) -> Reloader {
+    pub(super) fn new(options: Options, environment: Environment, start: &Configuration) -> Reloader {
         Reloader {
-            file,
+            options,
             environment,
-            result_file,
-            initial: (
-                initial.node.clone(),
-                initial.settings.clone(),
-                initial.gateway.clone(),
-                initial.tables.clone(),
-                initial.replicas.clone(),
-            ),
-            rules: Mutex::new(initial.access.clone()),
-            peers: Mutex::default(),
+            start: start.clone(),
+            unapplied: Mutex::default(),
+            rules: Mutex::new(start.access.clone()),
+            peers: Mutex::new(Peers::of(start)),
             invitation: None,
             observer: Box::new(|_| {}),
             running: Mutex::default(),
             is_gateway_stale: AtomicBool::new(false),
         }
-    }
-
-    /// Records the peers with which the broker starts.
-    pub(super) fn with_peers(self, start: &Configuration, is_option: bool) -> Reloader {
-        let peers = Peers { addresses: start.node.peers.clone(), costs: start.settings.peer_costs.clone(), is_option };
-        Reloader { peers: Mutex::new(start.node.leaf.is_empty().then_some(peers)), ..self }
     }
 
     /// Makes a node start with the rules and the peers that are already loaded, and read the file on each reload.
@@ -95,7 +87,10 @@ impl Reloader {
         if !self.has_sources() {
             return builder;
         }
-        let (reloader, first) = (Arc::clone(self), Mutex::new(Some(self.rules.lock().clone())));
+        let checker = Arc::clone(self);
+        let builder = builder.check_reload(move || checker.check_applied());
+        let reloader = Arc::clone(self);
+        let first = Mutex::new(Some(self.rules.lock().clone()));
         builder.access(move || {
             let first = first.lock().take();
             first.map_or_else(|| reloader.read().inspect_err(|error| reloader.report_failure(error)), Ok)
@@ -105,6 +100,7 @@ impl Reloader {
     pub(super) fn attach(&self, node: &Arc<Node>, gateway: &Arc<gateway::Running>) {
         *self.running.lock() = (Arc::downgrade(node), Arc::downgrade(gateway));
         check_certificate(node, gateway);
+        self.report_unapplied();
     }
 
     /// Handles SIGHUP and watches the certificate. Returns when the terminal has closed.
@@ -126,7 +122,7 @@ impl Reloader {
     }
 
     fn has_sources(&self) -> bool {
-        self.file.is_some() || !self.environment.is_empty()
+        self.options.config.is_some() || !self.environment.is_empty()
     }
 
     fn reload(&self, node: &Node) {
@@ -143,7 +139,8 @@ impl Reloader {
             self.report_failure(error);
             tracing::error!("reload failed, keeping the previous configuration: {error}");
         }
-        if let Some(file) = &self.result_file
+        let result = result.and_then(|()| self.check_applied());
+        if let Some(file) = &self.options.reload_result
             && let Err(error) = write_whole(file, result.as_ref().map_or_else(String::as_str, |()| "ok"))
         {
             tracing::error!("cannot write the result of the reload to {}: {error}", file.display());
@@ -174,15 +171,13 @@ impl Reloader {
     }
 
     fn load(&self) -> Result<Configuration, String> {
-        let mut new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
-        if let Some(peers) = &*self.peers.lock() {
-            if peers.is_option {
-                (new.node.peers, new.node.leaf) = (peers.addresses.clone(), Vec::new());
-            }
-            new.settings.check_links(&new.node).map_err(|error| match error {
-                enroute_node::NodeError::Config(reason) => reason,
-                other => other.to_string(),
-            })?;
+        let new = self.options.load(&self.environment).map_err(|failure| failure.text())?;
+        if self.applies_peers_of(&new) {
+            new.settings.check_links(&new.node).map_err(reason)?;
+        }
+        // An open broker may get its first gateway user. Any other that has started needs a restart to lose its answers.
+        if new.settings.open_network {
+            new.check_exposure().map_err(reason)?;
         }
         // Rules that a node would refuse must not be kept for the next one.
         if let Some(invitation) = &self.invitation {
@@ -201,31 +196,38 @@ impl Reloader {
     }
 
     fn accept(&self, new: &Configuration) {
-        if let Some(peers) = self.peers.lock().as_mut().filter(|_| new.node.leaf.is_empty()) {
-            if (&peers.addresses, &peers.costs) != (&new.node.peers, &new.settings.peer_costs) {
-                tracing::info!(
-                    peers = new.node.peers.len(),
-                    costs = new.settings.peer_costs.len(),
-                    "reloaded the peers"
-                );
-            }
-            (peers.addresses, peers.costs) = (new.node.peers.clone(), new.settings.peer_costs.clone());
+        if let Some((peers, new)) = self.peers.lock().as_mut().zip(Peers::of(new))
+            && *peers != new
+        {
+            tracing::info!(peers = new.addresses.len(), costs = new.costs.len(), "reloaded the peers");
+            *peers = new;
         }
         self.rules.lock().clone_from(&new.access);
         (self.observer)(new);
-        let changed = self.changes_needing_restart(new);
-        if !changed.is_empty() {
-            tracing::warn!("these changed settings take effect only after a restart: {}", changed.join(", "));
+        *self.unapplied.lock() = restart::changed_settings(&self.start, new);
+        if let Err(error) = self.check_applied() {
+            tracing::error!("{error}");
         }
+        self.report_unapplied();
     }
 
-    fn changes_needing_restart(&self, new: &Configuration) -> Vec<String> {
-        let (node, settings, gateway, tables, replicas) = &self.initial;
-        let of_gateway = gateway.changes_needing_restart(&new.gateway).into_iter().map(str::to_owned);
-        let of_node = changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings));
-        let is_applied = |name: &str| self.applies_peers_of(new) && ["peers", "peer_costs", "leaf"].contains(&name);
-        let of_node = of_node.filter(|name| !is_applied(name)).chain(changed_fields(replicas, &new.replicas));
-        of_node.chain(of_gateway).chain((*tables != new.tables).then(|| "table".to_owned())).collect()
+    /// Fails if the last reading has changed a setting that needs a restart.
+    fn check_applied(&self) -> Result<(), String> {
+        let names = self.unapplied.lock().join(", ");
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(format!("the other changes are applied, but these settings take effect only after a restart: {names}"))
+    }
+
+    fn report_unapplied(&self) {
+        let Some((node, _)) = self.running() else { return };
+        let names = self.unapplied.lock().join(", ");
+        if names.is_empty() {
+            return node.clear_problem(RESTART_NEEDED);
+        }
+        let cause = format!("These changed settings take effect only after a restart: {names}");
+        node.report_problem(RESTART_NEEDED, cause, "Restart the broker, or restore those settings and reload.");
     }
 
     pub(super) fn report_failure(&self, error: &str) {
@@ -276,11 +278,12 @@ fn check_certificate(node: &Node, gateway: &gateway::Running) {
     }
 }
 
-/// The names of the fields that differ. Their values are left out because some are secret.
-fn changed_fields<T: Serialize>(old: &T, new: &T) -> impl Iterator<Item = String> {
-    let [old, new] = [old, new].map(|value| toml::Table::try_from(value).unwrap_or_default());
-    let names: BTreeSet<String> = old.keys().chain(new.keys()).cloned().collect();
-    names.into_iter().filter(move |name| old.get(name) != new.get(name))
+/// The text of an error, without the words that the reply to a reload adds.
+fn reason(error: NodeError) -> String {
+    match error {
+        NodeError::Config(reason) => reason,
+        other => other.to_string(),
+    }
 }
 
 /// Writes a line in such a way that a reader never sees a part of it.

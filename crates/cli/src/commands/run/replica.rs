@@ -1,7 +1,7 @@
 //! `enroute run --replicas`: follows the leader, and runs the broker during each period as the leader.
 
 use super::reload::Reloader;
-use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines};
+use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines, restart};
 use crate::commands::config::Configuration;
 use crate::commands::gateway::standby::Standby;
 use crate::commands::replicas;
@@ -10,7 +10,7 @@ use crate::memory::SmallPages;
 use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
-use enroute_node::{Invitation, Multiaddr, Settings};
+use enroute_node::{Invitation, Multiaddr};
 use enroute_replicas::{Proxy, Replica, ReplicaConfig, Tenure};
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -174,15 +174,9 @@ impl Process<'_> {
 
 /// The settings that must be equal on all replicas, and that only a restart changes.
 fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Configuration) -> BTreeMap<String, String> {
-    let fields = [toml::Table::try_from(node), toml::Table::try_from(settings)].into_iter().flatten().flatten();
+    let fields = restart::fields(node).into_iter().chain(restart::fields(settings));
     let fields = fields.filter(|(name, _)| !LOCAL_SETTINGS.contains(&name.as_str()));
     let mut fixed: BTreeMap<String, String> = fields.map(|(name, value)| (name, value.to_string())).collect();
-    // Four settings are serialized under their old names, which the operator may never have seen.
-    for old in ["allow_push_back", "keep_alive_ms", "log_bytes", "log_days"] {
-        if let Some((name, value)) = Settings::other_name(old).zip(fixed.remove(old)) {
-            fixed.insert(name.to_owned(), value);
-        }
-    }
     fixed.insert("retention_age".to_owned(), settings.max_age().as_millis().to_string());
     // A failover must not open a closed broker.
     if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {

@@ -341,7 +341,7 @@ impl ClientAuthorizer {
         if let Err(refusal) = self.permitted(self.rights.permit.admin(), None) {
             return Reply::Refused(refusal);
         }
-        match self.context.access.reload() {
+        match self.context.access.reload_for_client() {
             Ok(rules) => Reply::Reloaded { rules: u32::try_from(rules).unwrap_or(u32::MAX) },
             Err(reason) => Reply::Refused(Refusal::WrongRules { reason }),
         }

@@ -39,10 +39,15 @@ type ReadRules = dyn Fn() -> Result<AccessRules, String> + Send + Sync;
 #[derive(Clone, Default)]
 pub(crate) struct RuleSource(pub(crate) Option<Arc<ReadRules>>);
 
+/// Decides whether a reload that has applied the rules is complete. See [`NodeBuilder::check_reload`](crate::NodeBuilder::check_reload).
+#[derive(Clone, Default)]
+pub(crate) struct ReloadCheck(pub(crate) Option<Arc<dyn Fn() -> Result<(), String> + Send + Sync>>);
+
 /// The rules of a running node.
 #[derive(Default)]
 pub(crate) struct Access {
     source: RuleSource,
+    pub(crate) reload_check: ReloadCheck,
     /// The parts from which `rules` is made. The lock serializes changes, so that older rules cannot overwrite newer ones.
     parts: Mutex<Parts>,
     rules: watch::Sender<AccessRules>,
@@ -102,6 +107,17 @@ impl Access {
         }
         self.apply(&mut parts, new)?;
         tracing::info!(rules = count, "reloaded the access rules");
+        Ok(count)
+    }
+
+    /// As [`Access::reload`], with an error that tells a client what is in effect now.
+    pub(crate) fn reload_for_client(&self) -> Result<usize, String> {
+        let count = self.reload().map_err(|reason| {
+            format!(
+                "the new configuration is invalid, so the broker keeps its access rules and gateway settings: {reason}"
+            )
+        })?;
+        self.reload_check.0.as_ref().map_or(Ok(()), |check| check())?;
         Ok(count)
     }
 
@@ -173,6 +189,12 @@ impl Access {
 impl fmt::Debug for RuleSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Source").field(&self.0.is_some()).finish()
+    }
+}
+
+impl fmt::Debug for ReloadCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ReloadCheck").field(&self.0.is_some()).finish()
     }
 }
 

@@ -88,6 +88,7 @@ impl Health {
         "replica_not_formed",
         "replica_settings_differ",
         "replica_unreachable",
+        "restart_needed",
         "retained_full",
         "retained_unwanted",
         "retention_failed",
