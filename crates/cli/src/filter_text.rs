@@ -81,9 +81,24 @@ impl Parameters {
     }
 }
 
-/// Returns the [warnings](Parameters::warnings) for a filter without parameters.
-pub(crate) fn filter_warnings(text: &str) -> Vec<String> {
-    Parameters { values: Vec::new() }.warnings(text)
+/// Returns the [warnings](Parameters::warnings) for a right, which may have parameters for the claims of a token.
+pub(crate) fn right_warnings(text: &str) -> Vec<String> {
+    // This is how a right is withheld.
+    if text.trim().eq_ignore_ascii_case("FALSE") {
+        return Vec::new();
+    }
+    // The claims are unknown, so only a warning that holds for very different values is true.
+    let names = Bindings::names_in(text);
+    let count = names.len() as i64;
+    let examples: [&dyn Fn(i64) -> Value; 4] =
+        [&|_| "a".into(), &|_| 1.into(), &|index| (10 * index).into(), &|index| (10 * (count - index)).into()];
+    let with = |example: &dyn Fn(i64) -> Value| {
+        let values = names.iter().zip(0..).map(|(name, index)| (name.clone(), vec![example(index)]));
+        let parameters = Parameters { values: values.collect() };
+        parameters.explain(text).is_ok().then(|| parameters.warnings(text))
+    };
+    let tries = if names.is_empty() { 1 } else { examples.len() };
+    examples.into_iter().take(tries).filter_map(with).min_by_key(Vec::len).unwrap_or_default()
 }
 
 /// Parses a filter without parameters.

@@ -89,6 +89,7 @@ mod tasks;
 
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
+pub use config::data_dir::{DataDirBase, RelativeDataDir};
 pub use config::links::{Compression, Signatures};
 pub use config::memory_limit::MemoryLimit;
 pub use config::settings::{RetainedMessages, Settings};

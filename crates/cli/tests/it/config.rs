@@ -1,6 +1,6 @@
 //! `enroute config` and `enroute key`.
 
-use crate::support::{Broker, TempDir, run};
+use crate::support::{Broker, Running, TempDir, enroute, run};
 use enroute_node::{Invitation, Invited, Keypair, read_keypair};
 use std::fs;
 use std::path::Path;
@@ -59,6 +59,36 @@ fn the_check_says_where_a_relative_data_directory_is() {
     let check = run(&["config", "check", &scratch.write("enroute.toml", "data_dir = 'state'")], "");
     let place = std::env::current_dir().unwrap().join("state");
     assert!(check.code == Some(0) && check.stderr.contains(place.to_str().unwrap()), "{check:?}");
+}
+
+#[test]
+fn a_relative_data_directory_creates_no_second_broker_unasked() {
+    let scratch = TempDir::new("second-broker");
+    let example = run(&["config", "example"], "").succeeds().stdout;
+    // An unrelated directory of that name is no broker.
+    for directory in ["site", "elsewhere/data", "third"] {
+        fs::create_dir_all(scratch.join(directory)).unwrap();
+    }
+    let start = |directory: &str, line: &str, options: &[&str]| {
+        let file = scratch.write("site/enroute.toml", &format!("data_dir = 'data'\n{line}\n{example}"));
+        let mut command = enroute(&[&["run", "--config", &file, "--listen", "127.0.0.1:0"], options].concat());
+        command.current_dir(scratch.join(directory));
+        Running::of(command).read_all()
+    };
+    let id = |running: Running| {
+        let broker = Broker::of(running);
+        broker.running.kill();
+        broker.id
+    };
+    let first = id(start("site", "", &[]));
+    start("elsewhere", "", &[]).end().fails("which has a broker, add:\n    data_dir_relative_to = \"file\"");
+    assert_eq!(fs::read_dir(scratch.join("elsewhere/data")).unwrap().count(), 0);
+    assert_eq!(id(start("elsewhere", "data_dir_relative_to = 'file'", &[])), first);
+
+    let second = id(start("elsewhere", "data_dir_relative_to = 'working_directory'", &[]));
+    assert_ne!(second, first);
+    assert_eq!(id(start("elsewhere", "", &[])), second, "an existing directory opens");
+    assert_ne!(id(start("third", "", &["--data-dir", "data"])), first);
 }
 
 #[test]

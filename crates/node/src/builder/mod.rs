@@ -22,7 +22,7 @@ use crate::neighbours::address_book::AddressBook;
 use crate::run_clock::RunClock;
 use crate::security::access::{ReloadCheck, RuleSource};
 use crate::storage::replication::ReplicatedStorage;
-use crate::{AccessRules, DataDir, Node, NodeConfig, NodeError, Settings};
+use crate::{AccessRules, DataDir, Node, NodeConfig, NodeError, RelativeDataDir, Settings};
 use core_task::{ControlChannel, CoreTask, Run};
 use enroute_broker::Config;
 use enroute_transport::Handover;
@@ -41,6 +41,8 @@ use store::Store;
 pub struct NodeBuilder {
     config: NodeConfig,
     settings: Settings,
+    /// The `data_dir` of a configuration file, if it depends on the working directory.
+    relative_data_dir: Option<RelativeDataDir>,
     core: Option<Config>,
     keypair: Option<Keypair>,
     access: RuleSource,
@@ -72,8 +74,8 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError::Config`] if the file is unreadable or invalid, or has another setting that only the program has.
     pub fn config_file(self, path: impl AsRef<Path>) -> Result<NodeBuilder, NodeError> {
-        let (config, settings) = crate::config::file::read(path.as_ref())?;
-        Ok(self.config(config).settings(settings))
+        let (config, settings, relative_data_dir) = crate::config::file::read(path.as_ref())?;
+        Ok(NodeBuilder { config, settings, relative_data_dir, ..self })
     }
 
     /// Sets the broker's display name, of at most 64 characters. The default is the host name.
@@ -124,6 +126,7 @@ impl NodeBuilder {
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> NodeBuilder {
         self.config.data_dir = Some(path.into());
+        self.relative_data_dir = None;
         self
     }
 
@@ -241,6 +244,9 @@ impl NodeBuilder {
             plan.use_proxy(handover, replicas);
         }
 
+        if let Some(relative) = &self.relative_data_dir {
+            relative.check_start(plan.config.data_dir.as_deref())?;
+        }
         let files = replicated.as_ref().map(|storage| storage.files());
         let data_dir = plan.config.data_dir.as_ref().filter(|_| replicated.is_none()).map(DataDir::open).transpose()?;
         let keypair = choose_keypair(data_dir.as_ref(), self.keypair)?;

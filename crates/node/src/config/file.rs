@@ -1,10 +1,13 @@
 //! Reads a configuration file of the program for an embedded node.
 
-use crate::{NodeConfig, NodeError, Settings};
+use crate::{DataDirBase, NodeConfig, NodeError, RelativeDataDir, Settings};
 use std::fmt::Display;
 use std::path::Path;
 
-pub(crate) fn read(file: &Path) -> Result<(NodeConfig, Settings), NodeError> {
+/// The settings of a file, and its `data_dir` if that depends on the working directory.
+type Contents = (NodeConfig, Settings, Option<RelativeDataDir>);
+
+pub(crate) fn read(file: &Path) -> Result<Contents, NodeError> {
     let name = file.display();
     let text = std::fs::read_to_string(file).map_err(|error| invalid(format_args!("cannot read {name}: {error}")))?;
     parse(&text, file.parent().unwrap_or(Path::new(""))).map_err(|error| match error {
@@ -14,24 +17,19 @@ pub(crate) fn read(file: &Path) -> Result<(NodeConfig, Settings), NodeError> {
 }
 
 /// Parses a file that is in this directory.
-fn parse(text: &str, directory: &Path) -> Result<(NodeConfig, Settings), NodeError> {
+fn parse(text: &str, directory: &Path) -> Result<Contents, NodeError> {
     let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().map_err(invalid)?;
     if table.remove("gateway").is_some() {
         tracing::warn!(
             "the library has no gateway, so it ignores the table `[gateway]` and serves neither MQTT nor HTTP"
         );
     }
-    let is_beside_file = match table.remove("data_dir_relative_to").as_ref().map(toml::Value::as_str) {
-        None | Some(Some("working_directory")) => false,
-        Some(Some("file")) => true,
-        Some(_) => return Err(invalid(r#"data_dir_relative_to must be "working_directory" or "file""#)),
-    };
+    let base = table.remove("data_dir_relative_to").map(toml::Value::try_into::<DataDirBase>).transpose();
+    let base = base.map_err(|_| invalid(r#"data_dir_relative_to must be "working_directory" or "file""#))?;
     let (mut config, mut settings) = Settings::from_toml(&table.to_string())?;
     settings.ca_file = settings.ca_file.map(|file| directory.join(file));
-    if let Some(data_dir) = config.data_dir.as_mut().filter(|_| is_beside_file) {
-        *data_dir = std::path::absolute(directory.join(&*data_dir)).map_err(invalid)?;
-    }
-    Ok((config, settings))
+    let relative = config.data_dir.as_mut().map(|data_dir| RelativeDataDir::resolve(data_dir, directory, base));
+    Ok((config, settings, relative.transpose()?.flatten()))
 }
 
 fn invalid(reason: impl Display) -> NodeError {

@@ -140,6 +140,11 @@ pub(crate) fn stored_incarnation(incarnation: u64) -> (&'static str, String) {
     (INCARNATION, format!("{incarnation}\n"))
 }
 
+/// Whether a path holds the key or the data of a broker or a replica. One that cannot be examined may do so.
+pub(crate) fn has_broker(path: &Path) -> bool {
+    [KEY, INCARNATION, REPLICA].iter().any(|name| path.join(name).try_exists().unwrap_or(true))
+}
+
 /// Refuses a path where no broker has ever run, so that a mistyped one is not taken for an empty data directory.
 pub(crate) fn require_data_dir(path: &Path) -> Result<(), NodeError> {
     refuse_replica(path)?;

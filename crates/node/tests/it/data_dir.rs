@@ -128,3 +128,13 @@ fn a_node_from_a_file_takes_no_blocking_thread_and_frees_its_log_with_its_runtim
     }
     assert!(site.join("data/log").exists());
 }
+
+#[tokio::test]
+async fn a_file_in_another_directory_creates_no_broker_in_the_working_directory() {
+    let site = enroute_testkit::TempDir::new("relative");
+    let builder = Node::builder().config_file(site.write("enroute.toml", "data_dir = 'never-created'")).unwrap();
+    let error = builder.clone().start().await.unwrap_err().to_string();
+    assert!(error.contains("data_dir_relative_to = \"file\""), "{error}");
+    assert!(!std::fs::exists("never-created").unwrap());
+    start(builder.data_dir(site.join("data"))).await.shutdown().await;
+}

@@ -5,6 +5,7 @@ mod environment;
 mod import;
 #[cfg(feature = "gateway")]
 mod password;
+mod rights;
 mod secrets;
 mod table;
 
@@ -14,11 +15,12 @@ use super::{gateway, replicas, tables};
 use crate::clock::unix_seconds;
 use crate::connection::DEFAULT_LISTEN;
 use crate::failure::{Context, Failure};
-use crate::filter_text;
 use crate::input::read_text;
 use crate::output::{print, tell};
 use clap::Subcommand;
-use enroute_node::{AccessRules, NodeConfig, NodeError, PeerId, Settings, read_invitation, read_keypair};
+use enroute_node::{
+    AccessRules, DataDirBase, NodeConfig, NodeError, PeerId, RelativeDataDir, Settings, read_invitation, read_keypair,
+};
 use serde::Deserialize;
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -27,6 +29,7 @@ use std::path::{Path, PathBuf};
 
 /// The output of `config example`: every setting with its default.
 const EXAMPLE: &str = include_str!("example.toml");
+const DATA_DIR_VARIABLE: &str = "ENROUTE_RUN_DATA_DIR";
 /// The check knows neither the options nor the working directory of `enroute run`.
 const OTHER_DIRECTORY: &str = "if this broker has a data directory already, or gets options from `enroute run`, first \
                                repeat the check with variables for them, such as ENROUTE_RUN_DATA_DIR=DIR";
@@ -104,8 +107,10 @@ pub(crate) struct Configuration {
     pub(crate) access: AccessRules,
     pub(crate) tables: tables::Config,
     pub(crate) replicas: replicas::Config,
-    /// Warnings about access rules whose filters are unlikely to match.
+    /// Warnings about rights whose filters are unlikely to match.
     pub(crate) warnings: Vec<String>,
+    /// The file's `data_dir`, if it depends on the working directory.
+    pub(crate) relative_data_dir: Option<RelativeDataDir>,
 }
 
 impl Configuration {
@@ -227,16 +232,7 @@ pub(crate) fn socket_address(address: &str) -> Option<SocketAddr> {
 struct PathSettings {
     /// A separate file with the access rules.
     access_file: Option<PathBuf>,
-    data_dir_relative_to: Base,
-}
-
-/// The directory at which a relative `data_dir` starts.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Base {
-    #[default]
-    WorkingDirectory,
-    File,
+    data_dir_relative_to: Option<DataDirBase>,
 }
 
 /// Reads a configuration file in UTF-8 or UTF-16, if there is one, and applies the variables to it.
@@ -252,18 +248,20 @@ pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Con
     }
     configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
     configuration.replicas.file = configuration.replicas.file.map(|file| directory.join(file));
-    if paths.data_dir_relative_to == Base::File {
-        let (Some(_), Some(data_dir)) = (file, &mut configuration.node.data_dir) else {
-            return Err(Failure::new("`data_dir_relative_to = \"file\"` needs a configuration file and `data_dir`"));
-        };
-        *data_dir = std::path::absolute(directory.join(&*data_dir)).context("cannot resolve `data_dir`")?;
+    let base = paths.data_dir_relative_to;
+    if let (Some(_), Some(data_dir)) = (file, &mut configuration.node.data_dir) {
+        let relative = RelativeDataDir::resolve(data_dir, directory, base).context("cannot resolve `data_dir`")?;
+        // Like an option, a variable is given where the working directory is known.
+        configuration.relative_data_dir = relative.filter(|_| !environment.names().contains(&DATA_DIR_VARIABLE));
+    } else if base == Some(DataDirBase::File) {
+        return Err(Failure::new("`data_dir_relative_to = \"file\"` needs a configuration file and `data_dir`"));
     }
     if let Some(other) = paths.access_file {
         let other = directory.join(other);
         let text = read_text(&other)?;
         configuration.access =
             rules(&text).map_err(|error| parse_failure(other.display(), secrets::hide(error, &text)))?;
-        configuration.warnings = filter_warnings(&text);
+        configuration.warnings.extend(rights::warnings(&text));
     }
     Ok(configuration)
 }
@@ -304,13 +302,13 @@ fn parse_failure(source: impl Display, error: String) -> Failure {
 }
 
 fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
+    let warnings = rights::warnings(text);
     let (text, gateway) = table::split_off(text, "gateway");
     let (text, access) = table::split_off(&text, "access");
     let (text, paths) = table::split_off_all(&text, &["access_file", "data_dir_relative_to"]);
     let (text, tables) = table::split_off(&text, "table");
     let (text, replicas) = table::split_off_all(&text, replicas::SETTINGS);
     let (node, mut settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
-    let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
     let paths: PathSettings = toml::from_str(&paths).map_err(|error| error.to_string())?;
     if access.count() > 0 && paths.access_file.is_some() {
@@ -320,23 +318,7 @@ fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
     settings.has_gateway_users = gateway.has_users();
     let tables = tables::Config::read(&tables)?;
     let replicas = toml::from_str(&replicas).map_err(|error| error.to_string())?;
-    Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, paths))
-}
-
-/// Returns a warning for each filter in the access rules that is unlikely to match.
-fn filter_warnings(text: &str) -> Vec<String> {
-    let file: toml::Table = toml::from_str(text).unwrap_or_default();
-    let rules = file.get("access").and_then(|access| access.get("rule")?.as_array());
-    let mut warnings = Vec::new();
-    for rule in rules.into_iter().flatten() {
-        let name = rule.get("name").and_then(toml::Value::as_str).unwrap_or_default();
-        for right in ["publish", "subscribe"] {
-            let Some(filter) = rule.get(right).and_then(toml::Value::as_str) else { continue };
-            let of_filter = filter_text::filter_warnings(filter).into_iter();
-            warnings.extend(of_filter.map(|warning| format!("in `{right}` of the access rule '{name}': {warning}")));
-        }
-    }
-    warnings
+    Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings, relative_data_dir: None }, paths))
 }
 
 /// Parses an `access_file`, which must contain at least one rule.

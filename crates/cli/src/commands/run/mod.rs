@@ -98,6 +98,9 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         if !environment.is_empty() {
             tracing::info!("settings from the environment: {}", environment.names().join(", "));
         }
+        if let Some(relative) = &configuration.relative_data_dir {
+            relative.check_start(configuration.node.data_dir.as_deref()).context("cannot start the broker")?;
+        }
         let reloader = Reloader::new(options, environment, &configuration);
         if is_local_only(&configuration.node) {
             tracing::info!("{LOCAL_ONLY}");
@@ -209,7 +212,7 @@ impl Options {
     /// Reads the configuration, and lets the command line override the file and the variables.
     fn load(&self, environment: &Environment) -> Result<Configuration, Failure> {
         let mut loaded = config::load(self.config.as_deref(), environment)?;
-        let Configuration { node: config, settings, tables, .. } = &mut loaded;
+        let Configuration { node: config, settings, tables, relative_data_dir, .. } = &mut loaded;
         if !self.listen.is_empty() {
             config.listen = self.listen.clone();
         }
@@ -229,7 +232,10 @@ impl Options {
         if !self.allow.is_empty() {
             config.allow = self.allow.clone();
         }
-        config.data_dir = self.data_dir.clone().or(config.data_dir.take());
+        if self.data_dir.is_some() {
+            config.data_dir = self.data_dir.clone();
+            *relative_data_dir = None;
+        }
         tables.joins_network = !config.peers.is_empty() || !config.leaf.is_empty();
         let is_core = config.leaf.is_empty();
         if config.data_dir.is_none() {
