@@ -85,8 +85,18 @@ pub fn shared_queue_name(group: &str, own: Option<&str>, permitted: Option<&str>
     });
     let denials: Vec<String> = denials.iter().map(|topic| Quoted(topic).to_string()).collect();
     let digest = hex_digest(&format!("({}, {own}, {permitted}, [{}])", Quoted(group), denials.join(", ")));
+    format!("{}{digest:.QUEUE_DIGEST_DIGITS$}", shared_queue_prefix(group))
+}
+
+/// Whether a name is that of a queue of this group's shared subscriptions.
+pub fn is_shared_queue_of(name: &str, group: &str) -> bool {
+    let is_digest = |rest: &str| rest.len() == QUEUE_DIGEST_DIGITS && rest.bytes().all(|it| it.is_ascii_hexdigit());
+    name.strip_prefix(&shared_queue_prefix(group)).is_some_and(is_digest)
+}
+
+fn shared_queue_prefix(group: &str) -> String {
     let (start, _) = group.split_at(group.floor_char_boundary(MAX_GROUP_BYTES));
-    format!("{start} $share {digest:.QUEUE_DIGEST_DIGITS$}")
+    format!("{start} $share ")
 }
 
 fn shorten(name: String) -> String {

@@ -49,6 +49,15 @@ fn shared_queues_are_named_as_recorded() {
 }
 
 #[test]
+fn a_shared_queue_is_recognised_by_its_group() {
+    for group in ["workers/jobs", &"€".repeat(80)] {
+        let name = shared_queue_name(group, Some("a = 'b'"), None, &[]);
+        assert!(is_shared_queue_of(&name, group));
+        assert!(!is_shared_queue_of(&name, "workers") && !is_shared_queue_of(&format!("{name}0"), group));
+    }
+}
+
+#[test]
 fn subscription_names_are_read_as_they_were_written() {
     let decode = SessionName::decode_subscription;
     for text in ["", "plain", "a\" \"b", "back\\slash\\", "\n\r\t\0'", "Zürich \u{7f}\u{301}\u{200b}"] {
