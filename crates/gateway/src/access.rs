@@ -373,6 +373,11 @@ impl Caller {
         self.grant().map_or(Ok(()), |_| Err(forbidden("a user with a JWT may not join groups")))
     }
 
+    /// Returns whether the caller may read all reports of the broker, and do nothing else.
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.monitor)
+    }
+
     /// Checks that the caller may read the status, the metrics and traces.
     pub(crate) fn authorize_monitoring(&self) -> Result<(), Problem> {
         if self.grant().is_some_and(|grant| !grant.issuer.monitor) {
@@ -514,6 +519,9 @@ impl Caller {
 
     /// Returns whether reports may show the caller the names and filters of other clients.
     pub(crate) fn may_see_others(&self) -> bool {
+        if self.is_monitor() {
+            return true;
+        }
         let statistics = || self.is_known().then_some(CLIENT_STATISTICS);
         self.read_filter().is_none()
             && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, statistics))

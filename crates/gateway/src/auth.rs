@@ -102,6 +102,7 @@ pub(crate) async fn authenticate(
     let has_passwords = listener.passwords.is_some();
     let ignores_credentials = listener.settings.trust_user_names || !policy.access.has_users();
     match token.map(|token| policy.access.user(token)) {
+        Some(Ok(caller)) if caller.is_monitor() => Err(Denied::NotAuthorized("a user for monitoring may not use MQTT")),
         Some(Ok(caller)) => Ok(Credential::Token(caller)),
         Some(Err(rejection)) if has_passwords || !ignores_credentials => {
             if policy.access.has_users() {

@@ -9,6 +9,9 @@ use enroute_gateway::{TokenHash, new_token};
 pub(crate) struct Options {
     /// The user's name
     name: String,
+    /// Let the user read the status, the metrics and the other reports, and do nothing else
+    #[arg(long)]
+    monitor: bool,
 }
 
 /// Prints the configuration to standard output, which may be appended to a file, and the token to standard error.
@@ -16,5 +19,6 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let token = new_token();
     tell(format_args!("Token for {} (it is shown only once): {token}", options.name));
     let name = toml::Value::from(options.name.as_str());
-    print(format_args!("\n[[gateway.users]]\nname = {name}\ntoken = \"{}\"", TokenHash::of(&token)))
+    let monitor = if options.monitor { "\nmonitor = true" } else { "" };
+    print(format_args!("\n[[gateway.users]]\nname = {name}\ntoken = \"{}\"{monitor}", TokenHash::of(&token)))
 }

@@ -139,10 +139,11 @@ fn users<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<User>, D::Err
     Ok(users)
 }
 
-/// The token alone identifies a caller, so two different entries cannot share one.
+/// Checks the rights of each user. The token alone identifies a caller, so two different entries cannot share one.
 pub(crate) fn check_users(users: &[User]) -> Result<(), String> {
     let mut by_token = HashMap::new();
     for user in users {
+        user.check_rights()?;
         if let Some(other) = by_token.insert(user.token, user).filter(|other| *other != user) {
             let (first, second) = (&other.name, &user.name);
             return Err(format!(
@@ -229,7 +230,7 @@ mod tests {
         let user = |name, token| format!("[[users]]\nname = '{name}'\ntoken = '{}'\n", TokenHash::of(token));
         let read = |text: String| toml::from_str::<GatewayConfig>(&text);
         assert!(read(user("ann", "old") + &user("ann", "new")).is_ok());
-        for second in [user("bob", "same"), user("ann", "same") + "publish = 'n = 1'"] {
+        for second in [user("bob", "same"), user("ann", "same") + "publish = 'n = 1'\nsubscribe = '*'"] {
             assert!(read(user("ann", "same") + &second).unwrap_err().message().contains("the same token"));
         }
     }

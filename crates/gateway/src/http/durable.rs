@@ -132,7 +132,8 @@ pub(super) async fn open(
     may_create: bool,
 ) -> Result<DurableHandle, Problem> {
     let handle = find_here(client, name, may_create).await?;
-    if caller.grant().is_none() {
+    // A user for monitoring can only ask for the description, which has no event.
+    if caller.grant().is_none() && !caller.is_monitor() {
         authorize_backlog(caller, &handle).await?;
     }
     Ok(handle)
@@ -246,7 +247,7 @@ pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Par
         };
         match prefix {
             Some(_) => page.subscriptions = show_own(&app, &caller, &page.subscriptions).await?,
-            None => page.subscriptions.retain(|info| may_read_all(&caller, info)),
+            None => page.subscriptions.retain(|info| caller.is_monitor() || may_read_all(&caller, info)),
         }
         // The broker's `next` may name a subscription that the caller must not see.
         after = page.next.take().filter(|next| next.starts_with(prefix.as_deref().unwrap_or_default()));

@@ -40,6 +40,10 @@ impl Policy {
         if !caller.is_known() && !comes_later {
             self.check_host(&host(request).to_ascii_lowercase())?;
         }
+        if caller.is_monitor() && !reads_report(request.method(), request.uri().path()) {
+            let detail = "this user is for monitoring, and may only read the broker's reports";
+            return Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail).hint("use another user's token"));
+        }
         request.extensions_mut().insert(caller);
         Ok(())
     }
@@ -85,6 +89,16 @@ impl ListenerPolicy {
             return Ok(Some(value.clone()));
         }
         Err(refused(&origin))
+    }
+}
+
+/// Returns whether a request neither changes anything nor reads an event. An endpoint that is not listed never counts.
+fn reads_report(method: &Method, path: &str) -> bool {
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    match path {
+        "/status" | "/metrics" | "/v1/devices" | "/v1/durable" | "/v1/fleet" | "/v1/trace" | "/openapi.json" => is_read,
+        "/v1/explain" => true,
+        _ => is_read && path.strip_prefix("/v1/durable/").is_some_and(|name| !name.contains('/')),
     }
 }
 

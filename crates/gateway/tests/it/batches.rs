@@ -70,7 +70,8 @@ async fn a_batch_is_not_skipped_for_a_wrong_name_or_encoding() {
 
 #[tokio::test]
 async fn a_valid_record_is_never_skipped() {
-    let site = Site::with(&format!("anonymous = true\n{}publish = 'n = 1'", user("ann", "secret"))).await;
+    let site =
+        Site::with(&format!("anonymous = true\n{}publish = 'n = 1'\nsubscribe = '*'", user("ann", "secret"))).await;
     assert_eq!(site.call(SKIP, "authorization: Bearer secret", "{}").await.status, 403);
     assert_eq!(site.call(&format!("{SKIP}&durable"), "", "{}").await.problem(), "nothing_stored");
     assert_eq!(site.call(SKIP, "", gzip("{}")).await.status, 415);

@@ -118,7 +118,7 @@ async fn an_array_does_not_bypass_the_right_to_publish() {
         ("long[] IS NULL OR 'secret' NOT IN long", anything, &long),
         ("'secret' NOT IN tags", r#"{"tags":["a"]}"#.to_owned(), r#"{"tags":["secret"],"tags[]":"[\"a\"]"}"#),
     ] {
-        let site = Site::with(&format!("{}publish = \"{right}\"", user("ann", "secret"))).await;
+        let site = Site::with(&format!("{}publish = \"{right}\"\nsubscribe = '*'", user("ann", "secret"))).await;
         for line in ["POST /v1/events?payload", "POST /v1/events?document", "POST /v1/topics/a"] {
             let answer = site.call(line, "authorization: Bearer secret", allowed.clone()).await;
             assert_eq!(answer.status, 200, "{right}, {line}: {answer:?}");
@@ -130,7 +130,7 @@ async fn an_array_does_not_bypass_the_right_to_publish() {
 
 #[tokio::test]
 async fn an_array_does_not_bypass_the_right_to_subscribe() {
-    let right = "subscribe = \"'ann' IN readers AND ssn IS NULL\"";
+    let right = "subscribe = \"'ann' IN readers AND ssn IS NULL\"\npublish = '*'";
     let site = Site::with(&format!("anonymous = true\n{}{right}", user("ann", "secret"))).await;
     let mut stream = subscribe(&site, "TRUE", "", "authorization: Bearer secret").await;
     let events = r#"{"readers":["bob"]} {"readers":["ann"],"ssn":["1"]} {"readers":["bob","ann"]}"#;

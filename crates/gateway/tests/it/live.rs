@@ -124,7 +124,7 @@ async fn a_private_table_shows_nothing_beyond_its_readers_rights() {
     let lines = "user root\ntopic #\nuser ann\ntopic read a/#\ntopic deny a/secret\nuser bob\ntopic read #\n";
     std::fs::write(&acl, lines).unwrap();
     let users = [user("root", "root"), user("ann", "ann"), user("bob", "bob")].concat();
-    let settings = format!("acl_file = '{}'\n{users}subscribe = 'hidden IS NULL'", acl.display());
+    let settings = format!("acl_file = '{}'\n{users}subscribe = 'hidden IS NULL'\npublish = '*'", acl.display());
     let site = Site::of(Node::builder().data_dir(TempDir::for_test("live-rights")), &settings).await;
     let _table = north(&site).await;
     let publish = async |topic: &str, body| post(&site, &format!("topics/{topic}?durable&token=root"), body).await;

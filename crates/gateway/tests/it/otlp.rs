@@ -135,7 +135,7 @@ async fn protobuf_is_published_only_if_its_envelope_is_whole() {
 
 #[tokio::test]
 async fn statuses_and_errors_follow_the_specification() {
-    let rights = format!("{}publish = \"service.name = 'cart'\"", user("ann", "secret"));
+    let rights = format!("{}publish = \"service.name = 'cart'\"\nsubscribe = '*'", user("ann", "secret"));
     let site = Site::with(&format!("anonymous = true\nhttp_limits.max_unpacked_size = '500 kB'\n{rights}")).await;
     for (headers, empty) in [(PROTOBUF, ""), (JSON, ""), (JSON, "{}"), (JSON, r#"{"resourceLogs":[{}]}"#)] {
         assert_eq!(site.call(LOGS, headers, empty).await.status, 200);

@@ -27,7 +27,8 @@ async fn a_reload_ends_only_the_connections_of_changed_and_removed_users() {
         let connect = Connect { password: Some(name.into()), ..Connect::default() }.client_id(name.to_owned());
         connected.push((name, stream, Client::connect(&site, connect).await.0));
     }
-    site.gateway.reload(&config(&(["kept", "new", "changed"].map(user).concat() + "subscribe = 'n > 1'"))).unwrap();
+    let users = ["kept", "new", "changed"].map(user).concat() + "subscribe = 'n > 1'\npublish = '*'";
+    site.gateway.reload(&config(&users)).unwrap();
     assert_eq!([publish(&site, Some("new")).await, publish(&site, Some("removed")).await], [200, 401]);
     for (name, mut stream, mut mqtt) in connected {
         if name == "kept" {

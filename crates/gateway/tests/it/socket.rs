@@ -60,7 +60,7 @@ impl Socket {
 
 #[tokio::test]
 async fn each_stream_has_the_rights_and_the_quota_of_its_token() {
-    let (ann, bob) = (user("ann", "a") + "subscribe = 'n > 1'\n", user("bob", "b"));
+    let (ann, bob) = (user("ann", "a") + "subscribe = 'n > 1'\npublish = '*'\n", user("bob", "b"));
     let site = Site::with(&format!("{ann}{bob}[http_limits]\nmax_streams_per_user = 1")).await;
     let as_ann = || json!({ "Authorization": "Bearer a" });
     let mut socket = Socket::connect(&site, &[]).await.unwrap();

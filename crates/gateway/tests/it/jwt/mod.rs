@@ -80,7 +80,8 @@ async fn claims_are_bound_as_values() {
 #[tokio::test]
 async fn a_wider_alternative_neither_absorbs_nor_widens_a_grant_of_rows() {
     let right = "subscribe = \"owner IN (:sub, 'all') OR (enroute.rows = 't' AND owner = :sub)\"\n";
-    let settings = user("ann", "ann") + &right.replace(":sub", "'ann'") + &settings("rows", OLD, right);
+    let settings =
+        user("ann", "ann") + "publish = '*'\n" + &right.replace(":sub", "'ann'") + &settings("rows", OLD, right);
     let site = Site::with(&settings).await;
     let options = TableOptions::new("k > 0".parse().unwrap(), "k");
     let _table = site.node.client().await.unwrap().serve_table("t", options).await.unwrap();
@@ -174,7 +175,7 @@ async fn a_user_has_only_the_rights_that_its_issuer_grants() {
 
 #[tokio::test]
 async fn an_end_user_or_a_reader_neither_sees_nor_changes_the_alerts_of_others() {
-    let reader = user("reader", "reader") + "publish = 'FALSE'\n";
+    let reader = user("reader", "reader") + "publish = 'FALSE'\nsubscribe = '*'\n";
     let settings = reader + &settings("sets", OLD, "subscribe = 'TRUE'\nmax_queues = 1");
     let site = Site::of(Node::builder().data_dir(TempDir::for_test("jwt-sets-data")), &settings).await;
     for (line, body) in [

@@ -118,7 +118,7 @@ async fn a_user_lists_the_queues_that_its_access_rule_lets_it_inspect() {
 
 #[tokio::test]
 async fn only_its_configured_owner_narrows_the_unused_set_of_a_worker() {
-    let site = start("adopt", &(user("shop", "shop") + "subscribe = 'n > 0'")).await;
+    let site = start("adopt", &(user("shop", "shop") + "subscribe = 'n > 0'\npublish = '*'")).await;
     let (shop, ann, within) = (bearer("shop"), member("ann", "north"), r#"{"filter":"n > 5"}"#);
     for name in ["shop:a", "shop:b", "shop:used", "other", "jwt:ann:1"] {
         assert_eq!(site.call(&format!("PUT /v1/sets/{name}"), BACKEND, "{}").await.status, 201);
