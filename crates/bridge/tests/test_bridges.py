@@ -94,13 +94,15 @@ class Webhook(Case):
     def test_access_rules_apply_to_the_identity(self):
         peer = json.loads(run(ENROUTE, "key", "--json", "--data-dir", self.directory / "identity"))["peer"]
         (self.directory / "rules.toml").write_text(
-            f"[[access.rule]]\nname = 'r'\nwho = ['{peer}']\nsubscribe = 'n > 0'"
+            f"[[access.rule]]\nname = 'r'\nwho = ['{peer}']\nsubscribe = 'n > 0'\nowns = ['bridge-b']"
         )
         self.broker.kill()
         self.broker.command += ["--config", "rules.toml"]
         self.broker.start()
         hook = f"[[webhook]]\nname = 'b'\nurl = 'http://127.0.0.1:{self.reserve_port()}'\nfilter = 'n > 0'"
         self.assertIn("identity", Bridge(self, hook).failure())
+        other = Bridge(self, hook.replace("'b'", "'c'"), enroute="identity = 'identity'")
+        self.assertIn('does not own the name "bridge-c"', other.failure())
         Bridge(self, hook, enroute="identity = 'identity'").ready()
 
 

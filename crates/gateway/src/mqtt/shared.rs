@@ -199,7 +199,7 @@ impl Queue {
     }
 }
 
-fn is_rejection(error: &ClientError, kind: RejectionKind) -> bool {
+pub(super) fn is_rejection(error: &ClientError, kind: RejectionKind) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.rejection().is_some_and(|it| it.kind == kind))
 }
 

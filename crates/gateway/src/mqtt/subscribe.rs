@@ -12,7 +12,7 @@ use super::stored::{self, SubscriptionEntry};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
 use crate::task::spawn;
 use enroute_filter::Filter;
-use enroute_protocol::{CommandExt, Refusal};
+use enroute_protocol::{CommandExt, Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
 use futures::future::{BoxFuture, join, join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryFutureExt};
@@ -378,6 +378,8 @@ async fn subscribe_live(client: &Client, name: &str, filter: Filter) -> Result<(
 
 fn refused(error: &ClientError) -> Refused {
     let reason = match error {
+        // A rejection has the form of a limit.
+        _ if shared::is_rejection(error, RejectionKind::NotOwner) => SubscribeAckReason::NotAuthorized,
         ClientError::Refused(Refusal::Limit { .. }) => SubscribeAckReason::QuotaExceeded,
         ClientError::Refused(Refusal::NotPermitted(_)) => SubscribeAckReason::NotAuthorized,
         _ => SubscribeAckReason::UnspecifiedError,

@@ -47,7 +47,7 @@ async fn a_rule_limits_its_client_and_unlisted_clients_are_refused() {
     assert!(refusals.iter().all(|denial| denial.instead == Some(filter("n > 0"))), "{refusals:?}");
     denial(within("advertise", known.advertise("all", all())).await);
     denial(within("status", known.status()).await);
-    denial(within("forget", known.forget_durable("all")).await);
+    assert!(within("forget", known.forget_durable("all")).await.unwrap_err().to_string().contains("does not own"));
     denial(within("reload", known.reload_access()).await);
     denial(within("ask", known.request_all(event(10))).await);
 
@@ -81,7 +81,7 @@ async fn a_narrowed_subscription_is_reported_and_enforced() {
 /// Each consumer of a shared durable subscription sets its filter for all of them.
 #[tokio::test]
 async fn a_shared_subscription_does_not_bypass_a_rule() {
-    let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'")).node("shared").await;
+    let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'\nowns = ['all']")).node("shared").await;
     let ann = within("connect", node.client_for(Some("ann"), Options::default())).await.unwrap();
     let mut hers =
         within("subscribe", ann.durable_shared("all", filter("n > 1"), ConsumerLimits::default())).await.unwrap();
@@ -137,7 +137,7 @@ async fn a_reload_applies_to_existing_subscriptions() {
     let mut stream = within("subscribe", known.subscription("even", filter("n = 2"))).await.unwrap();
     let mut durable = within("subscribe", known.durable("kept", filter("n < 5"))).await.unwrap();
 
-    rules.set(&rule(&who, "subscribe = 'n > 0'\nlimits = { subscriptions = 1 }"));
+    rules.set(&rule(&who, "subscribe = 'n > 0'\nowns = ['kept']\nlimits = { subscriptions = 1 }"));
     assert_eq!(node.reload_access().unwrap(), 1);
     let mut ended = Vec::new();
     while ended.len() < 2 {

@@ -101,7 +101,8 @@ async fn a_query_leaves_its_client_as_it_was() {
 async fn a_rule_that_only_excludes_events_grants_no_table() {
     let serves = "publish = \"enroute.table = 'north'\"\nsubscribe = \"k >= 0 OR enroute.ask = 'north'\"";
     let narrows = "publish = 'TRUE'\nsubscribe = 'secret IS NULL'\nnarrow = true";
-    let rules = [("user:eve", EXCLUDES), ("user:ann", READS_NORTH), ("user:sam", serves), ("user:ned", narrows)];
+    let excludes = &*format!("{EXCLUDES}\nowns = ['durable', 'group', 'foreign']");
+    let rules = [("user:eve", excludes), ("user:ann", READS_NORTH), ("user:sam", serves), ("user:ned", narrows)];
     let node = Rules::new(&rules.map(|(who, rights)| rule(who, rights)).concat()).node("live-rules").await;
     let (own, eve, ann) = (client(&node).await, user(&node, "eve").await, user(&node, "ann").await);
     let _table = within("the table", user(&node, "sam").await.serve_table("north", options())).await.unwrap();

@@ -25,6 +25,7 @@ owns = ["orders"]
 name = "screens"
 who = ["user:screen"]
 subscribe = "secret IS NULL"
+owns = ["durable", "peeked"]
 
 [[access.rule]]
 name = "admins"
@@ -79,8 +80,6 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
         call(manager, "billing-1", DurableCommand::Show).await.unwrap();
         call(manager, "billing-1", DurableCommand::Purge).await.unwrap();
     }
-    create(&other, "unclaimed", "TRUE").await;
-    assert!(call(&billing, "unclaimed", DurableCommand::Purge).await.is_err());
 
     let session = r#"mqtt "bob" "phone""#;
     create(&other, session, "TRUE").await;
@@ -89,8 +88,28 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
 }
 
 #[tokio::test]
+async fn an_unclaimed_name_is_only_for_admins() {
+    let node = Rules::new(RULES).node("unclaimed-names").await;
+    let other = user(&node, "bob").await;
+    create(&client(&node).await, "orders-2", "TRUE").await;
+    for name in ["orders-2", "new"] {
+        assert_not_owner(within("attach", other.durable(name, filter("TRUE"))).await);
+        assert_not_owner(within("share", other.durable_shared(name, filter("TRUE"), ConsumerLimits::default())).await);
+        assert_not_owner(within("join", other.group(name, filter("TRUE"), MemberOptions::default())).await);
+        assert_not_owner(within("produce", other.publisher(name)).await);
+        assert_not_owner(within("describe", other.describe_producer(name)).await);
+        assert_not_owner(within("open", other.open_session(name, Default::default())).await);
+        let attach = DurableCommand::Attach(Attachment::default());
+        for command in [attach, DurableCommand::Show, DurableCommand::Peek { limit: 1 }, DurableCommand::Delete] {
+            assert_not_owner(call(&other, name, command).await);
+        }
+    }
+    call(&user(&node, "admin").await, "orders-2", DurableCommand::Purge).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_reload_takes_a_name_from_its_previous_users() {
-    let rules = Rules::new(RULES);
+    let rules = Rules::new(&format!("{RULES}owns = ['ledger']"));
     let node = rules.node("claimed-later").await;
     let other = user(&node, "bob").await;
     let mut consumer = within("attach", other.durable("ledger", filter("TRUE"))).await.unwrap();
@@ -101,8 +120,8 @@ async fn a_reload_takes_a_name_from_its_previous_users() {
 }
 
 #[tokio::test]
-async fn a_reload_that_leaves_a_set_unclaimed_ends_only_its_worker_and_frees_its_quota() {
-    let limited = RULES.replace(r#"["billing-*"]"#, "['billing-*']\nlimits = { subscriptions = 2 }");
+async fn a_reload_that_leaves_a_set_unclaimed_ends_its_worker_and_frees_its_quota() {
+    let limited = RULES.replace(r#"["billing-*"]"#, "['billing-*', 'billing-1']\nlimits = { subscriptions = 2 }");
     let rules = Rules::new(&limited);
     let node = rules.node("unclaimed-later").await;
     let billing = user(&node, "billing").await;
@@ -113,7 +132,7 @@ async fn a_reload_that_leaves_a_set_unclaimed_ends_only_its_worker_and_frees_its
     rules.set(&limited.replace("billing-*", "ledger"));
     node.reload_access().unwrap();
     assert!(!matches!(within("the end", worker.next()).await, Some(Ok(_))));
-    assert!(worker.ended().unwrap().to_string().contains("only its owner"));
+    assert!(worker.ended().unwrap().to_string().contains("does not own"));
     within("publish", billing.publish_as(Mode::Durable, event(1))).await.unwrap();
     assert!(within("an event", ordinary.next()).await.is_some());
     assert_not_owner(call(&billing, "billing-set", DurableCommand::Attach(Attachment::default())).await);
@@ -191,16 +210,9 @@ async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
         assert_not_owner(set.matches(&event(1)).await);
         assert_not_owner(set.queue().consumer(None).await);
         assert_not_owner(set.queue().peek(1).await);
-        // The attempt to attach would let a client delete an ordinary subscription, with either command.
         assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
-        let deleted = call(client, name, DurableCommand::Delete).await.map(drop);
-        assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
-        for result in [deleted, client.delete_durable(name).await.map(drop)] {
-            match name {
-                "unclaimed" => assert!(result.unwrap_err().to_string().contains("needs admin = true")),
-                _ => assert_not_owner(result),
-            }
-        }
+        assert_not_owner(call(client, name, DurableCommand::Delete).await);
+        assert_not_owner(client.delete_durable(name).await);
     }
     call(&user(&node, "admin").await, "unclaimed", DurableCommand::Delete).await.unwrap();
 }

@@ -20,7 +20,10 @@ owns = ['ann-*']
 name = 'bob'
 who = ['user:bob']
 subscribe = 'n > 0'
+owns = ['bob-1']
 ";
+
+const WITHOUT_CARDS: &str = "subscribe = 'card IS NULL'\npublish = '*'";
 
 /// Every operation on the subscription NAME.
 fn operations(name: &str) -> Vec<(String, Value)> {
@@ -57,17 +60,21 @@ async fn access_rules_decide_who_uses_a_name() {
         assert_eq!(bob.error(&line, body.clone()).await, "403 not_owner", "{line}");
         ann.ok(&line, body).await;
     }
-    bob.ok("PUT /v1/durable/free", json!({ "filter": "n > 0" })).await;
-    for line in ["POST /v1/durable/free/purge", "DELETE /v1/durable/free", "GET /v1/durable"] {
-        assert_eq!(bob.error(line, Value::Null).await, "403 not_allowed", "{line}");
+    let group = ("POST /v1/consumers".to_owned(), json!({ "group": "free", "filter": "n > 0" }));
+    for (line, body) in operations("free").into_iter().chain([group]) {
+        let refused = bob.send(&line, body).await;
+        assert_eq!(refused.problem(), "not_owner", "{line}");
+        assert!(refused.json()["detail"].as_str().unwrap().ends_with(r#""free""#), "{refused:?}");
     }
+    bob.ok("PUT /v1/durable/bob-1", json!({ "filter": "n > 0" })).await;
+    assert_eq!(bob.error("GET /v1/durable", Value::Null).await, "403 not_allowed");
     assert_eq!(bob.error("POST /v1/consumers", json!({ "filter": "TRUE" })).await, "403 not_allowed");
     assert_eq!(ann.error("POST /v1/requests", json!({ "n": 10 })).await, "403 not_allowed");
     let keyed = Api { headers: "authorization: Bearer ann's\nidempotency-key: 1", ..ann };
     assert_eq!(keyed.error("POST /v1/events", json!({ "n": 10 })).await, "403 not_allowed");
     keyed.ok("POST /v1/events", json!({ "n": 9 })).await;
 
-    let mut consumer = bob.consumer(json!({ "durable": "free", "filter": "n > 0" })).await;
+    let mut consumer = bob.consumer(json!({ "durable": "bob-1", "filter": "n > 0" })).await;
     assert_eq!(ann.error(&format!("POST {}", consumer.path), Value::Null).await, "404 no_consumer");
     assert_eq!(values(&consumer.take(1).await), [9]);
     *rules.lock().unwrap() = RULES.replace("n > 0", "n > 3");
@@ -102,7 +109,8 @@ async fn a_restricted_user_cannot_use_a_wider_subscription() {
 
 #[tokio::test]
 async fn a_restricted_user_changes_only_its_own_subscriptions() {
-    for (index, restriction) in ["publish = 'FALSE'", "subscribe = 'n > 0'"].into_iter().enumerate() {
+    let restrictions = ["publish = 'FALSE'\nsubscribe = '*'", "subscribe = 'n > 0'\npublish = '*'"];
+    for (index, restriction) in restrictions.into_iter().enumerate() {
         let users = format!("anonymous = true\n{}{}{restriction}", user("ann", "ann's"), user("bob", "bob's"));
         let site = site(&format!("own-names-{index}"), &users).await;
         let [ann, bob] = ann_and_bob(&site);
@@ -175,7 +183,8 @@ async fn an_acl_file_limits_consumers() {
 
 #[tokio::test]
 async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
-    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("ann bob", "bob's") + "publish = 'FALSE'";
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\npublish = '*'\n";
+    let users = users + &user("ann bob", "bob's") + "publish = 'FALSE'\nsubscribe = '*'";
     let site = site("privacy", &users).await;
     let [ann, bob] = ann_and_bob(&site);
     for (api, user, word) in [(ann, "ann", "garden"), (bob, "ann bob", "lawyer")] {
@@ -194,6 +203,38 @@ async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
     let status = ann.ok("GET /status", Value::Null).await;
     assert_eq!(status["extension"]["durable_subscriptions"], 2);
     assert_eq!(status["clients"].as_array().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_user_for_monitoring_reads_all_reports_and_changes_nothing() {
+    let admins = "access.rule = [{ name = 'all', who = ['*'], publish = 'TRUE', subscribe = 'TRUE', admin = true }]";
+    let users = user("ann", "ann's") + &user("bob", "bob's") + "monitor = true";
+    for (index, rules) in ["", admins].into_iter().enumerate() {
+        let node = Node::builder().data_dir(TempDir::for_test(&format!("api-monitor-{index}")));
+        let site = Site::of(node.access(move || Ok(AccessRules::from_toml(rules).unwrap())), &users).await;
+        let [ann, bob] = ann_and_bob(&site);
+        let consumer = ann.consumer(json!({ "filter": "n > 0", "durable": "garden" })).await;
+        ann.ok("PUT /v1/durable/bob:1", json!({ "filter": "FALSE" })).await;
+        for path in ["/status", "/metrics", "/v1/trace?event=%7B%7D", "/v1/durable", "/v1/durable/garden"] {
+            let report = bob.send(&format!("GET {path}"), Value::Null).await;
+            assert!(report.status == 200 && report.body.contains("garden"), "{path}: {report:?}");
+        }
+        bob.ok("GET /v1/fleet", Value::Null).await;
+        let others = [
+            "POST /v1/events",
+            "POST /v1/topics/a",
+            "POST /v1/requests",
+            "POST /v1/fleet/a/retire",
+            "PUT /v1/sets/bob:2",
+            "GET /v1/events?filter=TRUE",
+            "GET /v1/live?filter=TRUE&key=n",
+            &format!("DELETE {}", consumer.path),
+        ];
+        let others = others.map(|line| (line.to_owned(), json!({})));
+        for (line, body) in operations("bob:1").into_iter().skip(1).chain(others) {
+            assert_eq!(bob.error(&line, body).await, "403 not_allowed", "{line}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -228,7 +269,8 @@ async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_of_oth
     let rules = "access.rule = [
         { name = 'admins', who = ['user:ann', 'user:bob'], admin = true, publish = 'n = 1' },
         { name = 'others', who = ['user:eve'], publish = 'n = 1' }]";
-    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("bob", "bob's") + &user("eve", "eve's");
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\npublish = '*'\n";
+    let users = users + &user("bob", "bob's") + &user("eve", "eve's");
     let node = Node::builder().listen("/memory/0".parse().unwrap());
     let hub = Site::of(node.access(move || Ok(AccessRules::from_toml(rules).unwrap())), &users).await;
     let _other = Node::builder().peer(hub.node.addresses()[0].clone()).start().await.unwrap();
@@ -253,7 +295,7 @@ async fn only_an_admin_traces_and_one_that_may_not_publish_learns_nothing_of_oth
 
 #[tokio::test]
 async fn a_subscription_without_the_guard_against_objects_resumes() {
-    let site = site("guards", &(user("ann", "ann's") + &user("bob", "bob's") + "subscribe = 'card IS NULL'")).await;
+    let site = site("guards", &(user("ann", "ann's") + &user("bob", "bob's") + WITHOUT_CARDS)).await;
     let [ann, bob] = ann_and_bob(&site);
     // Release 0.1.2 stored this filter for Bob.
     let right = guard_dead_letters(&guard_tables(&guard_arrays(&"card IS NULL".parse().unwrap())));
@@ -269,7 +311,7 @@ async fn a_subscription_without_the_guard_against_objects_resumes() {
 
 #[tokio::test]
 async fn guards_do_not_make_a_durable_filter_too_long() {
-    let site = site("long-guards", &(user("bob", "bob's") + "subscribe = 'card IS NULL'")).await;
+    let site = site("long-guards", &(user("bob", "bob's") + WITHOUT_CARDS)).await;
     let [_, bob] = ann_and_bob(&site);
     let terms: Vec<_> = (0..12).map(|n| format!("k{n} = 1")).collect();
     bob.ok("PUT /v1/durable/bob:long", json!({ "filter": terms.join(" OR ") })).await;

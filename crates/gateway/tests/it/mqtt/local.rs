@@ -22,6 +22,7 @@ who = ['*']
 publish = 'TRUE'
 subscribe = \"topic.l1 != 'secret'\"
 narrow = true
+owns = ['workers/*']
 ";
 
 async fn site(node: NodeBuilder) -> Site {

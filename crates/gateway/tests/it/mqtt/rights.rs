@@ -1,13 +1,13 @@
 //! Permissions also apply to retained messages and persistent sessions.
 
 use super::client::{Client, id, message, with_qos};
-use crate::site::{Site, Stream, soon};
+use crate::site::{Site, Stream, soon, user};
 use enroute_filter::Event;
 use enroute_node::{AccessRules, Node, NodeBuilder};
 use enroute_session::{OpenMode, OpenSession, SessionEntry, SessionEvent};
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Connect, Packet, Subscribe};
+use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet, Subscribe, SubscribeAckReason};
 use std::sync::{Arc, Mutex};
 
 /// Returns a broker that lets everyone publish, and reads the subscribe rule from the mutex.
@@ -89,7 +89,7 @@ async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
 
 #[tokio::test]
 async fn a_holder_of_a_shared_queue_leaves_the_events_that_it_may_no_longer_read_to_the_others() {
-    let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
+    let rights = Arc::new(Mutex::new("subscribe = 'TRUE'\nowns = ['jobs']"));
     let node = node(&rights).start().await.unwrap();
     let mut options = OpenSession::default();
     (options.mode, options.change.is_persistent) = (OpenMode::Shared, Some(true));
@@ -97,11 +97,40 @@ async fn a_holder_of_a_shared_queue_leaves_the_events_that_it_may_no_longer_read
     let (member, own) = (node.client_for(None, Default::default()).await.unwrap(), node.client().await.unwrap());
     let narrowed = member.open_session("jobs", options.clone()).await.unwrap();
     member.subscribe("probe", "probe = 1".parse().unwrap()).await.unwrap();
-    *rights.lock().unwrap() = "subscribe = 'n > 1'";
+    *rights.lock().unwrap() = "subscribe = 'n > 1'\nowns = ['jobs']";
     node.reload_access().unwrap();
     soon(member.next_notice()).await;
     own.publish(Event::builder().attribute("n", 1).attribute("mqtt.qos", 1).build().unwrap()).await.unwrap();
     assert!(matches!(soon(narrowed.next()).await, SessionEvent::Ended(_)));
     let other = own.open_session("jobs", options).await.unwrap();
     assert!(matches!(soon(other.next()).await, SessionEvent::Message(it) if it.sequence == Some(1)));
+}
+
+#[tokio::test]
+async fn a_shared_subscription_needs_the_name_of_its_group_and_no_other() {
+    let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
+    let site = Site::of(node(&rights).data_dir(TempDir::for_test("gateway-owned-share")), "mqtt = '127.0.0.1:0'").await;
+    let mut worker = Client::new(&site, "worker").await;
+    let (codes, reason) = worker.subscribe_where("$share/workers/jobs/+", with_qos(QoS::AtLeastOnce), &[]).await;
+    assert_eq!(codes, [SubscribeAckReason::NotAuthorized as u8]);
+    assert!(reason.ends_with(r#"owns = ["workers/jobs/+"]"#), "{reason}");
+
+    *rights.lock().unwrap() = "subscribe = 'TRUE'\nowns = ['workers/jobs/+']";
+    site.node.reload_access().unwrap();
+    let mut worker = Client::new(&site, "owner").await;
+    assert_eq!(worker.subscribe("$share/workers/jobs/+", with_qos(QoS::AtLeastOnce)).await, [1]);
+    publish(&mut Client::new(&site, "sender").await, "jobs/1", false).await;
+    assert_eq!(worker.take().await.topic, "jobs/1");
+
+    *rights.lock().unwrap() = "subscribe = 'TRUE'";
+    site.node.reload_access().unwrap();
+    assert_eq!(worker.disconnection().await, SubscribeAckReason::NotAuthorized as u8);
+}
+
+#[tokio::test]
+async fn a_user_for_monitoring_gets_no_session() {
+    let site = Site::mqtt(&(user("prometheus", "secret") + "monitor = true")).await;
+    let connect = Connect { password: Some("secret".into()), username: Some("a".into()), ..Connect::default() };
+    let (_, ack) = Client::connect(&site, connect.client_id("a".to_owned())).await;
+    assert_eq!(ack.reason_code, ConnectAckReason::NotAuthorized);
 }

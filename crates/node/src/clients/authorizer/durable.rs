@@ -102,10 +102,13 @@ impl ClientAuthorizer {
             CommandExt::ClaimProducer { name, .. } => self.claim_producer(name)?,
             CommandExt::DescribeProducer { name } => {
                 self.require_or_admin(Right::Publish)?;
-                self.check_name(name)?;
+                // A gateway asks for the empty id, which no rule can claim, to learn whether the broker has a log.
+                if !name.is_empty() {
+                    self.check_name(name)?;
+                }
             }
             CommandExt::DeleteProducer { name } => {
-                self.require_owner(name)?;
+                self.check_name(name)?;
                 if !self.rights.permit.owns(name) && !self.rights.permit.is_unrestricted_admin() {
                     let message =
                         "a client whose invitation has filters may delete only producer ids that its rule owns";
@@ -179,31 +182,24 @@ impl ClientAuthorizer {
                 Ok(self.readable_to_manage(name))
             }
             DurableCommand::Update { filter: Some(filter), .. } if !self.rights.permit.is_unrestricted_admin() => {
-                self.require_owner(name)?;
+                self.check_name(name)?;
                 let result =
                     self.rights.permit.subscribe_exact(filter).and_then(|granted| self.rights.permit.guard(&granted));
                 *filter = self.permitted(result, Some(filter))?;
                 Ok(self.readable_to_manage(name))
             }
             _ => {
-                self.require_owner(name)?;
+                self.check_name(name)?;
                 Ok(self.readable_to_manage(name))
             }
         }
     }
 
-    /// Authorizes the deletion of a durable subscription, which its consumers may request too.
+    /// Authorizes the deletion of a durable subscription.
     pub(super) fn delete(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
-        if !self.subscriptions.has(name, Kind::Durable) {
-            return self.require_owner(name);
-        }
+        self.check_name(name)?;
         self.subscriptions.remove_kind(name, Kind::Durable);
         Ok(())
-    }
-
-    pub(super) fn require_owner(&self, name: &str) -> Result<(), Refusal> {
-        self.check_name(name)?;
-        if self.rights.permit.owns(name) { Ok(()) } else { self.require(Right::Operate) }
     }
 
     /// An MQTT session holds only its user's events, so that user may narrow it after its rule has changed.

@@ -47,7 +47,7 @@ pub(crate) struct ClientAuthorizer {
     reads_durable: bool,
     /// The producer id that the client has asked for last.
     producer: Option<Arc<str>>,
-    /// The refusal for numbered events, if a reload has given that id to another rule.
+    /// The refusal for numbered events, if a reload has taken that id from the client's rule.
     lost_producer: Option<Refusal>,
     /// The published revocations that have to be replicated before the core gets the client's next requests.
     pub(crate) unreplicated: Vec<Event>,
@@ -313,7 +313,7 @@ impl ClientAuthorizer {
         self.rights.permit.admin().or_else(|_| self.require(right))
     }
 
-    /// Refuses a name that belongs to another rule or user.
+    /// Refuses a name that the client does not own, unless it is an admin.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
         self.rights.permit.use_name(name).map_err(|message| {
             self.context.access.audit.denied_name(&self.rights.permit.denial(Right::Operate), self.entry.id.0, name);

@@ -21,7 +21,9 @@ impl ClientAuthorizer {
             if !may_publish && !self.rights.permit.owns(name) {
                 self.require_or_admin(enroute_broker::Right::Subscribe)?;
             }
-            self.check_name(name)?;
+            if !self.rights.permit.owns_group_of(name) {
+                self.check_name(name)?;
+            }
             self.rights.permit.hold_session(name).map_err(|message| RejectionKind::NotOwner.refusal(message))?;
             self.check_deliveries();
         }
@@ -30,7 +32,7 @@ impl ClientAuthorizer {
             *filter = self.grant(filter)?.1;
         }
         for name in &change.adopt {
-            self.require_owner(name)?;
+            self.check_name(name)?;
             // Adoption deletes the subscription, whose filter may be wider than the client's rule.
             if self.readable_to_manage(name).is_some() {
                 let message = "a client that may not read all events cannot adopt a durable subscription";

@@ -1,5 +1,6 @@
 //! The permissions of one client.
 
+use super::names::{FLEET_LIST, how_to_claim};
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
 use enroute_broker::rights::{may_publish, required_label};
@@ -8,9 +9,6 @@ use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_wire::session_name::SessionName;
 use std::sync::Arc;
-
-/// The name of the fleet's list in `owns`. It is not a setting of its own, because release 0.1.4 would refuse that.
-const FLEET_LIST: &str = "enroute.fleet";
 
 /// The permissions that the [`AccessRules`] give to one client.
 #[derive(Clone, Debug)]
@@ -204,10 +202,11 @@ impl Permit {
         self.owns(name) || self.is_unrestricted_admin()
     }
 
-    /// Checks whether the client may use the name of a durable subscription, group or producer.
+    /// Checks whether the client may use the name of a durable subscription, group or producer. Its users take events
+    /// from each other, so that needs `owns` or the admin right. Without written rules, every client has the latter.
     ///
     /// # Errors
-    /// A message that says who owns the name.
+    /// A message that says how to grant the name.
     pub fn use_name(&self, name: &str) -> Result<(), String> {
         if self.owns(name) || self.admin().is_ok() {
             return Ok(());
@@ -215,13 +214,22 @@ impl Permit {
         if SessionName::is_reserved(name) {
             return Err(format!("the name {name:?} belongs to an MQTT session of another user: choose another name"));
         }
-        match self.rules.owner(name) {
-            Some(owner) => Err(format!(
-                "the name {name:?} belongs to the access rule '{owner}': choose another name, or add it to `owns` in \
-                 this client's rule"
-            )),
-            None => Ok(()),
-        }
+        let Some(rule) = &self.rule else { return Err(self.denial(Right::Operate).to_string()) };
+        let other = self.rules.owner(name).map(|owner| format!(", which belongs to the access rule '{owner}'"));
+        Err(format!(
+            "the access rule '{}' does not own the name {name:?}{}; {}",
+            rule.name,
+            other.unwrap_or_default(),
+            how_to_claim(name, &rule.owns)
+        ))
+    }
+
+    /// Whether the name is that of a queue that the gateway opens for this user, as a member of a group that it owns.
+    pub(crate) fn owns_group_of(&self, queue: &str) -> bool {
+        let mut patterns = self.rule.iter().flat_map(|rule| &rule.owns);
+        self.sessions.is_some()
+            && !SessionName::is_reserved(queue)
+            && patterns.any(|pattern| pattern.matches_group_of(queue))
     }
 
     /// Whether the client may read and change the stored sessions of others. These hold messages, and wills that are

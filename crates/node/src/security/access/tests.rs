@@ -192,6 +192,56 @@ fn a_restricted_client_opens_only_its_own_stored_sessions() {
     }
 }
 
+fn reader_with(settings: &str) -> AccessRules {
+    AccessRules::from_toml(&format!("[[access.rule]]\nname = 'r'\nwho = ['*']\nsubscribe = 'TRUE'\n{settings}"))
+        .unwrap()
+}
+
+#[test]
+fn only_written_rules_require_a_claim_and_never_of_admins_or_mqtt_sessions() {
+    let invitation = Bound { publish: filter("n > 0"), subscribe: filter("n > 0") };
+    let ann = reader_with("").permit_for(&Principal::User(Some("ann".into())));
+    assert!(ann.use_name(r#"mqtt "ann" "phone""#).is_ok());
+    for (permit, may_use) in [
+        (ann, false),
+        (permit("user:eve"), false),
+        (reader_with("owns = ['order']").permit(&[]), false),
+        (reader_with("").within(&invitation).unwrap().permit(&[]), false),
+        (reader_with("owns = ['order*']").permit(&[]), true),
+        (reader_with("admin = true").permit(&[]), true),
+        (reader_with("").permit_for(&Principal::Own), true),
+        (AccessRules::default().permit(&[]), true),
+        (AccessRules::default().permit(&[]).within(&invitation), true),
+        (AccessRules::default().within(&invitation).unwrap().permit(&[]), true),
+    ] {
+        assert_eq!(permit.use_name("orders").is_ok(), may_use, "{permit:?}");
+    }
+}
+
+#[test]
+fn the_refusal_of_a_name_has_the_line_that_grants_only_that_name() {
+    let refusal = |settings, name| reader_with(settings).permit(&[]).use_name(name).unwrap_err();
+    for name in ["orders", "g/+/#", "Zürich's \"a\\b\"\u{301}", "a\"]\nadmin = true\t\u{7f}\u{1b}"] {
+        let refusal = refusal("", name);
+        let permit = reader_with(&refusal[refusal.rfind("owns = ").unwrap()..]).permit(&[]);
+        assert_eq!(permit.owned_names().collect::<Vec<_>>(), [name]);
+        assert!(permit.use_name(name).is_ok() && permit.admin().is_err() && !refusal.contains(char::is_control));
+    }
+    assert!(refusal("owns = ['a']", "b").ends_with(r#"add this entry to `owns` in the client's rule: "b""#));
+    for name in ["", "*", "a*", "a*b", "enroute.fleet"] {
+        assert!(refusal("", name).contains("choose another name"), "{name}");
+    }
+}
+
+#[test]
+fn only_the_gateway_opens_the_queue_of_a_group_that_is_claimed_by_its_exact_name() {
+    let queue = |group| enroute_wire::session_name::shared_queue_name(group, None, None, &[]);
+    let rules = reader_with("owns = ['workers/jobs']");
+    let user = rules.permit_for(&Principal::User(None));
+    assert!(user.owns_group_of(&queue("workers/jobs")) && !user.owns_group_of(&queue("workers/jobs/urgent")));
+    assert!(!rules.permit(&[]).owns_group_of(&queue("workers/jobs")));
+}
+
 #[test]
 fn only_rules_that_have_no_effect_on_a_leaf_draw_a_warning() {
     let key = crate::Keypair::generate_ed25519();
