@@ -79,8 +79,8 @@ impl Handles {
             devices: Mutex::default(),
             replicas: OnceLock::new(),
         });
-        let renewals =
-            Renewals::new(status.local.config.data_dir.as_deref(), admission.clone(), status.problems.clone());
+        let data_dir = status.local.config.data_dir.as_deref();
+        let renewals = Renewals::new(data_dir, admission.clone(), status.access.clone(), status.problems.clone());
         Handles {
             local: status.local.clone(),
             access: status.access.clone(),
