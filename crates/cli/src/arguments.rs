@@ -100,7 +100,10 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Network(network::NetworkCommand),
     /// Create an invitation that admits a broker or client to a closed network
-    Invite(network::InviteOptions),
+    ///
+    /// A peer that this network key has invited before keeps its role, its team, its rights and the length of its
+    /// invitation, unless an option changes them. The terms that were signed go to standard error.
+    Invite(network::invite::Options),
     /// Show the identity in a data directory, creating it if needed
     Key(key::Options),
     /// Generate a token for a gateway user, with the lines for the configuration

@@ -79,7 +79,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Access(command) => commands::access::run(command),
         Command::Config(command) => commands::config::run(command),
         Command::Network(command) => commands::network::run(command),
-        Command::Invite(options) => commands::network::invite(&options),
+        Command::Invite(options) => commands::network::invite::run(&options),
         Command::Key(options) => commands::key::run(&options),
         #[cfg(feature = "gateway")]
         Command::Token(options) => commands::token::run(&options),

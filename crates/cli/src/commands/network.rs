@@ -1,5 +1,6 @@
 //! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
+pub(crate) mod invite;
 mod names;
 pub(super) mod records;
 mod renew;
@@ -7,20 +8,18 @@ mod renew;
 use crate::clock::{since_epoch, unix_seconds};
 use crate::connection::BrokerOption;
 use crate::failure::{Context, Failure};
-use crate::filter_text;
-use crate::output::{Output, print, tell};
+use crate::output::{Output, tell};
 use crate::table::printable;
 use crate::values;
-use clap::{Args, Subcommand, ValueEnum};
-use enroute_node::{
-    DataDir, Invitation, Invited, Keypair, PeerId, REVOCATION, Settings, Timestamp, read_keypair, revoke,
-};
+use clap::{Args, Subcommand};
+use enroute_node::{DataDir, Keypair, PeerId, REVOCATION, Settings, Timestamp, read_keypair, revoke};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The default directory of the network key.
 const DEFAULT_KEY_DIR: &str = "enroute-network";
+const DAY: u64 = 86_400;
 
 #[derive(Subcommand)]
 pub(crate) enum NetworkCommand {
@@ -85,51 +84,6 @@ impl MembershipOptions {
         settings.open_network |= self.open_network;
         settings.require_client_invitation = self.require_client_invitation.or(settings.require_client_invitation);
     }
-}
-
-/// The options of `enroute invite`.
-#[derive(Args)]
-pub(crate) struct InviteOptions {
-    /// The peer id to invite, as `enroute key` prints it
-    #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id, required_unless_present_any = ["data_dir", "replicas"])]
-    peer: Option<PeerId>,
-    /// Invite the key in this data directory, creating the directory and the key if needed
-    #[arg(long, value_name = "DIR", conflicts_with = "peer")]
-    data_dir: Option<PathBuf>,
-    /// Invite the replicated broker that this file from `enroute replicas new` describes
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["peer", "data_dir"])]
-    replicas: Option<PathBuf>,
-    /// The role to grant
-    #[arg(long, value_name = "ROLE", default_value = "core")]
-    role: Role,
-    /// The team of a client or leaf broker, which access rules match as team:NAME
-    #[arg(long, value_name = "NAME", value_parser = values::name)]
-    team: Option<String>,
-    /// Days until the invitation expires
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-    days: u32,
-    /// Let the holder publish only matching events. For a broker, this includes its clients and leaf brokers
-    #[arg(long, value_name = "FILTER")]
-    publish: Option<String>,
-    /// Let the holder receive only matching events. For a broker, this includes its clients and leaf brokers
-    #[arg(long, value_name = "FILTER")]
-    subscribe: Option<String>,
-    /// Write the invitation to this file instead of standard output
-    #[arg(long, value_name = "FILE")]
-    output: Option<PathBuf>,
-    #[command(flatten)]
-    key: NetworkKey,
-}
-
-/// See [`Invited`].
-#[derive(Clone, Copy, ValueEnum)]
-enum Role {
-    /// A core broker or a leaf broker
-    Core,
-    /// A leaf broker only
-    Leaf,
-    /// A client
-    Client,
 }
 
 pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
@@ -210,34 +164,6 @@ fn list_revocations(broker: &BrokerOption, as_json: bool, output: &mut Output) -
         }
     }
     Ok(())
-}
-
-pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
-    let key = options.key.read()?;
-    let peer = match (&options.peer, &options.data_dir, &options.replicas) {
-        (Some(peer), ..) => *peer,
-        (_, Some(dir), _) => load_or_create_key(dir)?.public().to_peer_id(),
-        (.., Some(file)) => super::replicas::peer_id(file)?,
-        (None, None, None) => return Err(Failure::usage("--peer, --data-dir or --replicas is required")),
-    };
-    let role = match options.role {
-        Role::Core => Invited::Core,
-        Role::Leaf => Invited::Leaf,
-        Role::Client => Invited::Client,
-    };
-    let [publish, subscribe] =
-        [&options.publish, &options.subscribe].map(|text| text.as_deref().map(filter_text::parse).transpose());
-    let (publish, subscribe) = (publish?, subscribe?);
-    let mut invitation = Invitation::new(&key, peer, role, unix_seconds(), options.days);
-    invitation.team = options.team.clone();
-    invitation.publish = publish;
-    invitation.subscribe = subscribe;
-    let line = invitation.sign(&key).map_err(Failure::new)?;
-    warn_if_unrecorded(records::add_invitation(&options.key.dir, &line, None), "will not know this invitation");
-    match &options.output {
-        Some(file) => std::fs::write(file, line + "\n").context(format!("cannot write {}", file.display())),
-        None => print(line),
-    }
 }
 
 impl NetworkKey {

@@ -103,7 +103,7 @@ fn invitation_filters_restrict_a_broker() {
         ("--publish 'site ='", "site ="),
         (&*format!("--publish \"site = '{}'\"", "x".repeat(3_000)), "more than 2048"),
     ] {
-        let refused = closed.run(&format!("enroute invite --data-dir a {options}"));
+        let refused = closed.run(&format!("enroute invite --data-dir a --subscribe FALSE {options}"));
         assert!(refused.code != Some(0) && refused.stderr.contains(words), "{refused:?}");
     }
     let page = page("operations/security.md");
@@ -185,7 +185,8 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
     closed.run("enroute network init");
     assert!(closed.run("enroute network renew").stderr.contains("lists no invitation"));
     closed.run("enroute invite --data-dir van --role leaf");
-    let van = closed.run("enroute invite --data-dir van --role leaf --days 30 --team sites --publish 'n > 0'").stdout;
+    let van =
+        closed.run("enroute invite --data-dir van --days 30 --team sites --publish 'n > 0' --subscribe '*'").stdout;
     closed.run("enroute invite --data-dir van --role client");
     let decode = |line: &str| enroute_node::read_invitation(line.split(' ').next().unwrap()).unwrap().0;
     let (van, stolen) = (decode(&van), decode(&closed.run("enroute invite --data-dir stolen").stdout));
@@ -202,6 +203,23 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
     std::fs::write(closed.0.path("enroute-network/revocations"), "eyJuZXR3").unwrap();
     let damaged = closed.run("enroute network renew");
     assert!(damaged.stdout.is_empty() && damaged.stderr.contains("is not a valid revocation"), "{damaged:?}");
+}
+
+#[test]
+fn a_second_invitation_starts_from_the_recorded_one_and_is_later() {
+    let closed = ClosedNetwork(TempDir::new("reinvited"));
+    closed.run("enroute network init");
+    let command = "enroute invite --data-dir van --role leaf --team sites --days 30 --publish 'n = 1'";
+    let refused = closed.run(command);
+    assert!(refused.code == Some(2) && refused.stdout.is_empty(), "{refused:?}");
+    let decode = |invited: &Finished| enroute_node::read_invitation(&invited.stdout).unwrap().0;
+    let first = decode(&closed.run(&format!("{command} --subscribe 'n = 2'")));
+    let invited = closed.run("enroute invite --data-dir van --subscribe 'n = 3'");
+    let second = decode(&invited);
+    assert!(second.since > first.since, "a hub would not take it for a renewal");
+    assert_eq!(second.publish, first.publish);
+    let terms = "for 30 days: role leaf, team sites\n  publish:   n = 1\n  subscribe: n = 3\n";
+    assert_eq!(invited.stderr, format!("invited {} {terms}", first.peer));
 }
 
 #[test]

@@ -47,7 +47,8 @@ fn a_hub_tells_silent_sites_apart_and_remembers_them() {
     let hub = start("hub", &[], &[]);
     let uplink = ["--leaf", &hub.address];
     let _kiosk = start("kiosk", &["--role", "client"], &uplink);
-    let shop = start("shop", &["--role", "leaf", "--days", "3", "--publish", "site = 'shop'"], &uplink);
+    let shop =
+        start("shop", &["--role", "leaf", "--days", "3", "--publish", "site = 'shop'", "--subscribe", "*"], &uplink);
     let _van = start("van", &["--role", "leaf"], &uplink);
     let mut expected = ["hub online -", "kiosk overdue refused", "shop online expiring", "van online valid"];
     until("all sites", || standings(&hub), |it| *it == expected);

@@ -1,7 +1,7 @@
 //! `enroute network renew`: signs a later invitation with the same rights for every peer that is not revoked.
 
 use super::records::{self, Issued};
-use super::{NetworkKey, await_next_second, warn_if_unrecorded};
+use super::{DAY, NetworkKey, await_next_second, warn_if_unrecorded};
 use crate::clock::unix_seconds;
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
@@ -11,7 +11,6 @@ use enroute_node::{Invitation, Keypair};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-const DAY: u64 = 86_400;
 /// A hub reports an invitation that expires within this many days.
 const WARNING_DAYS: u64 = 14;
 
