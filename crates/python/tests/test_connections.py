@@ -61,7 +61,7 @@ def test_a_closed_network_admits_only_an_invited_identity(start_broker, tmp_path
     with pytest.raises(ValueError, match="enroute key"):
         enroute.connect(hub.address, identity=tmp_path)
 
-    invitation = invite("meter", "--role", "client", "--publish", "site = 'north'")
+    invitation = invite("meter", "--role", "client", "--publish", "site = 'north'", "--subscribe", "*")
     beside_key = tmp_path / "meter" / "identity.invitation"
     beside_key.write_text(invitation)
     enroute.connect(hub.address, identity=tmp_path / "meter").close()
@@ -76,7 +76,8 @@ def test_a_closed_network_admits_only_an_invited_identity(start_broker, tmp_path
 
 def test_an_embedded_publisher_is_warned_of_events_outside_its_invitation(tmp_path, caplog):
     run(PROGRAM, "network", "init", cwd=tmp_path)
-    invitation = run(PROGRAM, "invite", "--data-dir", "van", "--publish", "site = 'north'", cwd=tmp_path).stdout
+    rights = ["--publish", "site = 'north'", "--subscribe", "*"]
+    invitation = run(PROGRAM, "invite", "--data-dir", "van", *rights, cwd=tmp_path).stdout
     with enroute.node(data_dir=tmp_path / "van", invitation=invitation.strip()) as node:
         assert node.publish({"site": "north"}).warnings == []
         (warning,) = node.publish({"site": "south"}).warnings

@@ -124,7 +124,8 @@ test("a publication waits for a restart, but not for a wrong address", async (t)
 
 test("errors have a class, a cause and a hint", async (t) => {
   const hash = createHash("sha256").update("secret").digest("hex");
-  const broker = await Broker.start(t, `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${hash}"\npublish = "n < 10"`);
+  const rights = 'publish = "n < 10"\nsubscribe = "*"';
+  const broker = await Broker.start(t, `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${hash}"\n${rights}`);
   const ann = broker.connect({ token: "secret\r\n" });
   const filter = "city = 'Köln' AND n > > 1";
   const failures = [

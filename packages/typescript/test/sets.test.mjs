@@ -55,7 +55,7 @@ test("a bad filter in a batch is named, and loses no good one", async (t) => {
 test("a restricted user has only its own sets, and only its own events in them", async (t) => {
   const user = (name) =>
     `[[gateway.users]]\nname = "${name}"\ntoken = "sha256:${createHash("sha256").update(name).digest("hex")}"\n`;
-  const broker = await Broker.start(t, `${user("admin")}${user("ann")}subscribe = "owner = 'ann'"`);
+  const broker = await Broker.start(t, `${user("admin")}${user("ann")}publish = "*"\nsubscribe = "owner = 'ann'"`);
   const [admin, ann] = ["admin", "ann"].map((token) => broker.connect({ token }));
   await admin.filterSet("foreign").create({ within: "owner = 'ann'" });
   await admin.filterSet("ann:wide").create();
