@@ -8,6 +8,6 @@ scrape_configs:
   - job_name: enroute
     static_configs:
       - targets: ["127.0.0.1:7480"]
-    # Where the gateway has users:
+    # Where the gateway has users, with a token from `enroute token prometheus --monitor`:
     # authorization:
     #   credentials_file: /etc/prometheus/enroute.token
