@@ -10,6 +10,7 @@ mod secrets;
 mod table;
 
 pub(crate) use environment::{CONFIG_VARIABLE, Environment, path_parser};
+pub(crate) use rights::invitation_warnings;
 
 use super::{gateway, replicas, tables};
 use crate::clock::unix_seconds;

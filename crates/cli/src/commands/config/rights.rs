@@ -1,6 +1,7 @@
 //! Warns of rights whose filters are unlikely to match what their author meant.
 
 use crate::filter_text::right_warnings;
+use enroute_node::{Invitation, read_invitation};
 
 /// The lists whose entries have rights, each with its table and the name of an entry.
 const HOLDERS: [(&str, &str, &str); 3] =
@@ -21,6 +22,18 @@ pub(super) fn warnings(text: &str) -> Vec<String> {
             }
         }
     }
+    let invitation = file.get("invitation").and_then(|line| read_invitation(line.as_str()?).ok());
+    warnings.extend(invitation.iter().flat_map(|(invitation, _)| invitation_warnings(invitation)));
+    warnings
+}
+
+/// Returns the warnings for the filters of an invitation.
+pub(crate) fn invitation_warnings(invitation: &Invitation) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (right, filter) in [("publish", &invitation.publish), ("subscribe", &invitation.subscribe)] {
+        let of_right = filter.iter().flat_map(|filter| right_warnings(&filter.to_string()));
+        warnings.extend(of_right.map(|warning| format!("in `{right}` of the invitation: {warning}")));
+    }
     warnings
 }
 
@@ -40,10 +53,21 @@ mod tests {
             ("gateway.issuers", "level > :low AND level < :high", 0),
             ("gateway.users", "site = 'north'", 0),
             ("gateway.users", "FALSE", 0),
+            ("gateway.users", "*", 0),
             ("access.rule", "FALSE", 0),
         ] {
             let found = warnings(&format!("[[{list}]]\nname = 'a'\nsubscribe = \"{right}\""));
             assert_eq!(found.len(), count, "{list}: {right}: {found:?}");
         }
+    }
+
+    #[test]
+    fn so_does_an_invitation() {
+        let key = enroute_node::Keypair::generate_ed25519();
+        let mut invitation = Invitation::new(&key, enroute_node::PeerId::random(), enroute_node::Invited::Leaf, 0, 1);
+        invitation.publish = Some("FALSE".parse().unwrap());
+        invitation.subscribe = Some("site = north".parse().unwrap());
+        let found = warnings(&format!("invitation = '{}'", invitation.sign(&key).unwrap()));
+        assert!(matches!(&found[..], [one] if one.starts_with("in `subscribe` of the invitation")), "{found:?}");
     }
 }

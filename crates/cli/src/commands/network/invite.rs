@@ -3,7 +3,7 @@
 use super::records::{self, Issued};
 use super::{DAY, NetworkKey, await_next_second, load_or_create_key, warn_if_unrecorded};
 use crate::clock::unix_seconds;
-use crate::commands::replicas;
+use crate::commands::{config, replicas};
 use crate::failure::{Context, Failure};
 use crate::filter_text;
 use crate::output::{print, tell};
@@ -96,6 +96,9 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let line = invitation.sign(&key).map_err(Failure::new)?;
     warn_if_unrecorded(records::add_invitation(&options.key.dir, &line, None), "will not know this invitation");
     tell(describe(&invitation));
+    for warning in config::invitation_warnings(&invitation) {
+        tell(format_args!("warning: {warning}"));
+    }
     if earlier.is_some_and(|earlier| earlier.since > invitation.since) {
         tell(
             "warning: this does not replace the peer's other invitation, which was issued in the future: check the clock",
