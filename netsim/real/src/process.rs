@@ -256,6 +256,10 @@ impl ProcessConfig {
         let data = self.data_dir().to_string_lossy().into_owned();
         let mut table = self.settings.clone();
         table.insert("listen".into(), vec![listen].into());
+        // Only this machine can reach the network namespace of a broker.
+        if !self.host.is_loopback() {
+            table.insert("open_network".into(), true.into());
+        }
         table.insert("peers".into(), peers.collect::<Vec<_>>().into());
         table.insert("mesh".into(), false.into());
         table.insert("merge".into(), self.merge.into());
@@ -400,5 +404,8 @@ mod tests {
         assert_eq!(config["mesh"].as_bool(), Some(false));
         assert_eq!(config["link_queue_bytes"].as_integer(), Some(5_000));
         assert_eq!(config["keep_alive_ms"].as_integer(), Some(250));
+        assert_eq!(config.get("open_network"), None);
+        let in_namespace = ProcessConfig { host: "10.1.2.2".parse().expect("an address"), ..plan };
+        assert_eq!(in_namespace.config()["open_network"].as_bool(), Some(true));
     }
 }
