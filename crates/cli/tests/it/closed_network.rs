@@ -174,6 +174,11 @@ fn a_closed_directory_answers_for_brokers_and_is_never_told_to_open() {
         let stderr = run(command, "").fails("require_client_invitation = true").stderr;
         assert!(!stderr.to_lowercase().replace('-', "_").contains("open_network"), "{stderr}");
     }
+    // From another directory, the check cannot know that the broker is closed.
+    let relative = scratch.write("relative.toml", "listen = 'ws://127.0.0.1:0'\ndata_dir = 'data'");
+    let warnings = run(&["config", "check", &relative], "").succeeds().stderr;
+    assert!(warnings.contains("who may connect") && !warnings.contains("open_network"), "{warnings}");
+
     Broker::of(Running::start(&["run", "--config", &file, "--require-client-invitation"])).running.kill();
     run(&["config", "check", &file], "").succeeds();
     Broker::of(Running::start(&["run", "--config", &file])).run(&["status"], "").fails("requires an invitation");

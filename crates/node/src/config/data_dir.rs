@@ -54,6 +54,11 @@ impl RelativeDataDir {
         Ok(Some(RelativeDataDir { written, from_working_directory, from_file, is_stated: base.is_some() }))
     }
 
+    /// Whether the working directory has no broker, and the file may mean another directory.
+    pub fn may_be_elsewhere(&self) -> bool {
+        self.from_file != self.from_working_directory && !has_broker(&self.written)
+    }
+
     /// Refuses to create a broker in `data_dir` if the file may mean another directory. It does not apply if something
     /// has replaced the file's `data_dir`.
     ///
@@ -65,7 +70,7 @@ impl RelativeDataDir {
         }
         let [here, there] = [&self.from_working_directory, &self.from_file].map(|path| path.display());
         let has_other = has_broker(&self.from_file);
-        if self.is_stated || self.from_file == self.from_working_directory {
+        if self.is_stated || !self.may_be_elsewhere() {
             match has_other {
                 true => tracing::warn!("creating a new, empty broker in {here}, although {there} has one"),
                 false => tracing::info!("creating a new, empty broker in {here}"),

@@ -27,7 +27,8 @@ impl NodeConfig {
             _ if enroute_transport::is_websocket(address) => true,
             Some(Protocol::Ip4(ip)) => !ip.is_loopback(),
             Some(Protocol::Ip6(ip)) => !IpAddr::from(ip).to_canonical().is_loopback(),
-            _ => false,
+            Some(Protocol::Memory(_)) => false,
+            _ => true,
         };
         self.listen.iter().find(is_exposed)
     }

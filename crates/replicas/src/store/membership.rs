@@ -1,7 +1,7 @@
 //! Reads the broker's stored membership before a replica starts, so that a follower can check its settings too.
 
 use super::directory::Identity;
-use super::{Directory, Disk, Store, is_replica};
+use super::{Directory, Disk, Store};
 use crate::{Error, machine};
 use enroute_node::replication::MEMBERSHIP_FILE;
 use std::path::Path;
@@ -11,9 +11,6 @@ use std::path::Path;
 /// # Errors
 /// [`Error::Node`] while the replica runs, [`Error::Damaged`], [`Error::Directory`], [`Error::Io`].
 pub fn stored_membership(data_dir: &Path) -> Result<Option<Vec<u8>>, Error> {
-    if !is_replica(data_dir) {
-        return Ok(None);
-    }
     let directory = Directory::lock(Disk::real(), data_dir)?;
     let identity = Identity::read(&directory.root)?;
     identity.require_settled(data_dir)?;

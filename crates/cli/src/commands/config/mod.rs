@@ -140,10 +140,13 @@ impl Configuration {
         let invalid = |error: NodeError| Failure::new("the broker would not start").because(&error);
         match &self.node.data_dir {
             // The directory of a service belongs to another user.
-            Some(directory) if is_forbidden(&directory.join("identity.key")) => tell(format_args!(
-                "warning: the key and the stored settings in {} are not checked: permission denied",
-                directory.display()
-            )),
+            Some(directory) if is_forbidden(&directory.join("identity.key")) => {
+                tell(format_args!(
+                    "warning: the key and the stored settings in {} are not checked: permission denied",
+                    directory.display()
+                ));
+                self.warn_of_exposure();
+            }
             directory => {
                 let keypair = directory.as_deref().map(read_keypair).transpose().map_err(invalid)?.flatten();
                 let own = keypair.map(|keypair| keypair.public().to_peer_id());
@@ -155,10 +158,11 @@ impl Configuration {
                     ));
                 }
                 self.check_invited(own)?;
-                self.check_exposure().map_err(|error| match own {
-                    Some(_) => invalid(error),
-                    None => invalid(error).hint(OTHER_DIRECTORY),
-                })?;
+                if self.relative_data_dir.as_ref().is_some_and(RelativeDataDir::may_be_elsewhere) {
+                    self.warn_of_exposure();
+                } else if let Err(error) = self.check_exposure() {
+                    return Err(if own.is_some() { invalid(error) } else { invalid(error).hint(OTHER_DIRECTORY) });
+                }
             }
         }
         let invitation = self.settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
@@ -173,6 +177,16 @@ impl Configuration {
     /// Checks that the settings say who may connect from other machines.
     pub(crate) fn check_exposure(&self) -> Result<(), NodeError> {
         self.settings.check_exposure(&self.node, self.access.count() > 0)
+    }
+
+    /// Replaces that check if the stored membership is unknown. It offers no line, which could open a closed broker.
+    pub(crate) fn warn_of_exposure(&self) {
+        if self.check_exposure().is_err() {
+            tell(
+                "warning: these settings do not say who may connect from other machines, so the broker starts only if \
+                 its data directory has stored that; otherwise `enroute run` prints the lines to add",
+            );
+        }
     }
 
     /// Checks that the invitation is for the key in the data directory.

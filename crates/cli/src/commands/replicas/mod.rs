@@ -88,8 +88,7 @@ pub(crate) fn run(command: ReplicasCommand) -> Result<(), Failure> {
 /// Fails if a replica would not start with this configuration.
 #[cfg(feature = "replicas")]
 pub(crate) fn check(configuration: &Configuration) -> Result<(), Failure> {
-    read_and_check(configuration)?;
-    set::check_stated_exposure(configuration)
+    set::check_stated_exposure(configuration, &read_and_check(configuration)?)
 }
 
 #[cfg(not(feature = "replicas"))]

@@ -8,7 +8,7 @@ use crate::runtime::{Interrupts, current_thread};
 use enroute_broker::ClientIds;
 use enroute_client::ReplicaSetStatus;
 use enroute_node::replication::memory_limit_bytes;
-use enroute_node::{Invitation, NodeConfig, Settings, read_invitation};
+use enroute_node::{Invitation, NodeConfig, RelativeDataDir, Settings, read_invitation};
 use enroute_replicas::SetFile;
 use std::fs::File;
 use std::io::{self, Write};
@@ -158,24 +158,34 @@ pub(crate) fn check_exposure(configuration: &Configuration, set: &SetFile) -> Re
     }
     let mut node = configuration.node.clone();
     let mut settings = configuration.settings.clone();
-    let stored = enroute_replicas::stored_membership(node.data_dir.as_deref().unwrap_or(Path::new("")));
-    let stored = stored.map_err(|error| Failure::new(UNKNOWN_MEMBERSHIP).because(&error).hint(SAME_SETTINGS))?;
-    settings.restore_membership_from(|_| Ok(stored), &mut node, Some(set.peer_id())).context(WOULD_NOT_START)?;
-    let checked = settings.check_exposure(&node, configuration.access.count() > 0);
+    let own = Some(set.peer_id());
+    let restored = match replica_dir(configuration) {
+        Some(data_dir) => {
+            let stored = enroute_replicas::stored_membership(data_dir);
+            let stored =
+                stored.map_err(|error| Failure::new(UNKNOWN_MEMBERSHIP).because(&error).hint(SAME_SETTINGS))?;
+            settings.restore_membership_from(|_| Ok(stored), &mut node, own)
+        }
+        // The directory is new, or belongs to a broker that has not been converted.
+        None => settings.restore_membership(&mut node, own),
+    };
+    let checked = restored.and_then(|_| settings.check_exposure(&node, configuration.access.count() > 0));
     checked.map_err(|error| Failure::new(WOULD_NOT_START).because(&error).hint(SAME_SETTINGS))
 }
 
-/// As [`check_exposure`], without opening the data directory, in which the replica may be running.
-pub(super) fn check_stated_exposure(configuration: &Configuration) -> Result<(), Failure> {
-    let Err(error) = configuration.check_exposure() else { return Ok(()) };
-    if !configuration.node.data_dir.as_deref().is_some_and(enroute_replicas::is_replica) {
-        return Err(Failure::new(WOULD_NOT_START).because(&error).hint(SAME_SETTINGS));
+/// As [`check_exposure`], without opening a directory in which the replica may be running, or that may be another one.
+pub(super) fn check_stated_exposure(configuration: &Configuration, set: &SetFile) -> Result<(), Failure> {
+    let may_be_elsewhere = configuration.relative_data_dir.as_ref().is_some_and(RelativeDataDir::may_be_elsewhere);
+    if replica_dir(configuration).is_none() && !may_be_elsewhere {
+        return check_exposure(configuration, set);
     }
-    tell(
-        "warning: these settings do not say who may connect from other machines, so the replica starts only if it has \
-         stored the invitation of its set; that is not checked",
-    );
+    configuration.warn_of_exposure();
     Ok(())
+}
+
+/// The data directory, if it holds a replica already.
+fn replica_dir(configuration: &Configuration) -> Option<&Path> {
+    configuration.node.data_dir.as_deref().filter(|data_dir| enroute_replicas::is_replica(data_dir))
 }
 
 /// A limit that is unknown here is left to the replica's start, which refuses it.
