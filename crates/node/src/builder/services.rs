@@ -120,11 +120,17 @@ impl Services {
             return AddressBook::default();
         }
         let mut rejoin = Rejoin::read(dir, files);
-        for file in rejoin.start(&local.config.peers, is_restored) {
+        let own = [local.addresses(), local.config.announce.clone()].concat();
+        for file in rejoin.start(&local.config.peers, &own, is_restored) {
             file_writer.write_now(dir, file);
         }
-        let (members, task) =
-            rejoin.follow(core.clone(), problems.clone(), reloaded_peers.subscribe(), file_writer.clone());
+        let (members, task) = rejoin.follow(
+            neighbours::link_limits(local).is_some(),
+            core.clone(),
+            problems.clone(),
+            reloaded_peers.subscribe(),
+            file_writer.clone(),
+        );
         tasks.spawn_until_stopped(task);
         members
     }

@@ -2,8 +2,9 @@
 //!
 //! 1. A start from a backup discards the [address book](super::address_book). The broker has a problem from then until
 //!    it reaches another broker, also across restarts.
-//! 2. A start that names peers discards it too, unless one of them is a stored peer or is in the address book. A
-//!    directory that has not stored its peers yet gives no evidence of a move, and keeps it.
+//! 2. A start that names peers discards it too, unless one of them is a stored peer. An address of the address book
+//!    is no evidence, because its broker may have moved first. Nor is the broker's own, in a list that all brokers share.
+//!    A directory that has not stored its peers yet keeps its address book.
 
 use super::address_book::{self, AddressBook};
 use super::peers::peer_id_in;
@@ -46,51 +47,60 @@ impl Rejoin {
     }
 
     /// Applies the rules to a start with these peers. Returns the files to write, in an order that survives a crash.
-    pub(crate) fn start(&mut self, peers: &[Multiaddr], is_restored: bool) -> Vec<(&'static str, String)> {
+    /// `own` has the addresses of this broker.
+    pub(crate) fn start(
+        &mut self,
+        peers: &[Multiaddr],
+        own: &[Multiaddr],
+        is_restored: bool,
+    ) -> Vec<(&'static str, String)> {
+        let is_own = |peer: &&Multiaddr| own.iter().any(|own| is_same_broker(own, peer));
+        let peers: Vec<Multiaddr> = peers.iter().filter(|peer| !is_own(peer)).cloned().collect();
         let mut files = Vec::new();
         if !self.members.is_empty() && is_restored {
             tracing::warn!("the data directory is a backup, so the broker does not dial the brokers that it remembers");
             self.discarded = std::mem::take(&mut self.members);
             files.push((DISCARDED_FILE, self.discarded.to_text()));
             files.push((address_book::FILE, String::new()));
-        } else if !self.members.is_empty() && self.are_all_new(peers) {
+        } else if !self.members.is_empty() && self.are_all_new(&peers) {
             tracing::warn!("all configured peers are new, so the broker forgets the brokers that it remembers");
             self.members = AddressBook::default();
             files.push((address_book::FILE, String::new()));
         }
         // A start without peers stays in the network of the stored ones.
-        if self.peers.as_ref().is_none_or(|stored| !peers.is_empty() && stored != peers) {
-            files.push((PEERS_FILE, to_text(peers)));
+        if self.peers.as_ref().is_none_or(|stored| !peers.is_empty() && *stored != peers) {
+            files.push((PEERS_FILE, to_text(&peers)));
         }
         files
     }
 
     fn are_all_new(&self, peers: &[Multiaddr]) -> bool {
         let Some(stored) = &self.peers else { return false };
-        let known = || stored.iter().cloned().chain(self.members.addresses());
-        !peers.is_empty() && !known().any(|known| peers.iter().any(|peer| is_same_broker(peer, &known)))
+        !peers.is_empty() && !stored.iter().any(|known| peers.iter().any(|peer| is_same_broker(peer, known)))
     }
 
     /// Returns the brokers to dial, and the task that keeps the files up to date. `reloads` has each new list of peers.
+    /// Only a broker that `chooses_neighbours` would have dialled those of its backup.
     pub(crate) fn follow(
         self,
+        chooses_neighbours: bool,
         core: CoreHandle,
         problems: Arc<Problems>,
         mut reloads: watch::Receiver<Vec<Multiaddr>>,
         file_writer: FileWriter,
     ) -> (AddressBook, impl Future<Output = ()> + use<>) {
-        let is_alone = !self.discarded.is_empty();
-        if is_alone {
+        let former = self.discarded.addresses().next();
+        if let Some(former) = former.as_ref().filter(|_| chooses_neighbours) {
             let cause = "the broker was restored from a backup, and has had no link to its network since";
             let remedy = format!(
-                "start it with `--peer ADDRESS`; the file `{DISCARDED_FILE}` in its data directory lists its former \
-                 neighbours. If it is to stay alone, delete that file and restart it"
+                "start it with `--peer` and the address of another broker, such as {former}; if it is to stay alone, start \
+                 it with `--no-mesh`"
             );
             problems.report(Problem::new(NOT_REJOINED, cause, remedy));
         }
         let task = async move {
             let rejoined = async {
-                if is_alone && core.query(|joined| ControlInput::Joined { others: 1, joined }).await.is_some() {
+                if former.is_some() && core.query(|joined| ControlInput::Joined { others: 1, joined }).await.is_some() {
                     problems.clear(NOT_REJOINED);
                     file_writer.write((DISCARDED_FILE, String::new()));
                 }
@@ -128,14 +138,16 @@ mod tests {
     /// Starts with each list of peers in turn, and returns whether the address book is left.
     fn keeps_members(starts: &[&[&str]]) -> bool {
         let dir = TempDir::new("rejoin");
-        let member = PeerId::random();
-        dir.write(address_book::FILE, &format!("/ip4/192.0.2.1/tcp/1/p2p/{member}\n"));
+        let seed = PeerId::random();
+        dir.write(address_book::FILE, &format!("/ip4/192.0.2.1/tcp/1/p2p/{seed}\n"));
+        let own = [crate::parse_address("own:1").unwrap()];
         for peers in starts {
             let parse = |text: &&str| {
-                let text = text.replace("MEMBER", &member.to_string()).replace("OTHER", &PeerId::random().to_string());
+                let text = text.replace("SEED", &seed.to_string()).replace("OTHER", &PeerId::random().to_string());
                 crate::parse_address(&text).unwrap()
             };
-            for (name, content) in Rejoin::read(&dir, None).start(&Vec::from_iter(peers.iter().map(parse)), false) {
+            for (name, content) in Rejoin::read(&dir, None).start(&Vec::from_iter(peers.iter().map(parse)), &own, false)
+            {
                 dir.write(name, &content);
             }
         }
@@ -150,12 +162,14 @@ mod tests {
             (&[&["a:1"], &[]], true),
             (&[&["a:1"], &[], &["a:1/p2p/OTHER"]], true),
             (&[&["a:1"], &["b:1", "a:1"], &["b:1"]], true),
-            (&[&["a:1"], &["192.0.2.1:1"]], true),
-            (&[&["a:1"], &["b:1/p2p/MEMBER"]], true),
+            (&[&["a:1/p2p/SEED"], &["b:1/p2p/SEED"]], true),
+            (&[&["a:1"], &["own:1"], &["a:1"]], true),
             (&[&["a:1"], &["b:1"]], false),
             (&[&["a:1"], &[], &["b:1"]], false),
             (&[&[], &["b:1"]], false),
-            (&[&["a:1"], &["192.0.2.1:1/p2p/OTHER"]], false),
+            (&[&["a:1"], &["192.0.2.1:1"]], false),
+            (&[&["a:1/p2p/SEED"], &["a:1/p2p/OTHER"]], false),
+            (&[&["a:1", "own:1"], &["b:1", "own:1"]], false),
         ];
         for (starts, expected) in cases {
             assert_eq!(keeps_members(starts), *expected, "{starts:?}");

@@ -124,6 +124,10 @@ async fn a_restored_backup_dials_nobody_and_has_a_problem_until_it_has_a_link() 
         node.shutdown().await;
     }
 
+    let alone = start(restored().mesh(false)).await;
+    assert!(!has_problem(&alone, "not_rejoined").await);
+    alone.shutdown().await;
+
     let node = start(restored().peer(address(&other))).await;
     let has_lines = |name: &str| std::fs::metadata(copy.join("data").join(name)).unwrap().len() > 0;
     until(&node, "the files", |_| has_lines("members") && !has_lines("members.discarded")).await;
