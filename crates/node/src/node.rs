@@ -248,10 +248,7 @@ impl Node {
     #[doc(hidden)]
     pub fn set_peers(&self, peers: &[Multiaddr], costs: &BTreeMap<String, u32>) -> Result<(), NodeError> {
         let configured = with_costs(peers, costs)?;
-        for peer in self.handles.admission.replace_configured(peers.iter().filter_map(peer_id_in)) {
-            let control = self.handles.core.control.clone();
-            self.handles.tasks.spawn_until_stopped(async move { _ = control.send(ControlInput::Evict(peer)).await });
-        }
+        self.handles.admission.set_configured(peers.iter().filter_map(peer_id_in));
         if !peers.is_empty() {
             self.handles.reloaded_peers.send_replace(peers.to_vec());
         }
@@ -260,6 +257,13 @@ impl Node {
             self.handles.tasks.spawn_until_stopped(async move { _ = swarm.send(command).await });
         }
         Ok(())
+    }
+
+    /// Whether [`Node::set_peers`] has removed the only reason for which a broker was admitted. Only a restart excludes
+    /// that broker.
+    #[doc(hidden)]
+    pub fn has_unlisted_broker(&self) -> bool {
+        self.handles.admission.has_unlisted_broker()
     }
 
     /// Waits until this many other brokers are reachable, so that later subscriptions and events reach them. A leaf

@@ -45,7 +45,7 @@ fn the_first_gateway_user_of_an_open_broker_needs_the_second_line() {
 }
 
 #[test]
-fn a_broker_that_only_peers_has_admitted_loses_its_link_with_that_entry() {
+fn excluding_a_broker_that_only_peers_has_admitted_needs_a_restart() {
     let scratch = TempDir::new("unlisted");
     let other = Broker::start(&[]);
     let write = |peers: &str| {
@@ -59,9 +59,9 @@ fn a_broker_that_only_peers_has_admitted_loses_its_link_with_that_entry() {
         status["broker"]["brokers"].as_array().unwrap().iter().filter(|it| it["reachable"] == true).count()
     };
     until("the link", reachable, |count| *count == 2);
-    for (peers, expected) in [("", 1), (&listed, 2)] {
-        write(peers);
-        broker.run(&["access", "reload"], "").succeeds();
-        until("the effect of the reload", reachable, |count| *count == expected);
-    }
+    write("");
+    broker.run(&["access", "reload"], "").fails("only after a restart: peers");
+    assert_eq!(problems(&broker), ["restart_needed"]);
+    write(&listed);
+    broker.run(&["access", "reload"], "").succeeds();
 }

@@ -5,7 +5,7 @@ use enroute_broker::{BrokerId, CloseReason, Input, LinkId};
 use enroute_wire::{Goodbye, ShortText};
 
 /// The reason that a peer receives when it is evicted.
-const EVICTION_REASON: &str = "the invitation is revoked or has expired, or the broker has ceased to list this peer";
+const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 
 impl EventLoop {
     pub(super) fn on_link_ended(&mut self, link: LinkId) {

@@ -28,6 +28,8 @@ pub(crate) struct Admission {
     allowed: BTreeSet<PeerId>,
     /// The configured peers and uplinks, which are implicitly allowed.
     configured: Mutex<BTreeSet<PeerId>>,
+    /// The brokers that have been admitted for no other reason.
+    admitted_as_configured: Mutex<BTreeSet<PeerId>>,
     /// The latest revocation of each peer by each network.
     revoked: Mutex<BTreeMap<PeerId, BTreeMap<PeerId, Revoked>>>,
     revocation_added: watch::Sender<()>,
@@ -82,15 +84,20 @@ impl Admission {
         configured.extend(peers);
     }
 
-    /// As [`Admission::set_configured`]. Returns the brokers that were admitted only because they were configured.
-    pub(crate) fn replace_configured(&self, peers: impl Iterator<Item = PeerId>) -> Vec<PeerId> {
-        let former = self.configured.lock().clone();
-        self.set_configured(peers);
-        let is_excluded = |peer: &PeerId| {
-            let presented = self.known.lock().get(peer).map(|(presented, _)| presented.clone());
-            !self.is_listed(peer) && self.admit(peer, presented.as_ref(), Role::Leaf, unix_seconds()).is_err()
+    /// Whether a broker was admitted only because it was configured, and is not configured any more. The core keeps its
+    /// routing records, so it stays reachable until a restart.
+    pub(crate) fn has_unlisted_broker(&self) -> bool {
+        let admitted = self.admitted_as_configured.lock().clone();
+        admitted.iter().any(|peer| !self.is_listed(peer) && self.revoked_at(peer).is_none())
+    }
+
+    /// Notes the reason for which a listed broker is admitted.
+    fn record_listed(&self, peer: &PeerId, is_invited: bool) {
+        let mut admitted = self.admitted_as_configured.lock();
+        match is_invited || self.allowed.contains(peer) {
+            true => admitted.remove(peer),
+            false => admitted.insert(*peer),
         };
-        former.into_iter().filter(is_excluded).collect()
     }
 
     fn is_listed(&self, peer: &PeerId) -> bool {
@@ -111,13 +118,21 @@ impl Admission {
     /// The reason, with a hint.
     pub(crate) fn admit(&self, peer: &PeerId, presented: Option<&Bytes>, role: Role, now: u64) -> Result<(), String> {
         if self.network.is_none() {
-            let is_allowed = self.allowed.is_empty() || self.is_listed(peer);
-            return if is_allowed { Ok(()) } else { Err(format!("peer {peer} is not on the allow-list")) };
+            if self.allowed.is_empty() {
+                return Ok(());
+            }
+            if !self.is_listed(peer) {
+                return Err(format!("peer {peer} is not on the allow-list"));
+            }
+            self.record_listed(peer, false);
+            return Ok(());
         }
         let is_revoked = self.revoked_at(peer).is_some();
         let invitation = self.invitation(peer, presented, now);
         if self.is_listed(peer) && !is_revoked {
-            self.record_admission(peer, invitation.ok().flatten().map_or(0, |it| it.since), None);
+            let invitation = invitation.ok().flatten();
+            self.record_listed(peer, invitation.as_ref().is_some_and(|it| it.role == Invited::Core));
+            self.record_admission(peer, invitation.map_or(0, |it| it.since), None);
             return Ok(());
         }
         let invitation = invitation?.ok_or_else(|| match is_revoked {

@@ -67,7 +67,7 @@ impl Reloader {
         Reloader {
             options,
             environment,
-            start: start.clone(),
+            start: restart::as_started(start),
             unapplied: Mutex::default(),
             rules: Mutex::new(start.access.clone()),
             peers: Mutex::new(Peers::of(start)),
@@ -175,7 +175,7 @@ impl Reloader {
         if self.applies_peers_of(&new) {
             new.settings.check_links(&new.node).map_err(reason)?;
         }
-        // An open broker may get its first gateway user. Any other that has started needs a restart to lose its answers.
+        // The first gateway user of an open broker needs a further setting, as it would at a start.
         if new.settings.open_network {
             new.check_exposure().map_err(reason)?;
         }
@@ -204,7 +204,11 @@ impl Reloader {
         }
         self.rules.lock().clone_from(&new.access);
         (self.observer)(new);
-        *self.unapplied.lock() = restart::changed_settings(&self.start, new);
+        let mut unapplied = restart::changed_settings(&self.start, new);
+        if self.applies_peers_of(new) && self.running().is_some_and(|(node, _)| node.has_unlisted_broker()) {
+            unapplied.push("peers (a broker that only its entry has admitted stays in the network)".to_owned());
+        }
+        *self.unapplied.lock() = unapplied;
         if let Err(error) = self.check_applied() {
             tracing::error!("{error}");
         }
@@ -217,7 +221,9 @@ impl Reloader {
         if names.is_empty() {
             return Ok(());
         }
-        Err(format!("the other changes are applied, but these settings take effect only after a restart: {names}"))
+        Err(format!(
+            "the new rules and all other changes are in effect, but these settings take effect only after a restart: {names}"
+        ))
     }
 
     fn report_unapplied(&self) {

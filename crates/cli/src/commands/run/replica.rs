@@ -174,9 +174,10 @@ impl Process<'_> {
 
 /// The settings that must be equal on all replicas, and that only a restart changes.
 fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Configuration) -> BTreeMap<String, String> {
-    let fields = restart::fields(node).into_iter().chain(restart::fields(settings));
+    let fields = [toml::Table::try_from(node), toml::Table::try_from(settings)].into_iter().flatten().flatten();
     let fields = fields.filter(|(name, _)| !LOCAL_SETTINGS.contains(&name.as_str()));
-    let mut fixed: BTreeMap<String, String> = fields.map(|(name, value)| (name, value.to_string())).collect();
+    let mut fixed: BTreeMap<String, String> =
+        fields.map(|(name, value)| (restart::name_in_file(&name).to_owned(), value.to_string())).collect();
     fixed.insert("retention_age".to_owned(), settings.max_age().as_millis().to_string());
     // A failover must not open a closed broker.
     if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {
