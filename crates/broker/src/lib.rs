@@ -129,12 +129,12 @@ pub use compat::{Output, OutputExt, Room, is_parcel};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
+#[doc(hidden)]
+pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{
     Lane, announced_run, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control,
     is_housekeeping, is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,
 };
-#[doc(hidden)]
-pub use envelope::{TrafficKind, archived_events_of};
 pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,
 };

@@ -12,6 +12,7 @@ mod lane;
 mod lookup;
 mod marker;
 mod numbers;
+mod overflow;
 mod position;
 mod profile;
 mod reply;
@@ -45,6 +46,7 @@ pub(crate) use marker::{
 pub(crate) use numbers::{
     LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake, response_limit, with_response_limit,
 };
+pub use overflow::{DroppedCopies, Overflow};
 pub(crate) use position::PositionKind;
 pub(crate) use profile::{Credentials, InvitationTerms, LastRefusal, Profile, PublishBound, Stamped};
 pub use reply::is_about_request;

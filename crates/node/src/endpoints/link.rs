@@ -81,8 +81,9 @@ impl Link {
 
     /// Queues an event, unless the neighbour is a leaf broker that may not receive it.
     pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
-        let Some(gate) = &self.gate else { return self.events.push(frame) };
-        gate.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
+        let role = self.neighbour.role;
+        let Some(gate) = &self.gate else { return self.events.push_to(role, frame) };
+        gate.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push_to(role, &frame))
     }
 
     /// Closes the link after its queues have been written.

@@ -108,7 +108,7 @@ pub(crate) struct EventLoop {
     inserter: Inserter,
     signer: Signer,
     mac_keys: MacKeys,
-    /// Links whose control queue has overflowed. The core is notified after the current outputs are dispatched.
+    /// Links that an overflow has closed. The core is notified after the current outputs are dispatched.
     overflowed: Vec<LinkId>,
     /// The receiver whose full queue requires the current source to be blocked.
     backpressure: Option<Endpoint>,

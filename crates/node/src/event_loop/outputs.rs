@@ -10,7 +10,7 @@ use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::SharedEvent;
 use enroute_session::memory::Untaken;
-use enroute_wire::{CLIENT_VERSIONS, ServerFrame, ServerFrameExt, can_encode};
+use enroute_wire::{CLIENT_VERSIONS, Goodbye, ServerFrame, ServerFrameExt, can_encode};
 use std::sync::Arc;
 
 impl EventLoop {
@@ -69,7 +69,20 @@ impl EventLoop {
     #[inline(always)]
     fn forward(&mut self, link: LinkId, frame: &EventFrame) {
         let Some(queued) = self.links.get(&link).map(|link| link.forward(frame)) else { return };
+        if queued.outcome == PushOutcome::Disconnect {
+            self.close_overflowed(link);
+        }
         self.on_queued(queued, Endpoint::Link(link));
+    }
+
+    /// Closes a link whose queue has no room even for the messages that must not be dropped.
+    #[cold]
+    fn close_overflowed(&mut self, id: LinkId) {
+        let Some(link) = self.links.get(&id) else { return };
+        let neighbour = link.neighbour_name();
+        tracing::warn!(link = id.0, neighbour, "closing the link, because the neighbour does not read its messages");
+        link.close(Goodbye::TooSlow);
+        self.overflowed.push(id);
     }
 
     /// Returns a client's outbox, with all earlier deliveries in it.

@@ -5,12 +5,15 @@
 //!
 //! [Urgent](is_urgent) frames wait apart on a link of any speed, and get every second write. A full queue still accepts
 //! some of them.
+//!
+//! A full queue to a leaf broker [reports](LeafOverflow) the reliable and durable events that it drops.
 
 use crate::config::FullLink;
 use crate::queues::backlog::{Backlog, Queued, WakeUp};
 use crate::queues::frame_queue::Chunk;
+use crate::queues::leaf_overflow::LeafOverflow;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{EventFrame, Lane, is_housekeeping, is_recoverable, is_urgent};
+use enroute_broker::{EventFrame, Lane, Role, is_housekeeping, is_recoverable, is_urgent};
 use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
@@ -50,6 +53,7 @@ struct State {
     best_effort_written: u64,
     /// The events that came after the queue was finished. They are not written, but are taken back.
     late: Backlog,
+    overflow: LeafOverflow,
 }
 
 impl State {
@@ -130,7 +134,7 @@ struct Lanes {
 }
 
 /// Decodes one frame that the queue has encoded.
-fn decode(frame: &Bytes) -> Option<EventFrame> {
+pub(super) fn decode(frame: &Bytes) -> Option<EventFrame> {
     match DataFrame::decode(Frame { kind: Kind::Event, content: frame.slice(FRAME_PREFIX_BYTES..) }) {
         Ok(DataFrame::Event(event)) => Some(event),
         _ => None,
@@ -198,12 +202,13 @@ impl EventQueue {
             classes: Classes::None,
             best_effort_written: 0,
             late: Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes),
+            overflow: LeafOverflow::new(),
         });
         EventQueue { state, filled: Notify::new(), version }
     }
 
-    /// Queues an event, subject to the policy.
-    pub(crate) fn push(&self, frame: &EventFrame) -> Queued {
+    /// Queues an event for a neighbour with this role, subject to the policy.
+    pub(crate) fn push_to(&self, to: Role, frame: &EventFrame) -> Queued {
         let mut state = self.state.lock();
         if !can_encode(self.version, &frame.event) {
             return state.waiting.drop_new();
@@ -219,12 +224,14 @@ impl EventQueue {
         } else {
             put(&mut state.waiting)
         };
-        let State { waiting, late, .. } = &mut *state;
+        let State { waiting, late, overflow, .. } = &mut *state;
         waiting.dropped += std::mem::take(&mut late.dropped);
-        if waiting.dropped != counted && is_recoverable(frame) {
-            waiting.dropped = counted;
+        if waiting.dropped == counted || !is_recoverable(frame) {
+            return queued;
         }
-        queued
+        waiting.dropped = counted;
+        // After the end of its link, a leaf has an audit.
+        if waiting.finished { queued } else { overflow.on_rejected(to, frame, queued, waiting) }
     }
 
     /// Wakes the link's event writer.
@@ -277,13 +284,14 @@ impl EventQueue {
             true => state.take_urgent(limit.min(MAX_BLOCK_BYTES)),
             false => state.lanes.take(limit.min(MAX_BLOCK_BYTES)),
         };
-        state.writing = match moved {
+        let taken = match moved {
             Some(chunk) => {
                 state.waiting.release_moved(chunk.frames, chunk.bytes.len());
                 chunk.bytes.freeze()
             }
             None => state.waiting.take(state.waiting.events.frames_within(limit))?.bytes.freeze(),
         };
+        state.writing = state.overflow.complete_reports(taken);
         state.sent_offset = 0;
         Some(state.writing.clone())
     }
@@ -369,7 +377,7 @@ mod tests {
     /// Returns whether the event was accepted.
     fn push(queue: &EventQueue, sequence: u64, size: usize) -> bool {
         let before = queue.dropped();
-        assert_eq!(queue.push(&frame(sequence, size)).outcome, PushOutcome::Done);
+        assert_eq!(queue.push_to(Role::Core, &frame(sequence, size)).outcome, PushOutcome::Done);
         queue.dropped() == before
     }
 
@@ -396,7 +404,7 @@ mod tests {
             (FullLink::PushBack, PushOutcome::PushBack, PushOutcome::NearlyFull, vec![1, 2, 3, 4]),
         ] {
             let queue = EventQueue::new(1, policy, 2, usize::MAX);
-            let outcomes = [1, 2, 3, 4, 5].map(|sequence| queue.push(&frame(sequence, 1)).outcome);
+            let outcomes = [1, 2, 3, 4, 5].map(|sequence| queue.push_to(Role::Core, &frame(sequence, 1)).outcome);
             assert_eq!(outcomes, [PushOutcome::Done, PushOutcome::Done, outcome, fourth, outcome]);
             assert_eq!((queue.dropped(), sequences(&queue.take_unsent())), (5 - kept.len() as u64, kept));
         }
@@ -436,7 +444,7 @@ mod tests {
     /// Queues a live message of the durable stream.
     fn push_durable(queue: &EventQueue, sequence: u64) {
         let event = [&[0xe5, 18][..], &[0; 98]].concat().into();
-        assert_eq!(queue.push(&EventFrame { event, ..frame(sequence, 0) }).outcome, PushOutcome::Done);
+        assert_eq!(queue.push_to(Role::Core, &EventFrame { event, ..frame(sequence, 0) }).outcome, PushOutcome::Done);
     }
 
     /// Takes a write of at most two events, and returns their sequence numbers.
@@ -464,7 +472,7 @@ mod tests {
     /// Queues a segment of the channel for stored sessions.
     fn push_urgent(queue: &EventQueue, sequence: u64) -> Queued {
         let event = [&[0xe5, 190][..], &[0; 98]].concat().into();
-        queue.push(&EventFrame { event, ..frame(sequence, 0) })
+        queue.push_to(Role::Core, &EventFrame { event, ..frame(sequence, 0) })
     }
 
     #[test]

@@ -129,6 +129,11 @@ impl SharedReplay {
         self.kind == Kind::Feeds { is_plain_copy: true }
     }
 
+    /// The ids of its fetches, feeds or relays.
+    pub(crate) fn member_ids(&self) -> impl Iterator<Item = Position> {
+        self.members.iter().map(|member| Position { incarnation: self.incarnation, number: member.id })
+    }
+
     /// The messages for which it stands.
     pub(crate) fn messages(&self) -> impl Iterator<Item = StreamMessage> {
         self.members.iter().map(|member| self.message_for(*member))

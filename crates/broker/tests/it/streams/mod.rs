@@ -21,6 +21,7 @@ mod lag;
 mod leaf_outages;
 mod leaves;
 mod multicast;
+mod overflow;
 mod producers;
 mod profiles;
 mod pruning;

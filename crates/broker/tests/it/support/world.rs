@@ -110,6 +110,8 @@ pub(crate) struct World {
     /// The time at which one end of a slow link has sent all that is queued.
     busy_until: BTreeMap<LinkId, Time>,
     connections: Vec<Connection>,
+    /// The links to leaves whose queues are full, each with the frames that wait behind the stalled backlog.
+    full_queues: BTreeMap<LinkId, (DroppedCopies, Vec<EventFrame>)>,
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
     sent: u64,
@@ -309,6 +311,17 @@ impl World {
         self.slow_links.get_mut(&[a.min(b), a.max(b)])
     }
 
+    /// Runs `during` while the queue of a link to a leaf is full and stalled.
+    pub(crate) fn overflow(&mut self, parent: BrokerId, link: LinkId, during: impl FnOnce(&mut World)) {
+        self.full_queues.insert(link, Default::default());
+        during(self);
+        let (mut dropped, waiting) = self.full_queues.remove(&link).expect("it is still full");
+        for frame in waiting {
+            let frame = dropped.complete(&frame, self.now).unwrap_or(frame);
+            self.transmit(parent, link, InFlight::Event(frame));
+        }
+    }
+
     /// Breaks all connections between two brokers. Messages in flight are lost, and both ends notice immediately.
     pub(crate) fn cut(&mut self, a: BrokerId, b: BrokerId) {
         let joins = |connection: &Connection| connection.ends.iter().all(|end| end.0 == a || end.0 == b);
@@ -489,7 +502,14 @@ impl World {
         }
         match output {
             Output::Send { link, message } => self.transmit(id, link, InFlight::Control(message)),
-            Output::Forward { link, frame } => self.transmit(id, link, InFlight::Event(frame)),
+            Output::Forward { link, frame } => match self.full_queues.get_mut(&link) {
+                None => self.transmit(id, link, InFlight::Event(frame)),
+                Some((dropped, waiting)) => match dropped.on_overflow(Role::Leaf, &frame, self.now) {
+                    Overflow::Keep => waiting.push(frame),
+                    Overflow::Drop => {}
+                    Overflow::Replace(frames) => waiting.extend(frames),
+                },
+            },
             Output::Deliver { client, delivery } => {
                 let event =
                     Event::from_bytes(delivery.event, &self.config.limits).expect("delivered events are checked");
