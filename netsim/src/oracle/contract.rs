@@ -6,7 +6,8 @@
 //! 2. An event is repeated only on a new connection, and only if its acknowledgement was not stored.
 //! 3. A delay ends: in a repaired network, every reader catches up.
 //! 4. A loss needs a [cause](super::gaps).
-//! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected.
+//! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected. A clean session
+//!    may have a gap only for the events that a full queue above its leaf has dropped.
 //! 6. A broker counts a loss only if a reader may lack an event.
 //! 7. The notice that a source is complete follows the events that its delay has held up, in the runs and streams that
 //!    the reader's core broker knows.

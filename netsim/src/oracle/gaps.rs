@@ -3,14 +3,15 @@
 //! 1. A gap that reports a source as unreachable needs an outage between that source and the reader.
 //! 2. Any other gap needs a cause within its range: an entry that a log has lost or is about to delete, a reliable
 //!    event, the end of a run with a reliable stream, or a retirement. A clone or a faulty disk explains any gap. At a
-//!    leaf, an outage may also cost a plain subscription durable events. A delay becomes a loss when its source is no
-//!    longer expected, or when a plain subscriber reconnects.
+//!    leaf, an outage may also cost a plain subscription durable events, and so may a full queue above it, which must
+//!    have dropped the gap's last event. A delay becomes a loss when its source is no longer expected, or when a plain
+//!    subscriber reconnects.
 //! 3. A gap excuses no event that follows one which was published after the gap and has arrived. The gap of an
 //!    unreachable source also ends when the network converges with a path to that source.
 
 use super::reliable::{ReliableEvent, ReliableOracle};
 use crate::World;
-use enroute_broker::{BrokerId, ClientId, Gap, Position, Time};
+use enroute_broker::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ pub(crate) struct GapCauses {
     pub(crate) over_limit: BTreeMap<usize, Position>,
     /// The brokers that have had the policy `refuse`, under which a full log drops best-effort events.
     pub(crate) refusing: BTreeSet<usize>,
+    /// The reliable and durable events that the full queue of a link has dropped, each with the leaf at its end.
+    pub(crate) dropped_copies: BTreeSet<(usize, EventId)>,
 }
 
 impl ReliableOracle {
@@ -100,6 +103,12 @@ impl World {
         if !self.readers.is_used() {
             self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
         }
+    }
+
+    /// Whether a full queue has dropped the copy of an event for a leaf, or for one above it.
+    pub(crate) fn has_dropped_copy(&self, host: usize, id: EventId) -> bool {
+        let dropped = &self.oracle.gap_causes.dropped_copies;
+        !dropped.is_empty() && self.upstream_of(host).into_iter().any(|leaf| dropped.contains(&(leaf, id)))
     }
 
     /// Checks rules 1 and 2.
@@ -146,6 +155,7 @@ impl World {
             || causes.over_limit.get(&source).is_some_and(|upto| Position::from(gap.after) < *upto)
             || causes.refusing.contains(&host)
             || is_plain && was_offline()
+            || (is_plain || self.readers.is_clean_session(client)) && self.has_dropped_copy(host, gap.until)
             || self.upstream_of(host).iter().any(|&hub| self.log(hub).has_damage_within_archive_of(gap.until.origin))
     }
 }
@@ -154,7 +164,6 @@ impl World {
 pub(super) mod tests {
     use super::*;
     use crate::Settings;
-    use enroute_broker::EventId;
     use enroute_filter::Event;
 
     /// The id of the durable event that was published at a moment.

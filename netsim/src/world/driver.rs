@@ -12,8 +12,8 @@ use crate::world::storage::DiskRequest;
 use crate::{Random, World};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Position, Time,
-    TrafficKind,
+    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Overflow, Position,
+    Time, TrafficKind,
 };
 use rand::RngExt;
 use std::time::Duration;
@@ -323,14 +323,33 @@ impl World {
             self.count_region_copy([host, to], &frame);
             self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
-        if self.net.is_full(number, side, &frame, bytes, self.now) {
-            // A full queue loses events without a fault, so the paths of this period are not checked.
-            if self.oracle.calm {
-                self.oracle.disturb();
-            }
-            self.metrics.links[edge].dropped += 1;
-            return self.lose_event(edge, side, &frame);
+        if !self.net.is_full(number, side, &frame, bytes, self.now) {
+            return self.queue_event(link, frame, leaves);
         }
+        let replacements = match self.net.on_overflow(number, side, &frame, self.now) {
+            Overflow::Keep => return self.queue_event(link, frame, leaves),
+            Overflow::Drop => Vec::new(),
+            Overflow::Replace(frames) => {
+                self.oracle.gap_causes.dropped_copies.insert((to, frame.id));
+                frames
+            }
+        };
+        // A full queue loses events without a fault, so the paths of this period are not checked.
+        if self.oracle.calm {
+            self.oracle.disturb();
+        }
+        self.metrics.links[edge].dropped += 1;
+        self.lose_event(edge, side, &frame);
+        for frame in replacements {
+            self.queue_event(link, frame, leaves);
+        }
+    }
+
+    /// Queues a frame that leaves its broker's CPU at some time, whatever the limit of the queue is.
+    fn queue_event(&mut self, link: LinkId, frame: EventFrame, leaves: Time) {
+        let (number, side) = Connection::of_link(link);
+        let edge = self.net.connections[&number].edge;
+        let bytes = enroute_wire::event_frame_size(&frame) as u64;
         self.send_to_deposed(link, |link| Input::Event { link, frame: frame.clone() });
         self.metrics.count_event(self.now, edge, side, bytes);
         let connection = &self.net.connections[&number];

@@ -453,7 +453,7 @@ impl World {
         let transit = other.events.next_start().unwrap_or(self.now)..self.now;
         let input = match channel {
             Channel::Control => other.control.arrive().map(|message| Input::Message { link, message }),
-            Channel::Events => other.events.arrive().map(|frame| Input::Event { link, frame }),
+            Channel::Events => other.next_event(self.now).map(|frame| Input::Event { link, frame }),
         };
         if let Some((usage, input)) = self.oracle.link_usage.as_mut().zip(input.as_ref()) {
             usage.count_arrival(connection.edge, input);

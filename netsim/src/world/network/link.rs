@@ -12,7 +12,7 @@ use crate::wire::{Channel, Passage};
 use crate::world::network::impairments::Impairments;
 use crate::world::network::transport::TimedWire;
 use crate::{LinkPlan, Random, ScenarioError};
-use enroute_broker::{EventFrame, LinkId, Message, Time};
+use enroute_broker::{DroppedCopies, EventFrame, LinkId, Message, Time};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -212,6 +212,8 @@ pub(crate) struct End {
     pub(crate) has_dismissed_leaf: bool,
     pub(crate) control: Pipe<Message>,
     pub(crate) events: Pipe<EventFrame>,
+    /// The copies for a leaf that its full queue has dropped. Their report grows until it arrives.
+    pub(crate) dropped: DroppedCopies,
 }
 
 impl End {
@@ -223,7 +225,14 @@ impl End {
             has_dismissed_leaf: false,
             control: Pipe::default(),
             events: Pipe::default(),
+            dropped: DroppedCopies::default(),
         }
+    }
+
+    /// Takes the next event frame that arrives at the other end.
+    pub(crate) fn next_event(&mut self, now: Time) -> Option<EventFrame> {
+        let frame = self.events.arrive()?;
+        Some(self.dropped.complete(&frame, now).unwrap_or(frame))
     }
 
     /// The time until both send queues are empty.

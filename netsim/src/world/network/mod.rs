@@ -12,7 +12,7 @@ pub(crate) mod transport;
 
 use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
-use enroute_broker::{EventFrame, LONG_WAY, Time};
+use enroute_broker::{EventFrame, LONG_WAY, Overflow, Role, Time};
 use link::{Connection, Edge, End, EndState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -175,6 +175,17 @@ impl Network {
         let Some(bandwidth) = edge.impairments.bandwidth.or(edge.bandwidth) else { return false };
         let backlog = connection.ends[side].events.backlog(now).as_secs_f64();
         backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
+    }
+
+    /// Decides on a frame for which the queue at one side of a connection has no room.
+    pub(super) fn on_overflow(&mut self, number: u64, side: usize, frame: &EventFrame, now: Time) -> Overflow {
+        let Some(connection) = self.connections.get_mut(&number) else { return Overflow::Drop };
+        let to = match (self.edges[connection.edge].uplink, side) {
+            (false, _) => Role::Core,
+            (true, 0) => Role::Parent,
+            (true, _) => Role::Leaf,
+        };
+        connection.ends[side].dropped.on_overflow(to, frame, now)
     }
 }
 

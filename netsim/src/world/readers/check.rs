@@ -152,18 +152,26 @@ impl World {
     }
 
     /// Whether a reader without a position is at a leaf, and has not had every matching event.
-    fn may_have_lost(&self, Reader { plan, host, model, .. }: &Reader) -> bool {
-        let lacks =
-            |(number, event): (&usize, &ReliableEvent)| !model.has(*number) && plan.filter.matches(&event.event);
-        plan.kind == ReaderKind::Plain && self.net.is_leaf(*host) && self.oracle.reliable.publications.iter().any(lacks)
+    fn may_have_lost(&self, reader @ Reader { plan, host, model, .. }: &Reader) -> bool {
+        let lacks = |(number, event): (&usize, &ReliableEvent)| {
+            !model.has(*number) && plan.filter.matches(&event.event) && self.accepts_gap(reader, event)
+        };
+        self.net.is_leaf(*host) && self.oracle.reliable.publications.iter().any(lacks)
+    }
+
+    /// Whether a gap may stand for an event. A clean session retrieves those of an outage, but not those of a full queue.
+    fn accepts_gap(&self, Reader { plan, host, .. }: &Reader, event: &ReliableEvent) -> bool {
+        plan.kind == ReaderKind::Plain
+            || plan.kind == ReaderKind::CleanSession && event.id.is_some_and(|id| self.has_dropped_copy(*host, id))
     }
 
     /// Whether a broker has reason to think that it has lost reliable events: it may have missed the end of their run or
-    /// of a later one, or it was cut off while their source still had them.
+    /// of a later one, it was cut off while their source still had them, or a full queue has dropped them.
     fn may_have_lost_volatile_events(&self, host: usize) -> bool {
         let may_be_lost = |it: &ReliableEvent| {
-            it.id.is_none_or(|id| self.may_have_missed_end(host, it.host, id.incarnation))
-                || !self.net.paths.joined(it.host, host, it.time, it.time + self.settings.config.stream_age)
+            it.id.is_none_or(|id| {
+                self.may_have_missed_end(host, it.host, id.incarnation) || self.has_dropped_copy(host, id)
+            }) || !self.net.paths.joined(it.host, host, it.time, it.time + self.settings.config.stream_age)
         };
         self.oracle.reliable.publications.values().any(|it| !it.is_durable && may_be_lost(it))
     }
@@ -200,9 +208,7 @@ impl World {
     fn check_deliveries(&mut self, reader: &Reader) -> Result<(), String> {
         let is_reported = |event: &ReliableEvent| match self.is_gone(event.host) {
             true => is_reported_lost(reader, event),
-            false => {
-                reader.plan.kind == ReaderKind::Plain && reader.model.gaps.open_for(event).any(|gap| event.is_in(&gap))
-            }
+            false => self.accepts_gap(reader, event) && reader.model.gaps.open_for(event).any(|gap| event.is_in(&gap)),
         };
         let missing: Vec<_> = self.lacking(reader).filter(|(_, event)| !is_reported(event)).collect();
         let checked = match missing.first().and_then(|&(number, first)| Some((number, first.id?, first))) {

@@ -59,6 +59,10 @@ impl Readers {
         self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::Plain)
     }
 
+    pub(crate) fn is_clean_session(&self, client: ClientId) -> bool {
+        self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::CleanSession)
+    }
+
     /// Whether a reader has had a source's delay on a subscription that has ended.
     pub(crate) fn has_orphaned_delay(&self, client: ClientId, source: BrokerId) -> bool {
         let delay = self.connections.get(&client).and_then(|name| self.by_name[name].delays.get(&source));
