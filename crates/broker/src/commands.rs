@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::context::Receiver;
 use crate::envelope::reserved::PARENT;
-use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
+use crate::status::{MAX_LISTED_ROOTS, broker_status, describe_scope, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, durable_misses, group_misses, trace_brokers, trace_leaves, trace_parent, traced};
 use crate::{ClientId, Command, Nack, Refusal, Reply, RequestId, Retry, Status, StatusExt, Time, Trace};
@@ -87,8 +87,16 @@ impl Broker {
 
     /// As [`Broker::status`], without the list of other brokers.
     pub fn own_status(&mut self) -> Status {
+        let includes_leaves = !self.net.interest.hides_other_filters();
         Status {
-            predicates: self.net.interest.local().predicates().into_iter().map(predicate_status).collect(),
+            predicates: self
+                .net
+                .interest
+                .local()
+                .predicates(includes_leaves)
+                .into_iter()
+                .map(predicate_status)
+                .collect(),
             roots: self
                 .net
                 .interest
@@ -117,7 +125,7 @@ impl Broker {
             brokers: Vec::new(),
             unsigned: 0,
             clients: local.clients.count() as u64,
-            leaves: net.interest.leaves.status(),
+            leaves: net.interest.leaves.status(net.interest.hides_other_filters()),
             uplink: net.interest.uplink.as_ref().map(|uplink| uplink.status(net.interest.remote().count(PARENT))),
             subscriptions: (filters.subscriptions + streams.client_replays().count()) as u64,
             forest_nodes: net.interest.local().clients().len() as u64,
@@ -127,7 +135,7 @@ impl Broker {
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: filters.advertisements as u64,
-            scope: net.router.topology().scope(net.cx.identity.id).describe(),
+            scope: describe_scope(net.cx.identity.id, net),
             waiting_publications: (self.waiting.len() + streams.queued_publications()) as u64,
             parked_events: net.router.parked_events() as u64,
             reliable: streams.reliable_status(net),
@@ -152,7 +160,8 @@ impl Broker {
         status.regions = self.net.router.regions(&self.net.cx);
         let (clients, groups) = (&self.local.clients.index, &self.local.groups);
         status.counters.forwarded_untested = self.net.interest.untested() + groups.untested();
-        let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();
+        let includes_leaves = !self.net.interest.hides_other_filters();
+        let expenses = [clients.most_expensive(), groups.most_expensive(includes_leaves)].into_iter().flatten();
         let expenses = expenses.chain(self.streams.durables.expenses());
         status.most_expensive = expenses.max_by_key(|it| it.steps).map(|it| it.into_status());
         self.streams.add_storage_status(&mut status, &self.net);

@@ -313,6 +313,7 @@ impl Broker {
             }
             InputExt::LeafBound { link, bound } => net.interest.leaves.set_bound(link, bound),
             InputExt::KeepForbiddenLocal(bound) => net.interest.keep_forbidden_local(bound),
+            InputExt::Confined(is_confined) => net.interest.set_confined(is_confined),
             InputExt::Membership(change) => streams.on_membership(*change, net),
             InputExt::RetentionDue { .. } | InputExt::RoomNeeded { .. }
                 if retained.holds_back_retention(streams, &net.cx) => {}

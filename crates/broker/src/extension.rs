@@ -238,6 +238,10 @@ pub enum InputExt {
     /// before the uplink is up. Only this project's drivers send it, and it may change.
     #[doc(hidden)]
     KeepForbiddenLocal(Option<Arc<Bound>>),
+    /// Whether this broker's own invitation has filters. A leaf then shows no filter of another broker. The driver sends
+    /// this before the uplink is up. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Confined(bool),
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when
     /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
     RetentionDue {

@@ -42,6 +42,12 @@ pub(super) fn merging_status(net: &Network) -> Option<MergingStatus> {
     (perfect || imperfect.is_some()).then(|| MergingStatus { perfect, imperfect: imperfect.map(budget) })
 }
 
+/// The scope of a core broker, or of this leaf. That of a leaf includes the advertisements of the lower ones.
+pub(super) fn describe_scope(broker: BrokerId, net: &Network) -> String {
+    let scope = net.router.topology().scope(broker);
+    scope.describe_unless(net.interest.hides_other_filters() && net.interest.leaves.has_had_advertisements())
+}
+
 pub(super) fn broker_status(broker: BrokerId, net: &Network) -> BrokerStatus {
     let record = net.router.topology().link_state(broker);
     let route = net.router.topology().route(broker);
@@ -54,7 +60,7 @@ pub(super) fn broker_status(broker: BrokerId, net: &Network) -> BrokerStatus {
         distance: route.map_or(0, |route| route.distance.cost),
         neighbours: record.iter().flat_map(|record| &record.links).map(|link| link.neighbour.to_string()).collect(),
         addresses: record.map_or(Vec::new(), |record| record.addresses.clone()),
-        scope: net.router.topology().scope(broker).describe(),
+        scope: describe_scope(broker, net),
         interest: net.interest.remote().count(broker),
         announced: net.interest.announcements().announced_to(broker),
     }

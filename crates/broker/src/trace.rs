@@ -1,6 +1,7 @@
 //! Explains where an event would go, and why other filters reject it. Tracing sends and counts nothing.
 //!
 //! The recipients come from the functions that forwarding calls. This module only finds the filters that explain them.
+//! A leaf whose invitation has filters says whether another broker wants the event, but never why.
 
 use crate::common::TestRestorer;
 use crate::envelope::reserved::PARENT;
@@ -40,7 +41,11 @@ pub(super) fn trace_leaves(tracer: &mut Tracer<'_>, net: &mut Network) -> Vec<Br
     let recipients: BTreeSet<_> = net.interest.leaves.recipients(tracer.event).into_iter().collect();
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
         let filters = filters.iter().map(|(filter, _)| filter);
-        let verdict = tracer.bounded(recipients.contains(&link), net.interest.leaves.bound_on(link), filters);
+        let wants = recipients.contains(&link);
+        let verdict = match net.interest.hides_other_filters() {
+            true => unexplained(wants),
+            false => tracer.bounded(wants, net.interest.leaves.bound_on(link), filters),
+        };
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
     };
     net.interest.leaves.interests().take(MAX_LISTED).map(trace).collect()
@@ -51,9 +56,14 @@ pub(super) fn trace_parent(tracer: &mut Tracer<'_>, net: &mut Network) -> Option
     let wants = net.interest.would_send_up(tracer.event, &net.cx);
     let verdict = match net.interest.confinement().filter(|bound| !bound.may_publish(tracer.event)) {
         Some(bound) => tracer.broker(wants, bound.publish.conjunctions().iter().cloned().map(RemoteFilter::plain)),
+        None if net.interest.hides_other_filters() => unexplained(wants),
         None => tracer.bounded(wants, None, net.interest.remote().filters_of(PARENT)),
     };
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
+}
+
+fn unexplained(wants: bool) -> Verdict {
+    Verdict { wants, ..Verdict::default() }
 }
 
 /// The nearest misses among durable subscriptions, which have no client.
@@ -141,7 +151,7 @@ impl<'e> Tracer<'e> {
         let closest = judged.min_by_key(|(distance, _)| *distance);
         // The budget may have run out before the matching conjunction.
         let Some((distance, closest)) = closest.filter(|(distance, _)| !wants || !distance.is_miss) else {
-            return (Distance::MAX, Verdict { wants, ..Verdict::default() });
+            return (Distance::MAX, unexplained(wants));
         };
         let fails = failing(&closest, self.event).map(|(what, _)| abbreviate(&what)).collect();
         (distance, Verdict { wants, fails, filter: Some(abbreviate(&closest)) })

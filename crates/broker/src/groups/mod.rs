@@ -90,8 +90,13 @@ impl Groups {
         self.earlier_untested + self.remote_members.index.untested() + self.index.untested()
     }
 
-    pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
-        self.index.most_expensive(|(group, ..)| format!("a member of the queue group '{group}'"))
+    pub(crate) fn most_expensive(&self, includes_leaves: bool) -> Option<Expense<'_>> {
+        let mut is_at_leaf = false;
+        let expense = self.index.most_expensive(|(group, target, _)| {
+            is_at_leaf = matches!(target, Target::Leaf(_));
+            format!("a member of the queue group '{group}'")
+        });
+        expense.filter(|_| includes_leaves || !is_at_leaf)
     }
 
     /// The status of each group that has local members or waiting assignments.

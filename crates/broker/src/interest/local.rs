@@ -80,9 +80,10 @@ impl LocalInterest {
         cx.config.merging.imperfect.map_or(0, |budget| self.announced_count().saturating_sub(budget.filters))
     }
 
-    /// A summary of the predicates of the joint roots, per attribute.
-    pub(crate) fn predicates(&self) -> Vec<PredicateSummary> {
-        self.forests.predicates().into_iter().filter(|summary| !is_mark(&summary.attribute)).collect()
+    /// A summary of the predicates of the joint roots or of the clients' roots, per attribute.
+    pub(crate) fn predicates(&self, includes_leaves: bool) -> Vec<PredicateSummary> {
+        let all = if includes_leaves { self.forests.predicates() } else { self.clients().predicates() };
+        all.into_iter().filter(|summary| !is_mark(&summary.attribute)).collect()
     }
 
     /// The estimated share of sampled events that match an announced filter but no subscription.

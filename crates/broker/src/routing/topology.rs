@@ -65,6 +65,14 @@ impl ScopeView {
         }
     }
 
+    /// As [`ScopeView::describe`], but shows hidden filters as the widest scope.
+    pub(crate) fn describe_unless(&self, is_hidden: bool) -> String {
+        match self {
+            ScopeView::Filters(_) if is_hidden => ScopeView::Anything.describe(),
+            scope => scope.describe(),
+        }
+    }
+
     pub(crate) fn contains(&self, event: &Event) -> bool {
         match self {
             ScopeView::Nobody => false,

@@ -58,7 +58,7 @@ impl EventLoop {
                 self.links.insert(link.id, Arc::clone(&link));
                 // A renewal with other filters takes effect between two uplinks.
                 if link.neighbour.role == Role::Parent {
-                    self.confine_uploads();
+                    self.apply_own_rights();
                 }
                 self.handle(input);
                 self.apply_rights(&link);

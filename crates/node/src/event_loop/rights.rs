@@ -19,10 +19,13 @@ impl EventLoop {
         }
     }
 
-    /// Tells the core which events may leave this site, if it keeps the others local.
-    pub(super) fn confine_uploads(&mut self) {
+    /// Tells the core whether this broker's invitation has filters, and which events may leave a site that keeps the
+    /// others local.
+    pub(super) fn apply_own_rights(&mut self) {
+        let bound = self.context.local.invitation.bound();
+        self.handle_ext(InputExt::Confined(bound.is_some()));
         if self.context.local.settings.keep_forbidden_local {
-            self.handle_ext(InputExt::KeepForbiddenLocal(self.context.local.invitation.bound()));
+            self.handle_ext(InputExt::KeepForbiddenLocal(bound));
         }
     }
 }

@@ -94,7 +94,7 @@ impl EventLoop {
 
     /// Applies the limits of the invitation and of memory. Call this after any recovery, and before the loop runs.
     pub(crate) fn apply_initial_limits(&mut self) {
-        self.confine_uploads();
+        self.apply_own_rights();
         self.review_stored_state();
     }
 }

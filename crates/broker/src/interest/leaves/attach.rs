@@ -3,11 +3,11 @@
 //! A leaf may attach if this broker has a path to the core that does not lead through that leaf. A later attachment of
 //! the leaf, here or elsewhere, ends the earlier one.
 
-use super::{Leaf, Leaves};
+use super::{Leaf, LeafFilters, Leaves};
 use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::interest::Interests;
-use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
+use crate::interest::sync::receiver::InterestReceiver;
 use crate::routing::{LinkCounts, Router, ScopeView, accepts_authenticated, implausible_incarnation};
 use crate::{Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Payload};
 
@@ -41,7 +41,7 @@ impl Leaves {
                 budget: None,
                 bound: None,
                 interest: InterestReceiver::default(),
-                filters: FilterSet::default(),
+                filters: LeafFilters::default(),
                 scope_version: 0,
                 scope: ScopeView::Nobody,
                 scope_number: 0,

@@ -1,9 +1,9 @@
 //! Handles the interest and the scope that a leaf announces.
 //!
 //! A parent treats a leaf much like a client. The leaf's filters join the parent's interest, and its scope widens the
-//! parent's.
+//! parent's. The filters of a confined leaf are [narrowed](super::narrowing) first.
 
-use super::Leaf;
+use super::{Leaf, LeafFilters};
 use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::has_group_marker;
@@ -48,14 +48,16 @@ impl Interests {
         let step = part.version;
         let limit = cx.config.filters_per_broker;
         let Leaf { interest: received, filters, .. } = self.leaves.by_link.get_mut(&link)?;
+        let LeafFilters { announced, narrowing } = filters;
         let last_id = &mut cx.ids.last_filter;
         let (progress, changes) =
-            received.apply(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
+            received.apply(scope_version, part, limit, |step| (announced.change(step, last_id), announced.len()));
+        let narrowed = narrowing.as_mut().map(|it| it.apply(&changes, last_id));
         let has_valid_digest = progress == Progress::Incomplete || received.is_verified;
         let [added, removed] = [&changes.added, &changes.removed].map(|filters| decode_plain(filters));
         let readable = changes.added.iter().filter(|(filter, _)| !has_group_marker(filter)).count() == added.len();
         let good = readable && has_valid_digest && self.waits.pending_acks_of_leaf(link) < MAX_STEPS_IN_FLIGHT;
-        self.change_leaf_interest(link, &added, &removed, router, cx);
+        self.change_leaf_interest(link, [added, removed], narrowed, router, cx);
         let outcome = match progress {
             Progress::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
             _ if !good => Err(
@@ -67,21 +69,26 @@ impl Interests {
         Some(LeafUpdate { link, changes, outcome: outcome.map_err(CloseReason::Violation) })
     }
 
+    /// Matches events against the leaf's own filters from now on, and passes on those or their `narrowed` form.
     fn change_leaf_interest(
         &mut self,
         link: LinkId,
-        added: &[DecodedFilter],
-        removed: &[DecodedFilter],
+        [added, removed]: [Vec<DecodedFilter>; 2],
+        narrowed: Option<Changes>,
         router: &mut Router,
         cx: &mut Context,
     ) {
-        for (conjunction, id) in added {
+        for (conjunction, id) in &added {
             self.leaves.matcher.insert(link, *id, conjunction);
         }
-        for (_, id) in removed {
+        for (_, id) in &removed {
             self.leaves.matcher.remove(*id);
         }
-        let roots = self.local.change_leaf_filters(added, removed);
+        let [added, removed] = match narrowed {
+            Some(changes) => [decode_plain(&changes.added), decode_plain(&changes.removed)],
+            None => [added, removed],
+        };
+        let roots = self.local.change_leaf_filters(&added, &removed);
         let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
         self.propagate_change(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
         self.schedule_settling(cx);
@@ -105,6 +112,7 @@ impl Interests {
         let scope = ScopeView::read(scope);
         let before = std::mem::replace(&mut leaf.scope, scope.clone());
         let number_before = std::mem::replace(&mut leaf.scope_number, number);
+        self.leaves.has_had_advertisements |= matches!(scope, ScopeView::Filters(_));
         self.scope.replace_leaf_scope(number_before, &before, number, &scope);
         self.announce_scope(router, cx);
         self.quench(link, earlier, &before, router, cx);
@@ -136,12 +144,13 @@ impl Interests {
         cx: &mut Context,
     ) -> Option<LeafUpdate> {
         let (link, mut filters) = self.leaves.garbage.pop_front_if(|_| !budget.is_spent())?;
-        let changes = Changes { added: Vec::new(), removed: filters.drain_within(budget) };
-        if filters.len() > 0 {
+        let changes = Changes { added: Vec::new(), removed: filters.announced.drain_within(budget) };
+        let narrowed = filters.narrowing.as_mut().map(|it| it.apply(&changes, &mut cx.ids.last_filter));
+        if filters.announced.len() > 0 {
             self.leaves.garbage.push_front((link, filters));
         }
         let removed = decode_plain(&changes.removed);
-        self.change_leaf_interest(link, &[], &removed, router, cx);
+        self.change_leaf_interest(link, [Vec::new(), removed], narrowed, router, cx);
         Some(LeafUpdate { link, changes, outcome: Ok(None) })
     }
 }

@@ -4,6 +4,7 @@ mod attach;
 mod budget;
 mod inbound;
 mod matcher;
+mod narrowing;
 mod quench;
 mod source_links;
 mod wanted;
@@ -21,6 +22,7 @@ use crate::{AnnouncedFilter, Bound, BrokerId, EventFrame, EventId, LeafMessage, 
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use matcher::LeafMatcher;
+use narrowing::Narrowing;
 use quench::{Quench, Quenched};
 use smallvec::smallvec;
 use source_links::SourceLinks;
@@ -52,7 +54,7 @@ struct Leaf {
     /// The maximum number of filters that it can store.
     table: usize,
     interest: InterestReceiver,
-    filters: FilterSet,
+    filters: LeafFilters,
     scope_version: u64,
     scope: ScopeView,
     /// The owner id of `scope` in this broker's own scope.
@@ -65,6 +67,21 @@ struct Leaf {
     counts: LinkCounts,
 }
 
+/// The filters that a leaf has announced, and those that stand for them at other brokers.
+#[derive(Debug, Default)]
+struct LeafFilters {
+    announced: FilterSet,
+    /// Present if the leaf's invitation limits what it may receive.
+    narrowing: Option<Box<Narrowing>>,
+}
+
+impl LeafFilters {
+    /// The filters that this broker passes on.
+    fn passed(&self) -> &FilterSet {
+        self.narrowing.as_ref().map_or(&self.announced, |narrowing| &narrowing.passed)
+    }
+}
+
 /// All links to leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
@@ -72,21 +89,23 @@ pub(crate) struct Leaves {
     attached: BTreeMap<BrokerId, LinkId>,
     moved: BTreeSet<LinkId>,
     /// The filters of departed leaves that have not been removed yet.
-    garbage: VecDeque<(LinkId, FilterSet)>,
+    garbage: VecDeque<(LinkId, LeafFilters)>,
     quench: Quench,
+    /// Whether the advertisements of any leaf have entered this broker's scope.
+    has_had_advertisements: bool,
     pub(crate) matcher: LeafMatcher,
     /// The link that leads to each leaf broker below that has streams, at any depth.
     pub(crate) sources: SourceLinks,
 }
 
 impl Leaf {
-    fn status(&self, link: LinkId) -> LeafStatus {
+    fn status(&self, link: LinkId, hides_filters: bool) -> LeafStatus {
         LeafStatus {
             link: link.0,
             id: self.id.to_string(),
             peer_id: self.peer_id.to_string(),
-            scope: self.scope.describe(),
-            interest: self.filters.len() as u64,
+            scope: self.scope.describe_unless(hides_filters),
+            interest: self.filters.announced.len() as u64,
             told: self.quenched.as_ref().map_or(0, |quenched| quenched.sender.filters()),
             control_sent: self.counts.control_sent,
             control_received: self.counts.control_received,
@@ -106,15 +125,15 @@ impl Leaves {
         self.by_link.contains_key(&link)
     }
 
-    /// The filters of all leaves, including those of departed leaves that have not been removed yet.
+    /// The filters that are passed on for all leaves, including those of departed leaves that have not been removed yet.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &AnnouncedFilter> {
         let sets = self.by_link.values().map(|leaf| &leaf.filters).chain(self.garbage.iter().map(|(_, set)| set));
-        sets.flat_map(FilterSet::iter).map(|(filter, _)| filter)
+        sets.flat_map(|set| set.passed().iter()).map(|(filter, _)| filter)
     }
 
     /// The link, id and filters of each leaf.
     pub(crate) fn interests(&self) -> impl Iterator<Item = (LinkId, BrokerId, &FilterSet)> {
-        self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters))
+        self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters.announced))
     }
 
     /// The quenched leaves whose scope overlaps a filter, unless they have acknowledged a match-all filter.
@@ -151,8 +170,12 @@ impl Leaves {
         Some(leaf.id)
     }
 
-    pub(crate) fn status(&self) -> Vec<LeafStatus> {
-        self.by_link.iter().map(|(&link, leaf)| leaf.status(link)).collect()
+    pub(crate) fn status(&self, hides_filters: bool) -> Vec<LeafStatus> {
+        self.by_link.iter().map(|(&link, leaf)| leaf.status(link, hides_filters)).collect()
+    }
+
+    pub(crate) fn has_had_advertisements(&self) -> bool {
+        self.has_had_advertisements
     }
 
     /// The link to an attached leaf.
@@ -260,9 +283,17 @@ impl Leaves {
     }
 
     pub(crate) fn set_bound(&mut self, link: LinkId, bound: Arc<Bound>) {
-        if let Some(leaf) = self.by_link.get_mut(&link) {
-            leaf.bound = Some(bound);
+        let Some(leaf) = self.by_link.get_mut(&link) else { return };
+        // A filter must be withdrawn in the form in which it was passed on.
+        if leaf.filters.announced.len() == 0 {
+            leaf.filters.narrowing = Narrowing::of(&bound).map(Box::new);
         }
+        leaf.bound = Some(bound);
+    }
+
+    /// Narrows a filter to the invitation on the link towards a leaf. Returns `None` if it stays as it is.
+    pub(crate) fn narrow_for(&self, leaf: BrokerId, filter: &Filter) -> Option<Filter> {
+        self.by_link.get(&self.link_to_source(leaf)?)?.filters.narrowing.as_ref()?.narrow_filter(filter)
     }
 
     /// The limits of the invitation on a link, if it has any.
@@ -295,14 +326,15 @@ impl Leaves {
     /// Whether the interest on the link towards a leaf covers a filter.
     pub(crate) fn is_wanted_below(&self, leaf: BrokerId, filter: &Filter) -> bool {
         let Some(child) = self.link_to_source(leaf).and_then(|link| self.by_link.get(&link)) else { return false };
-        let wanted: Vec<_> = child.filters.iter().filter_map(|(it, _)| it.conjunction().ok()).collect();
+        let wanted: Vec<_> = child.filters.announced.iter().filter_map(|(it, _)| it.conjunction().ok()).collect();
         filter.conjunctions().iter().all(|part| wanted.iter().any(|it| enroute_covering::covers(it, part)))
     }
 
     /// The link towards a leaf, if its interest may be narrower than a filter.
     pub(crate) fn narrower_link(&self, leaf: BrokerId, filter: &Filter) -> Option<LinkId> {
         let link = self.link_to_source(leaf)?;
-        (self.by_link.get(&link)?.filters.len() > MAX_COMPARED || !self.is_wanted_below(leaf, filter)).then_some(link)
+        (self.by_link.get(&link)?.filters.announced.len() > MAX_COMPARED || !self.is_wanted_below(leaf, filter))
+            .then_some(link)
     }
 
     /// Whether a link still leads to a leaf, and its interest excludes an event.

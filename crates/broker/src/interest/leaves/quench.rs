@@ -160,7 +160,7 @@ impl Leaves {
         let Quench { wanted, following, response_deadlines, .. } = &mut self.quench;
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let scope = &leaf.scope;
-        let own = &leaf.filters;
+        let own = leaf.filters.passed();
         let table = leaf.table;
         let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
         let budget = &mut leaf.budget;
@@ -234,7 +234,7 @@ impl Interests {
             && sender.follows(earlier)
             && leaf.scope != *before
         {
-            let of_others = wanted.iter().filter(|(filter, it)| it.is_of_others(filter, &leaf.filters));
+            let of_others = wanted.iter().filter(|(filter, it)| it.is_of_others(filter, leaf.filters.passed()));
             let difference = Difference::between(before, &leaf.scope, of_others.map(|(_, it)| &*it.conjunction));
             difference.queue(sender, leaf.scope_version, version);
         } else {
@@ -277,7 +277,7 @@ impl Interests {
             entry.sources = without_it + usize::from(is_added);
             for link in following.iter().filter(|link| source != Source::Leaf(**link)) {
                 let Some(leaf) = self.leaves.by_link.get_mut(link) else { continue };
-                let others = without_it - usize::from(leaf.filters.contains(&filter)).min(without_it);
+                let others = without_it - usize::from(leaf.filters.passed().contains(&filter)).min(without_it);
                 let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.is_match_all) else { continue };
                 if others == 0 && leaf.scope.overlaps(conjunction) {
                     quenched.sender.queue_change(&filter, is_added, version);

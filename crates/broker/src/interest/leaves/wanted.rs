@@ -93,7 +93,7 @@ impl Interests {
         while size < limit && others.len() <= leaf.table {
             let Some(filter) = overlapping.next().map(|it| AnnouncedFilter::of(&it)) else { return Some(size) };
             // One occurrence of a filter that the leaf has itself is its own.
-            let is_own = leaf.filters.contains(&filter) && own.insert(filter.clone());
+            let is_own = leaf.filters.passed().contains(&filter) && own.insert(filter.clone());
             let bytes = filter.0.len();
             if !is_own && others.insert(filter) {
                 size += bytes;

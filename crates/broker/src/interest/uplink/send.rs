@@ -34,6 +34,18 @@ impl Interests {
         }
     }
 
+    pub(crate) fn set_confined(&mut self, is_confined: bool) {
+        if let Some(uplink) = &mut self.uplink {
+            uplink.is_confined = is_confined;
+        }
+    }
+
+    /// Whether this is a leaf whose invitation has filters. Its clients have no right to the filters of other brokers,
+    /// so no report may show one.
+    pub(crate) fn hides_other_filters(&self) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.is_confined)
+    }
+
     /// The bound of this leaf, if it keeps the events outside it local.
     pub(crate) fn confinement(&self) -> Option<&Bound> {
         self.uplink.as_ref()?.confinement.as_deref()

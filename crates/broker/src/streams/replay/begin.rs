@@ -72,14 +72,13 @@ impl Replays {
                 self.index.insert_for_peer(id, key.clone(), &filter)
             }
         };
-        let interest = options.adds_interest.then_some(id);
+        let narrowed = match target {
+            Target::Relay(leaf, _) => net.interest.leaves.narrow_for(leaf, &filter).map(Arc::new),
+            _ => None,
+        };
+        let interest = options.adds_interest.then(|| (id, narrowed.unwrap_or_else(|| filter.clone())));
         if interest.is_some() {
-            net.interest.replace_subscriptions(
-                &[(id, filter.clone())],
-                replaced.as_slice(),
-                &mut net.router,
-                &mut net.cx,
-            );
+            net.interest.replace_subscriptions(interest.as_slice(), replaced.as_slice(), &mut net.router, &mut net.cx);
         }
         // A leaf passes bookmarks on to its hub.
         let (marks, after): (Vec<_>, Vec<_>) =

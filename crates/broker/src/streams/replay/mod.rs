@@ -56,12 +56,11 @@ use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, EventRange, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
-use crate::interest::Network;
+use crate::interest::{Network, Subscribed};
 use crate::output::Output;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, Time};
 use archived::Reading;
 use enroute_filter::{Event, Filter};
-use enroute_matcher::SubscriptionId;
 use fetching_from_leaves::FetchingFromLeaves;
 use read_ahead::ReadAhead;
 use relay::Relays;
@@ -169,8 +168,8 @@ pub(super) struct Replay {
     options: ReplayOptions,
     /// Set at a leaf broker.
     relay: Option<Relay>,
-    /// The id under which its filter is part of this broker's interest.
-    interest: Option<SubscriptionId>,
+    /// Its part of this broker's interest. That of a relay is narrowed to the right of its leaf.
+    interest: Option<Subscribed>,
     /// Set if it reads the archive.
     reading: Option<Box<Reading>>,
     filter: Arc<Filter>,
@@ -585,10 +584,10 @@ impl Replays {
 
     /// Ends a replay. Returns false if there is no such replay.
     pub(super) fn end_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) -> bool {
-        let removed = self.index.remove(key);
+        self.index.remove(key);
         let Some(replay) = self.replays.remove(key) else { return false };
         if replay.interest.is_some() {
-            net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
+            net.interest.replace_subscriptions(&[], replay.interest.as_slice(), &mut net.router, &mut net.cx);
         }
         self.discard_replay(replay, base, net);
         self.askers.remove(key);

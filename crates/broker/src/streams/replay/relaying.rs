@@ -58,13 +58,13 @@ impl Replays {
     /// Withdraws a relay's filter once the leaf's own interest covers it. It would draw that leaf's events up the link.
     pub(super) fn withdraw_relay_interest(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let (Target::Relay(leaf, _), Some(id)) = (replay.target, replay.interest) else { return };
+        let (Target::Relay(leaf, _), Some(_)) = (replay.target, &replay.interest) else { return };
         if net.cx.now < replay.created + net.retry_delay(leaf, INTEREST_DELAY) {
             return self.check_replay_soon(key, &mut net.cx);
         }
         if net.interest.leaves.is_wanted_below(leaf, &replay.filter) {
-            replay.interest = None;
-            net.interest.replace_subscriptions(&[], &[(id, replay.filter.clone())], &mut net.router, &mut net.cx);
+            let withdrawn = replay.interest.take();
+            net.interest.replace_subscriptions(&[], withdrawn.as_slice(), &mut net.router, &mut net.cx);
         }
     }
 

@@ -1,4 +1,5 @@
 //! Leaf brokers and their parents.
 
+mod confined_filters;
 mod leases;
 mod protocol;
