@@ -89,7 +89,7 @@ mod tasks;
 
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
-pub use config::data_dir::{DataDirBase, RelativeDataDir};
+pub use config::file::DataDirBase;
 pub use config::links::{Compression, Signatures};
 pub use config::memory_limit::MemoryLimit;
 pub use config::settings::{RetainedMessages, Settings};
@@ -127,6 +127,7 @@ pub use libp2p::{Multiaddr, PeerId};
 pub use node::{Node, StopReason};
 pub use security::access::{AccessRules, Permit, parse_who};
 pub use storage::data_dir::{DataDir, read_keypair};
+pub use storage::relative_dir::RelativeDataDir;
 #[doc(hidden)]
 pub use storage::replication;
 pub use storage::{BackupReport, LogDamage, LogReport, LostRange, backup, check_log, repair_log};

@@ -5,10 +5,10 @@ use crate::invitation::SignedInvitation;
 use crate::neighbours::peers;
 use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
-use crate::storage::data_dir::{self, DataDir};
+use crate::storage::data_dir::{self, DataDir, MEMBERSHIP_FILE};
 use crate::storage::file_writer::read_small_file;
 use crate::storage::replication::ReplicatedFiles;
-use crate::{NodeConfig, NodeError, Settings, membership};
+use crate::{NodeConfig, NodeError, Settings};
 use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use std::collections::BTreeSet;
@@ -59,7 +59,7 @@ pub(super) fn restore_membership(
 ) -> Result<(), NodeError> {
     let Plan { config, settings, .. } = plan;
     let own = keypair.public().to_peer_id();
-    let read = |dir: &Path| read_small_file(dir, replicated, membership::file::FILE);
+    let read = |dir: &Path| read_small_file(dir, replicated, MEMBERSHIP_FILE);
     let restored = settings.restore_membership_from(read, config, Some(own))?.join(", ");
     if !restored.is_empty() {
         tracing::info!(restored, "the broker stays closed, with settings from its data directory");

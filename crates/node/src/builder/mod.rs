@@ -74,7 +74,10 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError::Config`] if the file is unreadable or invalid, or has another setting that only the program has.
     pub fn config_file(self, path: impl AsRef<Path>) -> Result<NodeBuilder, NodeError> {
-        let (config, settings, relative_data_dir) = crate::config::file::read(path.as_ref())?;
+        let (mut config, settings, base) = crate::config::file::read(path.as_ref())?;
+        let directory = path.as_ref().parent().unwrap_or(Path::new(""));
+        let relative = config.data_dir.as_mut().map(|data_dir| RelativeDataDir::resolve(data_dir, directory, base));
+        let relative_data_dir = relative.transpose()?.flatten();
         Ok(NodeBuilder { config, settings, relative_data_dir, ..self })
     }
 

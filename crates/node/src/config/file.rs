@@ -1,11 +1,22 @@
 //! Reads a configuration file of the program for an embedded node.
 
-use crate::{DataDirBase, NodeConfig, NodeError, RelativeDataDir, Settings};
+use crate::{NodeConfig, NodeError, Settings};
+use serde::Deserialize;
 use std::fmt::Display;
 use std::path::Path;
 
-/// The settings of a file, and its `data_dir` if that depends on the working directory.
-type Contents = (NodeConfig, Settings, Option<RelativeDataDir>);
+/// The values of `data_dir_relative_to`: the directory at which a relative `data_dir` starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DataDirBase {
+    /// The working directory of the process.
+    WorkingDirectory,
+    /// The directory of the configuration file.
+    File,
+}
+
+/// The settings of a file, and its `data_dir_relative_to`, which has not been applied yet.
+type Contents = (NodeConfig, Settings, Option<DataDirBase>);
 
 pub(crate) fn read(file: &Path) -> Result<Contents, NodeError> {
     let name = file.display();
@@ -26,10 +37,9 @@ fn parse(text: &str, directory: &Path) -> Result<Contents, NodeError> {
     }
     let base = table.remove("data_dir_relative_to").map(toml::Value::try_into::<DataDirBase>).transpose();
     let base = base.map_err(|_| invalid(r#"data_dir_relative_to must be "working_directory" or "file""#))?;
-    let (mut config, mut settings) = Settings::from_toml(&table.to_string())?;
+    let (config, mut settings) = Settings::from_toml(&table.to_string())?;
     settings.ca_file = settings.ca_file.map(|file| directory.join(file));
-    let relative = config.data_dir.as_mut().map(|data_dir| RelativeDataDir::resolve(data_dir, directory, base));
-    Ok((config, settings, relative.transpose()?.flatten()))
+    Ok((config, settings, base))
 }
 
 fn invalid(reason: impl Display) -> NodeError {

@@ -1,6 +1,5 @@
 //! The configuration of a node.
 
-pub(crate) mod data_dir;
 pub(crate) mod file;
 pub(crate) mod links;
 pub(crate) mod memory_limit;

@@ -2,6 +2,7 @@
 
 use crate::invitation::read_invitation;
 use crate::membership::own_renewal;
+use crate::storage::data_dir::MEMBERSHIP_FILE;
 use crate::storage::file_writer::{FileWriter, read_small_file};
 use crate::storage::replication::ReplicatedFiles;
 use crate::{NodeConfig, NodeError, Settings};
@@ -9,8 +10,6 @@ use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The name of the file.
-pub const FILE: &str = "membership";
 const REMEDY: &str = "Restore the file, or delete it and start the broker with its invitation or allow-list";
 
 /// The settings that decide who may connect, as the broker last ran with them.
@@ -35,18 +34,21 @@ impl Membership {
     /// A directory without the file belongs to an open broker.
     fn parse(dir: &Path, stored: Option<Vec<u8>>) -> Result<Membership, NodeError> {
         let Some(bytes) = stored else { return Ok(Membership::default()) };
-        serde_json::from_slice(&bytes)
-            .map_err(|error| NodeError::Damaged { path: dir.join(FILE), reason: format!("{error}. {REMEDY}") })
+        serde_json::from_slice(&bytes).map_err(|error| NodeError::Damaged {
+            path: dir.join(MEMBERSHIP_FILE),
+            reason: format!("{error}. {REMEDY}"),
+        })
     }
 
     /// Writes the file if it differs. If that fails, the broker still starts, and `file_writer` warns and keeps trying.
     pub(crate) fn store(&self, dir: &Path, replicated: Option<&ReplicatedFiles>, file_writer: &FileWriter) {
-        let stored = read_small_file(dir, replicated, FILE).and_then(|stored| Membership::parse(dir, stored));
+        let stored =
+            read_small_file(dir, replicated, MEMBERSHIP_FILE).and_then(|stored| Membership::parse(dir, stored));
         if stored.is_ok_and(|stored| stored == *self) {
             return;
         }
         let text = serde_json::to_string(self).expect("the fields are strings and a boolean") + "\n";
-        file_writer.write_now(dir, (FILE, text));
+        file_writer.write_now(dir, (MEMBERSHIP_FILE, text));
     }
 
     /// Fills in the settings that are absent, and returns their names.
@@ -100,7 +102,7 @@ impl Settings {
         config: &mut NodeConfig,
         own: Option<PeerId>,
     ) -> Result<Vec<&'static str>, NodeError> {
-        self.restore_membership_from(|dir| read_small_file(dir, None, FILE), config, own)
+        self.restore_membership_from(|dir| read_small_file(dir, None, MEMBERSHIP_FILE), config, own)
     }
 
     /// As [`Settings::restore_membership`], with a function that returns the stored file of a data directory.

@@ -10,6 +10,7 @@ use super::address_book::{self, AddressBook};
 use super::peers::peer_id_in;
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::problems::Problems;
+use crate::storage::data_dir::{DISCARDED_FILE, PEERS_FILE};
 use crate::storage::file_writer::{FileWriter, read_small_file};
 use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::Problem;
@@ -18,11 +19,6 @@ use libp2p::multiaddr::Protocol;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
-
-/// The last peers that were configured, with one address in each line.
-pub const PEERS_FILE: &str = "peers";
-/// The address book of a backup. It is never dialled, and is emptied when the broker reaches another one.
-pub const DISCARDED_FILE: &str = "members.discarded";
 
 const NOT_REJOINED: &str = "not_rejoined";
 

@@ -26,6 +26,12 @@ const KEY: &str = "identity.key";
 const INCARNATION: &str = "incarnation";
 pub(crate) const LOCK: &str = "lock";
 const REPLICA: &str = "replica";
+/// The settings that keep a closed broker closed.
+pub const MEMBERSHIP_FILE: &str = "membership";
+/// The last peers that were configured, with one address in each line.
+pub const PEERS_FILE: &str = "peers";
+/// The address book of a backup. It is never dialled, and is emptied when the broker reaches another one.
+pub const DISCARDED_FILE: &str = "members.discarded";
 
 const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a new identity";
 

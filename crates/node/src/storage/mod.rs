@@ -16,6 +16,7 @@ mod gaps;
 mod next_segment;
 mod reads;
 mod recovery;
+pub(crate) mod relative_dir;
 mod repair;
 pub mod replication;
 mod retention;

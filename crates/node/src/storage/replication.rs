@@ -8,6 +8,7 @@
 //! 3. A storage that can no longer store halts the node. It never reports a failure to the core, and a gap only
 //!    through [`Losses`].
 
+pub use super::data_dir::{DISCARDED_FILE, MEMBERSHIP_FILE, PEERS_FILE};
 pub use super::fetch::{Fetch, align_with_stored};
 pub use super::gaps::{FILE as GAPS_FILE, note_detached_tail};
 pub use super::recovery::LaterEntries;
@@ -17,8 +18,6 @@ pub use super::summaries::settings as summary_settings;
 pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
 pub use crate::config::memory_limit::{memory_limit_bytes, replication_share};
-pub use crate::membership::file::FILE as MEMBERSHIP_FILE;
-pub use crate::neighbours::rejoin::{DISCARDED_FILE, PEERS_FILE};
 pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;

@@ -1,19 +1,9 @@
 //! A relative `data_dir` in a configuration file, which a start from another directory would miss.
 
 use crate::NodeError;
+use crate::config::file::DataDirBase;
 use crate::storage::data_dir::has_broker;
-use serde::Deserialize;
 use std::path::{Path, PathBuf, absolute};
-
-/// The values of `data_dir_relative_to`: the directory at which a relative `data_dir` starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DataDirBase {
-    /// The working directory of the process.
-    WorkingDirectory,
-    /// The directory of the configuration file.
-    File,
-}
 
 /// A `data_dir` of a configuration file that starts at the working directory.
 #[derive(Clone, Debug)]
