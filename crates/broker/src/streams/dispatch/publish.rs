@@ -214,7 +214,7 @@ impl Streams {
                 if let Some(event) = self.durables.publish_for_session(record, event.unshared(), &mut self.journal, net)
                 {
                     let id = net.cx.next_event_id();
-                    self.deliver_now(id, &event, Passage::default(), local, net);
+                    self.deliver_now(id, &event, Passage::of(Stream::Reliable), local, net);
                     self.sources.publish_in_stream(Stream::Reliable, id, &event, outlets!(self), net);
                     local.groups.assign(id, &event, &mut local.requests, net);
                 }

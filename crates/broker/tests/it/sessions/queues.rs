@@ -326,3 +326,21 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
     _ = world.call(home, 1, CommandExt::Durable { name: "set".into(), command: DurableCommand::Delete });
     holder.update(&mut world, value(3_000));
 }
+
+#[test]
+fn a_leaf_gets_a_gap_for_a_dropped_event_of_a_session_without_a_log() {
+    let mut world = World::new();
+    let hub = world.start("hub");
+    let leaf = world.start_leaf("leaf");
+    world.attach(leaf, hub);
+    let link = world.newest_link();
+    world.advance(5 * SECOND);
+    world.await_subscribe(leaf, 2, "s", "x > 0");
+    world.advance(5 * SECOND);
+    let holder = Holder::resume(&mut world, hub, "device");
+    let publish = |world: &mut World, x| holder.update(world, change(|it| it.publish = Some(event("x", x))));
+    publish(&mut world, 1);
+    world.overflow(hub, link, |world| publish(world, 2));
+    publish(&mut world, 3);
+    assert_eq!((world.values(leaf, 2), world.gaps(leaf, 2).len()), (vec![1, 3], 1));
+}
