@@ -173,7 +173,16 @@ impl Renewals {
     pub(crate) async fn follow(self: Arc<Self>) {
         loop {
             self.refresh().await;
+            self.review_withheld();
             tokio::time::sleep(POLL_INTERVAL).await; // sleep: polls the file
+        }
+    }
+
+    /// A withheld renewal ceases to be a problem when it expires, or when its leaf is revoked.
+    fn review_withheld(&self) {
+        let leaves: Vec<PeerId> = self.faults.lock().withheld.keys().copied().collect();
+        for leaf in leaves {
+            self.review(leaf);
         }
     }
 
@@ -350,6 +359,19 @@ mod tests {
         hub.hand_over(&lines(&[&earlier, &without_team, &corrected])).await;
         assert_eq!(hub.problem(), None);
         assert_eq!(hub.renewal_of(&earlier), Some(corrected));
+    }
+
+    #[tokio::test]
+    async fn the_withheld_renewal_of_a_revoked_leaf_is_no_problem() {
+        let (hub, peer) = (Hub::new(), PeerId::random());
+        hub.admit_only("team:sites").await;
+        hub.hand_over(&hub.issued(peer, 2).sign(&hub.key).unwrap()).await;
+        assert_eq!(hub.renewal_of(&hub.issued(peer, 9)), None);
+        hub.renewals.review_withheld();
+        assert!(hub.problem().is_some());
+        hub.renewals.admission.revoke(&revoke(&hub.key, peer, unix_seconds()).unwrap());
+        hub.renewals.review_withheld();
+        assert_eq!(hub.problem(), None);
     }
 
     #[tokio::test]
