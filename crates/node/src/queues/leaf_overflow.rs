@@ -8,7 +8,7 @@ use enroute_wire::{encode_event_frame, event_frame_size, first_frame_size};
 use tokio::time::Instant;
 
 /// The messages that must not be dropped may exceed the queue's limit by this much, which is two of the largest send
-/// windows. Only a neighbour that keeps asking without reading gets beyond that, and loses its link.
+/// windows. The windows of a slow link are far smaller. A link whose queue gets beyond that is closed.
 const RESERVE_BYTES: usize = 32 << 20;
 
 /// The reports that wait in the queue of one link.
