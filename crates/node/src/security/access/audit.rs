@@ -26,6 +26,8 @@ pub(crate) struct Audit {
     subscriptions: AtomicU64,
     others: AtomicU64,
     recent: Mutex<DenialCounts>,
+    /// By client and name. A client that tries many names must not displace the entries of `recent`.
+    recent_names: Mutex<DenialCounts>,
 }
 
 /// The numbers of denied publications, subscriptions and other requests.
@@ -62,20 +64,28 @@ impl Audit {
         );
     }
 
-    /// Records that a client was refused a name that it does not own.
+    /// Records that a client was refused a name that it does not own. Each name is a series of its own, because the log
+    /// is the only place in which an operator sees those of MQTT clients.
     pub(crate) fn denied_name(&self, denial: &Denial, client: u64, name: &str) {
         self.others.fetch_add(1, Ordering::Relaxed);
-        let Some(times) = self.count_to_log(denial) else { return };
+        let Some(times) = self.count_name_to_log(denial, name) else { return };
         let peer = &*denial.client;
         let rule = denial.rule.as_deref();
         tracing::warn!(target: "enroute::audit", peer, client, rule, right = "owns", name, times, "refused");
     }
 
-    /// Counts a denial, and returns the client's count if this one should be logged.
     fn count_to_log(&self, denial: &Denial) -> Option<u64> {
+        Audit::count(&mut self.recent.lock(), (denial.client.clone(), denial.right == Right::Publish))
+    }
+
+    fn count_name_to_log(&self, denial: &Denial, name: &str) -> Option<u64> {
+        let series = format!("{} {name:.MAX_FILTER_CHARS$}", denial.client);
+        Audit::count(&mut self.recent_names.lock(), (series.into(), false))
+    }
+
+    /// Counts a denial, and returns the count of its series if this one should be logged.
+    fn count(recent: &mut DenialCounts, key: (Arc<str>, bool)) -> Option<u64> {
         let now = Instant::now();
-        let mut recent = self.recent.lock();
-        let key = (denial.client.clone(), denial.right == Right::Publish);
         if recent.len() >= MAX_TRACKED_CLIENTS && !recent.contains_key(&key) {
             recent.retain(|_, (_, last)| now - *last < QUIET_PERIOD);
         }
@@ -111,5 +121,13 @@ mod tests {
             audit.count_to_log(&denial(&client.to_string()));
         }
         assert!(audit.recent.lock().len() <= MAX_TRACKED_CLIENTS + 2);
+    }
+
+    #[test]
+    fn each_refused_name_is_logged() {
+        let audit = Audit::default();
+        let denial = Denial::new("a".into(), None, Right::Operate);
+        let logged = ["invoices", "workers", "invoices"].map(|name| audit.count_name_to_log(&denial, name));
+        assert_eq!(logged, [Some(1), Some(1), None]);
     }
 }
