@@ -243,6 +243,7 @@ async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
 /// Describes a dial error without its uninformative wrappers.
 fn describe(error: &DialError) -> String {
     match error {
+        DialError::LocalPeerId { .. } => "the client has the key of that broker, but needs one of its own".to_owned(),
         DialError::Transport(errors) => errors.iter().map(|(_, it)| root_cause(it)).collect::<Vec<_>>().join("; "),
         error => error.to_string(),
     }

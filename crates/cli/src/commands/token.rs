@@ -9,7 +9,8 @@ use enroute_gateway::{TokenHash, new_token};
 pub(crate) struct Options {
     /// The user's name
     name: String,
-    /// Let the user read the status, the metrics and the other reports, and do nothing else
+    /// Let the user read the status, the metrics and the other reports, and do nothing else. Under access rules, it
+    /// needs a rule with admin = true
     #[arg(long)]
     monitor: bool,
 }

@@ -44,8 +44,12 @@ impl Membership {
     pub(crate) fn store(&self, dir: &Path, replicated: Option<&ReplicatedFiles>, file_writer: &FileWriter) {
         let stored =
             read_small_file(dir, replicated, MEMBERSHIP_FILE).and_then(|stored| Membership::parse(dir, stored));
+        let was_closed = stored.as_ref().is_ok_and(|stored| stored.network.is_some() || !stored.allow.is_empty());
         if stored.is_ok_and(|stored| stored == *self) {
             return;
+        }
+        if *self == Membership::default() && was_closed {
+            tracing::warn!("`open_network` has erased the stored membership, so the broker is open from now on");
         }
         let text = serde_json::to_string(self).expect("the fields are strings and a boolean") + "\n";
         file_writer.write_now(dir, (MEMBERSHIP_FILE, text));

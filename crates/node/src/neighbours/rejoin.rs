@@ -59,7 +59,10 @@ impl Rejoin {
             files.push((DISCARDED_FILE, self.discarded.to_text()));
             files.push((address_book::FILE, String::new()));
         } else if !self.members.is_empty() && self.are_all_new(&peers) {
-            tracing::warn!("all configured peers are new, so the broker forgets the brokers that it remembers");
+            tracing::warn!(
+                "all configured peers are new, so the broker forgets the brokers that it remembers. They can still dial \
+                 it, so in another network it also needs a new address, or a new key from `enroute key --rotate`"
+            );
             self.members = AddressBook::default();
             files.push((address_book::FILE, String::new()));
         }
@@ -89,8 +92,8 @@ impl Rejoin {
         if let Some(former) = former.as_ref().filter(|_| chooses_neighbours) {
             let cause = "the broker was restored from a backup, and has had no link to its network since";
             let remedy = format!(
-                "start it with `--peer` and the address of another broker, such as {former}; if it is to stay alone, start \
-                 it with `--no-mesh`"
+                "if it replaces the original, start it with `--peer` and the address of another broker, such as {former}; \
+                 if it is a trial or is to stay alone, start it with `--no-mesh`"
             );
             problems.report(Problem::new(NOT_REJOINED, cause, remedy));
         }

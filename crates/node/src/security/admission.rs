@@ -176,7 +176,8 @@ impl Admission {
             return match (self.revoked_at(&peer), is_required) {
                 (Some(_), _) => Err(revoked(&peer)),
                 (None, true) => Err("this broker requires an invitation from clients: create one with `enroute \
-                                     invite --role client`, and present it with the client's identity"
+                                     invite --role client --data-dir DIR --output DIR/identity.invitation`, and use \
+                                     DIR as the client's identity"
                     .into()),
                 (None, false) => Ok(None),
             };

@@ -221,9 +221,7 @@ impl Reloader {
         if names.is_empty() {
             return Ok(());
         }
-        Err(format!(
-            "the new rules and all other changes are in effect, but these settings take effect only after a restart: {names}"
-        ))
+        Err(format!("all other changes are in effect, but these settings take effect only after a restart: {names}"))
     }
 
     fn report_unapplied(&self) {
