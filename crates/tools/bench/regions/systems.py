@@ -89,7 +89,8 @@ class Enroute(Network):
     def start_broker(self, place: Place) -> None:
         peers = [(place[0], 0), ((place[0] + 1) % len(self.wan.devices), 0)]
         command = [self.program, "run", "--config", str(self.directory / "enroute.toml"), "--region", f"r{place[0]}"]
-        command += ["--open-network", "--listen", f"{host(place)}:7440", "--data-dir", str(self.directory / host(place))]
+        command += ["--listen", f"{host(place)}:7440", "--data-dir", str(self.directory / host(place))]
+        command += ["--open-network"]
         self.brokers[place] = self.spawn(place, command + [f"--peer={host(peer)}:7440" for peer in peers])
 
     def status(self, place: Place) -> Event:
