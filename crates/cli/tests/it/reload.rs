@@ -1,6 +1,6 @@
 //! A reload applies what it can, and fails for the rest.
 
-use crate::support::{Broker, Running, TempDir, run, until};
+use crate::support::{Broker, Running, TempDir, until};
 
 const RULE: &str = "[[access.rule]]\nname = 'all'\nwho = ['*']\nadmin = true";
 
@@ -37,7 +37,7 @@ fn the_first_gateway_user_of_an_open_broker_needs_the_second_line() {
     let scratch = TempDir::new("first-user");
     let open = "listen = 'ws://127.0.0.1:0'\nopen_network = true\n";
     let broker = Broker::of(Running::start(&["run", "--config", &scratch.write("enroute.toml", open)]));
-    let user = run(&["token", "ann"], "").succeeds().stdout;
+    let user = crate::support::run(&["token", "ann"], "").succeeds().stdout;
     scratch.write("enroute.toml", &format!("{open}{user}"));
     broker.run(&["access", "reload"], "").fails("require_client_invitation = false");
     scratch.write("enroute.toml", &format!("{open}require_client_invitation = false\n{user}"));
