@@ -5,7 +5,7 @@
 #[expect(dead_code, reason = "the other tests use the rest")]
 mod support;
 
-use enroute_node::{Node, parse_address};
+use enroute_node::{Node, Settings, parse_address};
 use enroute_testkit::{in_network_namespace, ip};
 use support::{address, assert_delivers, client, event_with_payload, filter, linked, start, take, until, within};
 
@@ -41,7 +41,10 @@ async fn brokers_find_each_other_with_mdns() {
     ip("address add 192.0.2.1/24 dev near");
     ip("link set near up");
     ip("link set far up");
-    let without_peers = || start(Node::builder().listen(parse_address("192.0.2.1:0").unwrap()).mesh(false));
+    let mut open = Settings::default();
+    open.open_network = true;
+    let builder = Node::builder().settings(open).listen(parse_address("192.0.2.1:0").unwrap()).mesh(false);
+    let without_peers = || start(builder.clone());
     let (first, second) = (without_peers().await, without_peers().await);
     linked(&first, &[&second]).await;
     assert_delivers(&client(&first).await, &client(&second).await, 1).await;
