@@ -253,7 +253,9 @@ impl ProcessConfig {
     pub(crate) fn generated(&self) -> toml::Table {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
         let listen = multiaddress(self.ports.map_or(SocketAddr::new(self.host, 0), |ports| ports.broker)).to_string();
-        let data = self.data_dir().to_string_lossy().into_owned();
+        // A file with a relative path creates no broker from another working directory.
+        let data = std::path::absolute(self.data_dir()).unwrap_or_else(|_| self.data_dir());
+        let data = data.to_string_lossy().into_owned();
         let mut table = self.settings.clone();
         table.insert("listen".into(), vec![listen].into());
         // Only this machine can reach the network namespace of a broker.
@@ -407,5 +409,7 @@ mod tests {
         assert_eq!(config.get("open_network"), None);
         let in_namespace = ProcessConfig { host: "10.1.2.2".parse().expect("an address"), ..plan };
         assert_eq!(in_namespace.config()["open_network"].as_bool(), Some(true));
+        let kept = ProcessConfig { folder: "kept/b".into(), ..in_namespace };
+        assert!(std::path::Path::new(kept.config()["data_dir"].as_str().expect("a path")).is_absolute());
     }
 }
