@@ -1,4 +1,4 @@
-//! What a driver does with a frame between a leaf broker and its parent when the queue of that link is full.
+//! The rules for a frame between a leaf broker and its parent when the queue of that link is full.
 //!
 //! The **copy** of a reliable or durable event has neither a number nor a window, so the leaf cannot notice its loss.
 //!

@@ -44,7 +44,7 @@ struct Version {
     length: u64,
 }
 
-/// What the last refresh has seen.
+/// The file and the rules as of the last refresh.
 struct Known {
     file: Option<Version>,
     rules: watch::Receiver<AccessRules>,

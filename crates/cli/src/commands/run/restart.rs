@@ -44,7 +44,7 @@ fn effective_node(stated: &Configuration) -> NodeConfig {
 
 /// No restart is needed to write a default out, to omit what is stored, or to change a setting without an effect.
 ///
-/// An omitted `allow` is stored too, but it is still reported: whoever empties that list expects a broker to leave.
+/// An omitted `allow` is stored too, but it is still reported: an operator who empties that list expects a broker to leave.
 fn effective_settings(stated: &Configuration, start: &Configuration) -> Settings {
     let mut settings = stated.settings.clone();
     settings.retention_age = Some(settings.max_age());
