@@ -16,7 +16,7 @@
 use crate::VersionRange;
 
 /// The versions of the protocol between brokers that this crate speaks.
-pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 2, max: 3 };
 /// The versions of the client protocol that this crate speaks.
 pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 7 };
 
