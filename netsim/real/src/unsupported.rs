@@ -134,9 +134,13 @@ mod tests {
         assert_eq!(refused(&later.replace("fail-disk", "crash")), None);
         assert_eq!(refused(&later.replace("fail-disk", "stop")), None);
         assert_eq!(refused(&later.replace("fail-disk", "fail-over")).as_deref(), Some("step 0, fail-over"));
-        let legacy = "step = [{ do = 'thaw', broker = 'b00' }, { do = 'configure', broker = 'b00', legacy = true }]";
-        assert!(refused(legacy).is_some_and(|what| what.starts_with("step 1, configure with")));
-        assert_eq!(refused(&legacy.replace("legacy", "metered")), None);
+        let configure = |field: &str| {
+            format!("step = [{{ do = 'thaw', broker = 'b00' }}, {{ do = 'configure', broker = 'b00', {field} }}]")
+        };
+        assert!(
+            refused(&configure("tombstone_bytes = 0")).is_some_and(|what| what.starts_with("step 1, configure with"))
+        );
+        assert_eq!(refused(&configure("metered = true")), None);
         let steps = "[[step]]\ndo = 'settle'\n[[step]]\ndo = 'check-fresh'";
         assert_eq!(refused(steps).as_deref(), Some("step 1, check-fresh"));
         assert_eq!(refused("[[step]]\ndo = 'chaos'\nactions = 5").as_deref(), Some("step 0, chaos"));

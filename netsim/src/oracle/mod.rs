@@ -366,9 +366,6 @@ impl Oracle {
         self.reliable.attachments.note_announcement(at, frame, now);
         if frame.destinations.contains(&at) {
             self.reliable.attachments.arrived(at, frame, now);
-            if let Some(&number) = self.numbers.get(&frame.id) {
-                self.reliable.note_arrival(at, number, frame.id);
-            }
         }
         if let Some(stream) = invites_to(frame).filter(|_| frame.destinations.contains(&at)) {
             self.reliable.hear(at, stream);

@@ -85,8 +85,6 @@ pub(crate) struct ReliableOracle {
     gaps: BTreeMap<u64, ReportedGaps>,
     /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
     known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
-    /// The reliable streams of which brokers have received an event, in the same form.
-    reached_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
     /// The durable publications that each broker has delivered from its stream since it started.
     read: BTreeSet<(usize, usize)>,
     pub(crate) attachments: Attachments,
@@ -180,18 +178,6 @@ impl ReliableOracle {
         if !later.take_while(|(origin, ..)| *origin == source).any(|(_, _, by)| *by == at) {
             self.known_streams.insert((source, incarnation, at));
         }
-    }
-
-    /// Records that a copy of a publication has reached a broker.
-    pub(crate) fn note_arrival(&mut self, at: BrokerId, number: usize, id: EventId) {
-        if self.publications.get(&number).is_some_and(|it| !it.is_durable) {
-            self.reached_streams.insert((id.origin, id.incarnation, at));
-        }
-    }
-
-    /// Whether any event of the reliable stream that has an event has reached a broker. A leaf's proxy needs no prompt.
-    pub(crate) fn has_reached(&self, at: BrokerId, id: EventId) -> bool {
-        self.reached_streams.contains(&(id.origin, id.incarnation, at))
     }
 
     /// Whether a broker has learnt of the reliable stream that has an event.

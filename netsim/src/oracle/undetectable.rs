@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Undetectable {
     /// The subscriber's broker has never heard of a reliable stream, and the source lacks the marker of that stream. A
-    /// fault of its disk has cost it, or the source is of release 0.1.2.
+    /// fault of its disk has cost it.
     MissingMarker,
     /// A leaf has left a core broker that was cut off from a source. The [attachments](super::attachments) decide that.
     LostHub,

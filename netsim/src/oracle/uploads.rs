@@ -19,7 +19,7 @@
 //!   for durable subscriptions then demand a gap.
 //! - A broker cannot tell what a leaf has deleted during its absence, so it gets a gap even if it wanted none of that.
 //! - Nothing is promised for the events from before a restore or damage, for those of a retired leaf, or in a network
-//!   with a clone or a broker of an earlier release.
+//!   with a clone.
 
 use super::durable::DurableId;
 use super::reliable::ReliableEvent;
@@ -125,7 +125,7 @@ impl World {
     /// Checks the release of a broker's log up to a position, which has deleted these entries.
     pub(crate) fn check_release(&mut self, host: usize, upto: Position, deleted: &[LogEntry]) {
         let has_alarm = self.oracle.uploads.alarmed.remove(&host);
-        if !self.net.is_leaf(host) || self.has_legacy_or_clone() {
+        if !self.net.is_leaf(host) || self.has_clone() {
             return;
         }
         self.oracle.history.count("leaf_releases_checked");
@@ -148,7 +148,7 @@ impl World {
 
     /// Checks rule 4 for a wait that began at a moment.
     pub(crate) fn check_confirmed_upload(&mut self, host: usize, asked: u64) {
-        if self.has_legacy_or_clone() {
+        if self.has_clone() {
             return;
         }
         self.oracle.history.count("uploads_confirmed");
@@ -218,15 +218,15 @@ impl World {
     fn leaves_owed_room(&mut self) -> Vec<usize> {
         let has_limit = |leaf: &usize| self.hosts[*leaf].disk.retention.has_limit() && !self.is_gone(*leaf);
         let leaves: Vec<usize> = self.net.leaves.iter().copied().filter(has_limit).collect();
-        if leaves.is_empty() || self.has_legacy_or_clone() || !self.can_all_store() { Vec::new() } else { leaves }
+        if leaves.is_empty() || self.has_clone() || !self.can_all_store() { Vec::new() } else { leaves }
     }
 
     fn is_log_full(&self, host: usize) -> bool {
         self.is_over_size(host) || self.needs_room(host)
     }
 
-    fn has_legacy_or_clone(&self) -> bool {
-        self.hosts.iter().any(|it| it.profile.legacy || it.has_clone)
+    fn has_clone(&self) -> bool {
+        self.hosts.iter().any(|it| it.has_clone)
     }
 
     /// Whether the brokers that are not retired are all connected, and have working disks and room in their logs.

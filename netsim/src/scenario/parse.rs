@@ -1,6 +1,7 @@
 //! Parses scenario files in common encodings, and adds line numbers to errors.
 
 use crate::scenario::Step;
+use crate::scenario::error::ensure;
 use crate::{Runner, Scenario, ScenarioError};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
@@ -106,6 +107,7 @@ fn parse_steps<F: DeserializeOwned>(
     let mut faults = Vec::new();
     if let Some(DeValue::Array(steps)) = document.get_mut().get_mut("step").map(Spanned::get_mut) {
         for (place, step) in std::mem::replace(steps, DeArray::new()).into_iter().enumerate() {
+            refuse_legacy(&step, place, &lines)?;
             if name_of(&step).is_some_and(&is_fault) {
                 faults.push((place, read_step(&step, place, &lines)?));
                 continue;
@@ -130,6 +132,15 @@ fn parse_steps<F: DeserializeOwned>(
 
 pub(crate) fn name_of<'a>(step: &'a Written<'_>) -> Option<&'a str> {
     step.get_ref().get("do")?.get_ref().as_str()
+}
+
+/// Explains the removed field `legacy`, in a step or in one that it schedules.
+fn refuse_legacy(step: &Written<'_>, place: usize, lines: &Lines) -> Result<(), ScenarioError> {
+    let mut steps = std::iter::successors(Some(step), |step| step.get_ref().get("step"));
+    let has_legacy = steps.any(|step| name_of(step) == Some("configure") && step.get_ref().get("legacy").is_some());
+    let advice = "`configure` no longer has `legacy`, because brokers refuse peers of releases before 0.1.7. \
+                  Remove `legacy` from your scenarios.";
+    ensure(!has_legacy, advice).map_err(|error| lines.name(("step", place, "legacy"), error))
 }
 
 /// Checks that a step, and each step within it, is a variant of [`Step`].
@@ -244,6 +255,16 @@ mod tests {
         assert!(error.starts_with("line 7") && error.contains("segment-missing"), "{error}");
         let error = error_of("do = 'later'\nafter_ms = 1\nstep = { do = 'stop', brokr = 'b00' }");
         assert_eq!(error, "line 7: unknown field `brokr`, expected `broker`");
+    }
+
+    #[test]
+    fn the_error_for_legacy_says_to_remove_it() {
+        let direct = "do = 'configure'\nbroker = 'b00'\nlegacy = false";
+        let scheduled = "do = 'later'\nafter_ms = 1\nstep = { do = 'configure', broker = 'b00', legacy = true }";
+        for (step, line) in [(direct, "line 7: "), (scheduled, "line 4: ")] {
+            let error = error_of(step);
+            assert!(error.starts_with(line) && error.ends_with("Remove `legacy` from your scenarios."), "{error}");
+        }
     }
 
     #[test]

@@ -297,7 +297,6 @@ impl Script {
             Step::Configure {
                 keep_unwanted_local,
                 metered,
-                legacy,
                 tombstone_bytes,
                 remote_filter_bytes,
                 key_bytes,
@@ -311,7 +310,6 @@ impl Script {
                 let profile = Profile {
                     keep_unwanted_local,
                     metered,
-                    legacy,
                     tombstone_bytes,
                     remote_filter_bytes,
                     key_bytes,

@@ -645,9 +645,6 @@ pub enum StepExt {
         /// Whether it has the keep-alive interval of `link_profile = "metered"`.
         #[serde(default, skip_serializing_if = "crate::is_default")]
         metered: bool,
-        /// Whether it has only the capabilities of release 0.1.2.
-        #[serde(default, skip_serializing_if = "crate::is_default")]
-        legacy: bool,
         /// The share of `memory_limit` for the events of tombstones. Default: no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tombstone_bytes: Option<usize>,

@@ -156,7 +156,7 @@ impl World {
         let is_uplink = |number: &u64| self.net.edges[self.net.connections[number].edge].uplink;
         let has_only_uplink = ends.iter().all(|(number, side)| is_uplink(number) && *side == 0);
         let has_events = self.hosts[host].core.as_ref().is_some_and(|core| core.has_events_to_send());
-        if self.hosts[host].profile.legacy || has_only_uplink && !has_events {
+        if has_only_uplink && !has_events {
             return;
         }
         ends.retain(|(number, side)| is_uplink(number) && *side == 1);

@@ -16,7 +16,6 @@ const TAKING_TIME: Duration = Duration::from_millis(1);
 pub(crate) struct Profile {
     pub(crate) keep_unwanted_local: bool,
     pub(crate) metered: bool,
-    pub(crate) legacy: bool,
     pub(crate) tombstone_bytes: Option<usize>,
     pub(crate) remote_filter_bytes: Option<usize>,
     pub(crate) key_bytes: Option<usize>,
@@ -37,7 +36,6 @@ impl World {
         config.key_bytes = broker.profile.key_bytes;
         config.reader_bytes = broker.profile.reader_bytes;
         config.placement = self.placement(broker.id).cloned().unwrap_or_default();
-        config.run.take_if(|_| broker.profile.legacy);
         if self.net.transport.compression.is_some() {
             config.keep_alive = self.keep_alive_of(host);
         } else if broker.profile.metered {

@@ -17,8 +17,6 @@ client = [
     { name = "late", broker = "b03" },
 ]
 step = [
-    { do = "configure", broker = "b00", legacy = LEGACY },
-    { do = "configure", broker = "b01", legacy = LEGACY },
     { do = "connect-all" },
     { do = "settle" },
     { do = "publish", client = "shop", event = 'WANTED' },
@@ -54,9 +52,7 @@ fn play(filter: &str) {
         .replace("WANTED", r#"{"price": "21.5", "code": "n/a", "sizes": ["x", "7"], "e3": 2}"#)
         .replace("OTHER", r#"{"price": "3", "code": "12", "sizes": ["1"], "e3": 1}"#)
         .replace("FILTER", filter);
-    for legacy in ["false", "true"] {
-        run_clean(&scenario.replace("LEGACY", legacy), 1);
-    }
+    run_clean(&scenario, 1);
 }
 
 #[test]

@@ -32,7 +32,6 @@ struct Story {
     hub: Hub,
     /// Whether the site and the leaf below it have `retained = "wanted"`.
     are_caches: [bool; 2],
-    is_legacy: bool,
     seed: u64,
 }
 
@@ -77,7 +76,6 @@ impl Story {
             steps.add(format!("'start-gateway', broker = '{hub}'"));
         }
         for (leaf, is_cache) in ["site", "lower"].into_iter().zip(self.are_caches) {
-            steps.add(format!("'configure', broker = '{leaf}', legacy = {}", self.is_legacy));
             steps.add(format!("'start-gateway', broker = '{leaf}', wanted_retained = {is_cache}"));
         }
         steps.wait(60_000);
@@ -114,9 +112,8 @@ impl Story {
             steps.add("'expect-tombstones', broker = 'b00', count = 4");
             steps.wait(EIGHT_DAYS_MS);
         }
-        let count = if self.is_legacy && self.cause == Cause::Horizon { 4 } else { 0 };
         for hub in self.hubs() {
-            steps.add(format!("'expect-tombstones', broker = '{hub}', count = {count}"));
+            steps.add(format!("'expect-tombstones', broker = '{hub}', count = 0"));
         }
     }
 
@@ -150,7 +147,7 @@ fn assert_all_good(cause: Cause, caches: &[[bool; 2]], seeds: u64) {
         for &are_caches in caches {
             for _ in 0..seeds {
                 seed += 1;
-                let story = Story { cause, hub, are_caches, is_legacy: false, seed };
+                let story = Story { cause, hub, are_caches, seed };
                 let report = story.run();
                 assert!(report.is_good(), "{story:?}: {report}");
             }
@@ -166,21 +163,6 @@ fn a_site_that_sleeps_past_an_eviction_revives_nothing() {
 #[test]
 fn a_site_that_sleeps_past_the_horizon_revives_nothing() {
     assert_all_good(Cause::Horizon, &[[false, true]], 1);
-}
-
-#[test]
-fn a_site_of_an_earlier_release_holds_up_the_horizon_of_all_hubs() {
-    let report =
-        Story { cause: Cause::Horizon, hub: Hub::Other, are_caches: [false; 2], is_legacy: true, seed: 1 }.run();
-    assert!(report.is_good(), "{report}");
-}
-
-/// This also shows that the oracle notices a site that does not check its messages.
-#[test]
-fn a_site_of_an_earlier_release_keeps_a_message_whose_tombstone_was_evicted() {
-    let report =
-        Story { cause: Cause::Eviction, hub: Hub::Same, are_caches: [false; 2], is_legacy: true, seed: 1 }.run();
-    assert!(report.complaints.iter().any(|it| it.contains("site serves an outdated retained message")), "{report}");
 }
 
 /// The site announces its message after a minute. Each run cuts the link during another message of that exchange.

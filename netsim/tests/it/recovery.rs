@@ -165,11 +165,13 @@ fn a_catch_up_outruns_a_fast_stream_on_a_long_link() {
     setup.passes("long link", 35, &(cut_all(1) + &measure(30, "late_ms = 2_000")));
 }
 
+/// The readers return one after another, so each of them catches up alone.
 #[test]
 fn the_oracle_notices_readers_that_do_not_share() {
-    let legacy = String::from_iter((0..8).map(|n| format!("{{ do = 'configure', broker = 'r{n}', legacy = true }},")));
-    let steps = format!("{legacy} {} {} {}", wait(5), cut_all(1), measure(30, &format!("{ALL}, unaffected = ['r7']")));
-    let found = USUAL.violations("earlier release", 45, &steps).join("\n");
+    let cuts = String::from_iter((0..8).map(|n| format!("{{ do = 'cut', link = ['r{n}', 'far'] }},")));
+    let heals = String::from_iter((0..8).map(|n| format!("{{ do = 'heal', link = ['r{n}', 'far'] }}, {}", wait(15))));
+    let steps = format!("{cuts} {} {heals}", measure(30, &format!("{ALL}, unaffected = ['r7']")));
+    let found = USUAL.violations("separate returns", 45, &steps).join("\n");
     for expected in ["did not return to normal", "was not shared", "delayed an event"] {
         assert!(found.contains(expected), "{found}");
     }

@@ -149,17 +149,18 @@ fn pages_share_their_frames_while_memory_is_short() {
     Setup { settings, ..USUAL }.passes("small portions", "", 50, &steps);
 }
 
+/// The readers start one after another, so each of them reads the history alone.
 #[test]
 fn the_oracle_notices_replays_and_feeds_that_do_not_share() {
-    let legacy_hub = Setup { settings: "{ do = 'configure', broker = 'hub', legacy = true },", ..USUAL };
-    let legacy_leaf = Setup { settings: "{ do = 'configure', broker = 'l0', legacy = true },", ..SITE };
     let cases = [
-        ("pages", legacy_hub, pages(8, "hub", ALL)),
-        ("feeds", legacy_hub, consumers_at_leaves()),
-        ("relays", legacy_leaf, pages(8, "l0", ALL)),
+        ("pages", USUAL, "browser", ["hub"; 6]),
+        ("feeds", USUAL, "durable", ["l0", "l1", "l2", "l3", "l4", "l5"]),
+        ("relays", SITE, "browser", ["l0"; 6]),
     ];
-    for (name, setup, readers) in cases {
-        let found = setup.violations(name, &readers, 25, &(restart("hub") + &measure(15, "")));
+    for (name, setup, kind, brokers) in cases {
+        let start = |(n, broker)| reader(&format!("reader{n}"), broker, kind, ALL[0]) + &wait(15);
+        let starts = String::from_iter(brokers.into_iter().enumerate().map(start));
+        let found = setup.violations(name, "", 25, &(measure(15, "") + &starts));
         assert_eq!(found.len(), 2, "{name}: {found:?}");
         assert!(found[0].contains("did not return to normal") && found[1].contains("was not shared"), "{found:?}");
     }

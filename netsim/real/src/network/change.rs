@@ -70,7 +70,6 @@ impl Change {
                 ref broker,
                 keep_unwanted_local,
                 metered,
-                legacy: false,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
                 ref peer_costs,

@@ -48,7 +48,7 @@ impl World {
     /// Checks rule 8, by giving each durable subscription a new consumer.
     fn check_next_consumers(&mut self) {
         let consumers = self.readers.by_name.values().filter(|it| it.plan.kind == ReaderKind::Durable);
-        let consumers = consumers.filter(|it| !self.is_gone(it.host) && !self.may_have_legacy_path(it.host));
+        let consumers = consumers.filter(|it| !self.is_gone(it.host));
         for name in consumers.map(|it| it.plan.name.clone()).collect::<Vec<_>>() {
             self.reconnect_reader(name.to_string(), None, Duration::ZERO);
             self.run_for(JOB_TIME);
@@ -139,18 +139,6 @@ impl World {
         })
     }
 
-    /// Whether some event was not durable, so that an ordinary fault may have lost it.
-    fn has_volatile_events(&self) -> bool {
-        self.oracle.reliable.publications.values().any(|it| !it.is_durable)
-    }
-
-    /// Whether a broker may be unable to learn that a source is complete again.
-    fn may_have_legacy_path(&self, host: usize) -> bool {
-        // A core broker without a roster does not see that a leaf's reliable stream has ended with a restart.
-        let misses_restarts = self.hosts[host].profile.legacy && self.has_volatile_events();
-        misses_restarts || self.net.is_leaf(host) && self.hosts.iter().any(|it| it.profile.legacy)
-    }
-
     /// Whether a reader without a position is at a leaf, and has not had every matching event.
     fn may_have_lost(&self, reader @ Reader { plan, host, model, .. }: &Reader) -> bool {
         let lacks = |(number, event): (&usize, &ReliableEvent)| {
@@ -197,11 +185,10 @@ impl World {
             || self.oracle.uploads.was_passed_over(host)
             || (0..self.clients.len()).any(has_lost)
             || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
-        let may_be_delayed = self.may_have_legacy_path(host);
         let core = self.hosts[host].core.as_mut().ok_or("is down")?;
         let (counters, status) = (core.brief_status().counters, core.status_ext());
         require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a false loss")?;
-        require(may_be_delayed || status.problems.iter().all(|it| it.kind != "gap"), "still reports a delay")
+        require(status.problems.iter().all(|it| it.kind != "gap"), "still reports a delay")
     }
 
     /// Checks rules 1 and 5, and the rule for retirements.
@@ -260,30 +247,16 @@ impl World {
         Reader { plan, host, model, .. }: &Reader,
         event: &ReliableEvent,
     ) -> Option<Undetectable> {
-        // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
-        let is_untraceable = |it: &ReliableEvent| {
-            let (source, reader) = (&self.hosts[it.host], self.hosts[*host].id);
-            let is_at_other_core_broker = it.host != *host && !self.net.is_leaf(*host);
-            let has_ended = |id: &EventId| source.core.as_ref().is_some_and(|core| id.incarnation < core.incarnation());
-            let has_uploaded = |id| self.net.is_leaf(it.host) && self.oracle.reliable.has_reached(reader, id);
-            let is_unheard = |id| !self.oracle.reliable.has_heard(reader, id) && !has_uploaded(id);
-            is_at_other_core_broker && source.profile.legacy && it.id.filter(has_ended).is_some_and(is_unheard)
-        };
         // A replay by time keeps wall time, and a source cannot tell a clock that was set forward from a long downtime.
         let may_have_left_window = |it: &ReliableEvent| {
             let mut jumps = self.oracle.replays.clock_jumps.iter();
-            // Earlier releases retrieve the messages of a clean session with such a replay.
-            let is_old_retrieval =
-                plan.kind == ReaderKind::CleanSession && self.net.is_leaf(*host) && self.hosts[*host].profile.legacy;
-            (is_old_retrieval || matches!(plan.kind, ReaderKind::Replay | ReaderKind::Browser))
+            matches!(plan.kind, ReaderKind::Replay | ReaderKind::Browser)
                 && !plan.from_start
                 && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
                 && !model.has_earlier_of_source(it)
         };
         if plan.kind.is_stored() {
             None
-        } else if !event.is_durable && is_untraceable(event) {
-            Some(Undetectable::MissingMarker)
         } else if may_have_left_window(event) {
             Some(Undetectable::ClockSetForward)
         } else {
@@ -311,15 +284,14 @@ impl World {
     /// Checks rule 3.
     fn check_caught_up(&self, reader @ Reader { plan, host, connection, .. }: &Reader) -> Checked {
         require(connection.id.is_some() && connection.requests.is_empty(), "still waits for a reply")?;
-        let is_informed = self.may_have_legacy_path(*host) || reader.delays.is_empty();
-        require(is_informed, "never learnt that a source is complete or lost")?;
+        require(reader.delays.is_empty(), "never learnt that a source is complete or lost")?;
         if !plan.kind.is_stored() {
             return require(connection.is_caught_up || !plan.kind.has_position(), "never caught up");
         }
         let mut listed = self.hosts[*host].core.iter().flat_map(|core| core.status_ext().durable);
         let info = listed.find(|it| *it.name == *plan.subscription()).ok_or("does not exist")?;
         require(!info.is_backfilling && !info.is_catching_up, "never caught up")?;
-        require(info.delayed_sources == 0 || self.may_have_legacy_path(*host), "stays delayed")?;
+        require(info.delayed_sources == 0, "stays delayed")?;
         let may_have_lost = self.may_have_lost_volatile_events(*host)
             || self.may_have_lost_to_retirement(*host)
             || self.oracle.uploads.was_passed_over(*host);

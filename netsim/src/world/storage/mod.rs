@@ -260,7 +260,6 @@ impl World {
         let mut outputs = Vec::new();
         if let Some(core) = &mut machine.core {
             core.process(Input::Recovered(recovered), self.now, &mut outputs);
-            core.process_ext(InputExt::ReplicasReadRareKinds(true), self.now, &mut outputs);
             core.process_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
             for [after, until] in gaps {
                 core.process_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);

@@ -1,7 +1,7 @@
 //! The parts of an ordinary schedule that are drawn independently of its actions: regions or a standby link, limits on
 //! the filters of other brokers and on the memory of readers, a pool of workers, and a last clean stop with events in flight.
 
-use super::{FILTERS, Feature, SETTLE, client, default_configuration};
+use super::{FILTERS, SETTLE, client, default_configuration};
 use crate::experiment::explore::slow_links::one_of;
 use crate::scenario::Step;
 use crate::{Random, pick};
@@ -26,7 +26,6 @@ pub(super) struct Additions {
     pub(super) brokers: Vec<String>,
     /// The brokers that may publish.
     pub(super) publishers: Vec<String>,
-    pub(super) features: Vec<Feature>,
     pub(super) has_small_logs: bool,
     /// Whether the core is a triangle, of which one link is to be a standby.
     pub(super) has_standby: bool,
@@ -36,20 +35,19 @@ impl Additions {
     /// Adds the parts to a complete schedule. `has_retirement` says whether a broker is gone at its end.
     /// `last_outage` follows the repair, unless the brokers choose their links.
     pub(super) fn apply(mut self, steps: &mut Vec<Step>, has_retirement: bool, last_outage: Vec<Step>) {
-        let is_current = !self.features.contains(&Feature::LegacyBrokers);
         let is_core = self.random.random_bool(0.5) || self.has_standby;
         let candidates = if is_core { &self.core } else { &self.brokers };
         let broker = pick(&mut self.random, candidates).expect("a network has a broker");
-        if self.random.random_bool(WORKER_SHARE) && is_current {
+        if self.random.random_bool(WORKER_SHARE) {
             self.add_workers(steps, &broker);
         }
-        if (self.random.random_bool(LAST_STOP_SHARE) || self.has_standby) && is_current && !has_retirement {
+        if (self.random.random_bool(LAST_STOP_SHARE) || self.has_standby) && !has_retirement {
             self.add_last_stop(steps, &broker);
         }
         if self.random.random_bool(FILTER_LIMIT_SHARE) {
             self.limit_filters(steps);
         }
-        let has_regions = self.random.random_bool(REGION_SHARE) && is_current && self.core.len() > 1;
+        let has_regions = self.random.random_bool(REGION_SHARE) && self.core.len() > 1;
         if self.random.random_bool(READER_LIMIT_SHARE) {
             self.limit_readers(steps);
         }
@@ -131,7 +129,7 @@ impl Additions {
     fn limit_filters(&mut self, steps: &mut Vec<Step>) {
         let Some(broker) = pick(&mut self.random, &self.core) else { return };
         let limit = one_of(&mut self.random, &[500, 2_000, 8_000]);
-        if let Step::Configure { remote_filter_bytes, legacy: false, .. } = configuration_of(steps, broker) {
+        if let Step::Configure { remote_filter_bytes, .. } = configuration_of(steps, broker) {
             *remote_filter_bytes = Some(limit);
         }
     }
@@ -140,7 +138,7 @@ impl Additions {
     fn limit_readers(&mut self, steps: &mut Vec<Step>) {
         let limit = one_of(&mut self.random, &[1_000, 8_000]);
         for broker in &self.brokers {
-            if let Step::Configure { reader_bytes, legacy: false, .. } = configuration_of(steps, broker.clone()) {
+            if let Step::Configure { reader_bytes, .. } = configuration_of(steps, broker.clone()) {
                 *reader_bytes = Some(limit);
             }
         }

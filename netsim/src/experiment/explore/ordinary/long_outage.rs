@@ -52,8 +52,6 @@ impl LongOutage {
             let unsuited = [Feature::Sets, Feature::Sessions, Feature::Retained];
             features.retain(|it| !unsuited.contains(it));
         }
-        // A legacy broker has no roster, so it takes a long absence for a loss.
-        features.retain(|it| *it != Feature::LegacyBrokers);
         let (broker, action) =
             (retired.or_else(|| pick(random, &brokers))?.clone(), random.random_range(4..ACTIONS - 4));
         Some(LongOutage {

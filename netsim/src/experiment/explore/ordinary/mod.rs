@@ -57,7 +57,6 @@ enum Feature {
     Reliable,
     TimeToLive,
     Archives,
-    LegacyBrokers,
     Stops,
     Crashes,
     Cuts,
@@ -67,7 +66,7 @@ enum Feature {
 }
 
 /// The features, each with the share of the schedules that have it.
-const FEATURES: [(Feature, f64); 21] = [
+const FEATURES: [(Feature, f64); 20] = [
     (Feature::Reader(ReaderKind::Durable), 0.7),
     (Feature::Reader(ReaderKind::Table), 0.4),
     (Feature::Reader(ReaderKind::Replay), 0.5),
@@ -82,7 +81,6 @@ const FEATURES: [(Feature, f64); 21] = [
     (Feature::Reliable, 0.25),
     (Feature::TimeToLive, 0.3),
     (Feature::Archives, 0.5),
-    (Feature::LegacyBrokers, 0.1),
     (Feature::Stops, 0.6),
     (Feature::Crashes, 0.6),
     (Feature::Cuts, 0.8),
@@ -132,7 +130,6 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         core: topology.names.clone(),
         brokers: draft.brokers.clone(),
         publishers: draft.brokers.iter().filter(|it| draft.may_publish(it)).cloned().collect(),
-        features: draft.features.clone(),
         has_small_logs,
         has_standby,
     };
@@ -143,7 +140,7 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         links: &draft.links,
         features: &draft.features,
     };
-    let is_suited = !has_small_logs && !has_final_outage && !draft.has(Feature::LegacyBrokers);
+    let is_suited = !has_small_logs && !has_final_outage;
     let last_outage = if is_suited { new_filters.steps() } else { Vec::new() };
     let name = format!("ordinary faults with seed {seed}");
     // Only a signature lets a broker be accepted whose clock is more than a day ahead of another's.
@@ -201,7 +198,6 @@ pub(super) fn default_configuration(broker: String) -> Step {
         broker,
         keep_unwanted_local: false,
         metered: false,
-        legacy: false,
         tombstone_bytes: None,
         remote_filter_bytes: None,
         key_bytes: None,
@@ -297,13 +293,11 @@ impl Draft {
         let wanted_retained = on_leaf(0.5);
         let site_client_ids = on_leaf(0.5);
         let is_offline = on_leaf(0.2);
-        let legacy = self.sometimes(Feature::LegacyBrokers, 0.4);
-        if keep_unwanted_local || metered || legacy {
+        if keep_unwanted_local || metered {
             self.push(Step::Configure {
                 broker: broker.clone(),
                 keep_unwanted_local,
                 metered,
-                legacy,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
                 key_bytes: None,
@@ -311,11 +305,10 @@ impl Draft {
                 peer_costs: BTreeMap::new(),
             });
         }
-        if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {
+        if !is_leaf && self.sometimes(Feature::Archives, 0.85) {
             self.push(Step::SetArchive { broker: broker.clone(), enabled: true });
         }
         if self.has_mqtt() {
-            let [wanted_retained, site_client_ids] = [wanted_retained, site_client_ids].map(|it| it && !legacy);
             self.push(Step::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
         }
         self.plan_retention(&broker);
@@ -355,9 +348,6 @@ impl Draft {
             self.features.iter().filter_map(|it| if let Feature::Reader(kind) = it { Some(*kind) } else { None });
         let Some(kind) = pick(&mut self.random, &kinds.collect::<Vec<_>>()) else { return };
         let (reader, broker) = (format!("r{}", self.readers.len()), self.broker());
-        // A path with the capabilities of release 0.1.2 cannot continue an audit, so it does not keep rule 5.
-        let needs_core = kind == ReaderKind::Plain && self.has(Feature::LegacyBrokers);
-        let broker = if needs_core { self.brokers[0].clone() } else { broker };
         let filter = if self.random.random_bool(0.5) { "topic LIKE 't/%'" } else { one_of(&mut self.random, &FILTERS) };
         let from_start = kind.has_position() && self.random.random_bool(0.6);
         self.readers.push((reader.clone(), kind));

@@ -61,8 +61,8 @@ impl Feature {
         match self {
             // These read the past, or read at leaves, and so may find that events are gone.
             Feature::Reader(_) | Feature::Groups | Feature::Sets | Feature::Sessions | Feature::Seeks => false,
-            // A reliable event does not wait for a full hub, and an earlier release promises nothing.
-            Feature::Reliable | Feature::LegacyBrokers => false,
+            // A reliable event does not wait for a full hub.
+            Feature::Reliable => false,
             Feature::Retained
             | Feature::TimeToLive
             | Feature::Archives
