@@ -3,6 +3,7 @@
 
 use crate::support::peers::link_state;
 use crate::support::{SECOND, World, durable_subscription, event, parse, replay_command};
+use enroute_broker::output::Output;
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,9 +146,9 @@ fn a_batch_of_requests_shares_one_fence() {
         Input::Command { client: ClientId(ASKER), request: RequestId(request), command }
     };
     let (now, mut out) = (world.now, Vec::new());
-    assert_eq!(world.broker(set).handle_some((0..1_000).map(ask), now, &mut out), 1_000);
+    assert_eq!(world.broker(set).process_some((0..1_000).map(ask), now, &mut out), 1_000);
     let [Output::Append { at, entry }] = &out[..] else { panic!("{out:?}") };
-    assert_eq!(entry[..], [2, 0], "an empty list of cursors, which release 0.1.1 can read");
+    assert_eq!(entry[..], [2, 0], "an empty list of cursors");
     world.input(set, Input::Stored { upto: *at, is_full: false });
     assert_eq!(world.inboxes[&(set, ClientId(ASKER))].replies.len(), 1_000);
 }

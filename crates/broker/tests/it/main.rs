@@ -5,7 +5,6 @@ mod groups;
 mod interest;
 mod invariants;
 mod leaves;
-mod releases;
 mod requests;
 mod retained;
 mod routing;

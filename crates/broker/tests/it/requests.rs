@@ -1,6 +1,6 @@
 //! Requests and replies in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::support::{Inbox, Release, SECOND, World, event, int, parse, with_leaves};
+use crate::support::{Inbox, SECOND, World, event, int, parse, with_leaves};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -111,23 +111,6 @@ fn an_offline_leaf_does_not_report_no_responders() {
     ask(&mut world, brokers[0], 1);
     world.advance(Duration::from_secs(10));
     assert_eq!(answers(&world, brokers[0]), []);
-}
-
-#[test]
-fn requests_are_not_sent_to_an_old_parent() {
-    let mut world = World::new();
-    let old = world.start("old");
-    world.present_as(old, Release::V0_1_0);
-    world.await_subscribe(old, 3, "s", "x > 0");
-    let leaf = world.start_leaf("leaf");
-    world.attach(leaf, old);
-    world.advance(SECOND);
-    ask(&mut world, leaf, 1);
-    world.advance(SOON);
-    assert_eq!((answers(&world, leaf).len(), world.deliveries(old, 3).len()), (0, 0));
-    world.publish(leaf, 1, event("x", 1));
-    world.advance(SOON);
-    assert_eq!(world.deliveries(old, 3).len(), 1, "the link still stands");
 }
 
 /// Makes a client reply to a request.

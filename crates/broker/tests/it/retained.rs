@@ -6,7 +6,7 @@ mod forgotten;
 mod memory;
 mod sweep;
 
-use crate::support::{HOUR, Release, SECOND, World, decode, parse};
+use crate::support::{HOUR, SECOND, World, decode, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder, Filter};
 use std::collections::BTreeMap;
@@ -230,20 +230,6 @@ fn a_new_gateway_downloads_the_map_once_and_then_reports_that_it_has_caught_up()
     assert_eq!(world.retained(new).len(), 1_000);
     let received = world.crossings[before..].iter().filter(|(_, to, _)| *to == new).count();
     assert!(received < 1_100, "{received} frames");
-}
-
-#[test]
-fn a_leaf_below_a_parent_of_an_earlier_release_gets_live_messages_and_sends_nothing_unknown() {
-    let mut world = World::new();
-    let (hub, leaf) = (world.start("hub"), world.start_leaf("leaf"));
-    world.present_as(hub, Release::V0_1_0);
-    world.keep(leaf);
-    world.attach(leaf, hub);
-    world.advance(SECOND);
-    world.retain(hub, "a", "1");
-    world.advance(CONVERGENCE_TIME);
-    assert_eq!(world.retained(leaf), contents(&[("a", "1")]));
-    assert!(world.call(hub, 1, CommandExt::FindRetained(RetainedQuery::new(Filter::always(), None))).is_err());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Expression tests are evaluated at the publisher's broker, for every kind of subscription and in every direction.
 
-use crate::support::{HOUR, Release, SECOND, SETTLE_TIME, World, durable_subscription, parse};
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 
@@ -27,16 +27,10 @@ fn event(x: i64) -> Event {
 
 /// A chain of a leaf, two core brokers and a leaf, all with logs.
 fn chain() -> (World, [BrokerId; 4]) {
-    chain_where([false; 4])
-}
-
-/// A [`chain`] in which some brokers state their capabilities. The others behave like release 0.1.2.
-fn chain_where(states: [bool; 4]) -> (World, [BrokerId; 4]) {
     let mut world = World::new();
-    let [left, a, b, right] = [(0, "left"), (1, "a"), (2, "b"), (3, "right")].map(|(place, name)| {
-        world.release = if states[place] { Release::Current } else { Release::V0_1_2 };
-        if matches!(place, 1 | 2) { world.start_with_log(name) } else { world.start_leaf_with_log(name) }
-    });
+    let left = world.start_leaf_with_log("left");
+    let [a, b] = ["a", "b"].map(|name| world.start_with_log(name));
+    let right = world.start_leaf_with_log("right");
     world.link(a, b);
     world.attach(left, a);
     world.attach(right, b);
@@ -159,36 +153,6 @@ fn a_test_beyond_the_limit_of_work_is_applied_by_the_subscribers_broker() {
     }
 }
 
-#[test]
-fn conjunctions_beyond_the_limit_are_announced_to_an_older_broker_without_their_tests() {
-    let (mut world, [_, from, to, _]) = chain();
-    world.await_publish(from, 9, event(0));
-    let subscribe = |world: &mut World, number: i64| {
-        world.subscribe(to, 1, &number.to_string(), &format!("x * y = {}", number + 1));
-        world.run();
-    };
-    let interest = |world: &mut World| {
-        world.advance(SECOND);
-        let now = world.now;
-        world.broker(from).interested(&event(1), now)
-    };
-    for number in 0..1_024 {
-        subscribe(&mut world, number);
-    }
-    assert_eq!(interest(&mut world), Interested::No);
-    subscribe(&mut world, 1_024);
-    assert_eq!(interest(&mut world), Interested::Yes);
-    // With room for it, the same conjunction is announced with its test.
-    world.unsubscribe(to, 1, "0");
-    world.unsubscribe(to, 1, "1024");
-    world.subscribe(to, 2, "again", "x * y = 1025");
-    assert_eq!(interest(&mut world), Interested::No);
-    world.disconnect(to, 1);
-    world.disconnect(to, 2);
-    world.advance(SETTLE_TIME);
-    assert_eq!(world.status(to).forest_nodes, 0);
-}
-
 /// Subscribes to `count` keywords. The last one matches `event(count)`, and none matches `event(0)`.
 fn subscribe_keywords(world: &mut World, broker: BrokerId, count: i64) {
     for number in 1..=count {
@@ -203,53 +167,46 @@ fn prunes(world: &mut World, broker: BrokerId) -> bool {
 }
 
 #[test]
-fn any_number_of_tests_reach_a_publisher_unless_an_older_broker_is_on_the_way() {
-    for old in [None, Some(0), Some(1), Some(2)] {
-        for publishes_first in [true, false] {
-            let (mut world, brokers) = chain_where([0, 1, 2, 3].map(|place| Some(place) != old));
-            let [from, .., to] = brokers;
-            if publishes_first {
-                world.await_publish(from, 9, event(0));
-            }
-            subscribe_keywords(&mut world, to, 1_100);
-            world.await_publish(from, 9, event(1_100));
-            world.advance(SETTLE_TIME);
-            assert_eq!((world.values(to, 1), prunes(&mut world, from)), (vec![1_100], old.is_none()), "{old:?}");
-            let sender = brokers[old.map_or(3, |old| old + 1)];
-            assert_eq!(world.broker(sender).status_ext().widened_filters, if old.is_some() { 76 } else { 0 });
-            world.disconnect(to, 1);
-            world.advance(SETTLE_TIME);
-            assert!(prunes(&mut world, from));
-            for broker in brokers {
-                assert_eq!(world.broker(broker).status_ext().widened_filters, 0);
-                assert_eq!(world.status(broker).counters.resyncs, 0);
-            }
+fn any_number_of_tests_reach_a_publisher() {
+    for publishes_first in [true, false] {
+        let (mut world, brokers @ [from, .., to]) = chain();
+        if publishes_first {
+            world.await_publish(from, 9, event(0));
+        }
+        subscribe_keywords(&mut world, to, 1_100);
+        world.await_publish(from, 9, event(1_100));
+        world.advance(SETTLE_TIME);
+        assert_eq!((world.values(to, 1), prunes(&mut world, from)), (vec![1_100], true));
+        assert_eq!(world.broker(to).status_ext().widened_filters, 0);
+        world.disconnect(to, 1);
+        world.advance(SETTLE_TIME);
+        assert!(prunes(&mut world, from));
+        for broker in brokers {
+            assert_eq!(world.broker(broker).status_ext().widened_filters, 0);
+            assert_eq!(world.status(broker).counters.resyncs, 0);
         }
     }
 }
 
 #[test]
-fn each_publisher_gets_its_own_form_of_a_full_sync() {
+fn a_full_sync_has_all_tests() {
     // The larger sync is sent in chunks.
     for count in [1_100, 12_000] {
-        let (mut world, [_, new, to, _]) = chain_where([true; 4]);
+        let (mut world, [_, new, to, _]) = chain();
         let late = world.start_with_log("late");
         world.await_publish(late, 9, event(0));
-        world.release = Release::V0_1_2;
-        let old = world.start_with_log("old");
-        world.link(old, to);
         subscribe_keywords(&mut world, to, count);
         world.await_publish(new, 9, event(0));
         assert!(prunes(&mut world, new), "the first sync has all tests");
         world.link(late, to);
         world.advance(SETTLE_TIME);
-        for from in [old, new, late] {
+        for from in [new, late] {
             world.await_publish(from, 9, event(count));
         }
         world.advance(SETTLE_TIME);
-        assert_eq!(world.values(to, 1), [count; 3]);
-        assert_eq!([old, new, late].map(|from| prunes(&mut world, from)), [false, true, true]);
-        assert_eq!(world.broker(to).status_ext().widened_filters, count as u64 - 1_024);
+        assert_eq!(world.values(to, 1), [count; 2]);
+        assert_eq!([new, late].map(|from| prunes(&mut world, from)), [true, true]);
+        assert_eq!(world.broker(to).status_ext().widened_filters, 0);
         assert_eq!(world.status(to).counters.resyncs, 0);
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 /// A hub that evicts every tombstone at once, and a site that has copied the topics `deleted` and `kept`.
 fn hub_and_site(is_cache: bool) -> (World, BrokerId, BrokerId) {
-    let mut world = World::of(Release::Current);
+    let mut world = World::new();
     world.config_ext.tombstone_bytes = Some(0);
     let hub = world.start_gateway("hub");
     (world.config_ext.tombstone_bytes, world.config_ext.retained.is_wanted_only) = (None, is_cache);
@@ -62,7 +62,7 @@ fn the_first_lookup_of_a_connected_cache_omits_a_deleted_message() {
 
 #[test]
 fn a_message_that_the_parent_has_refused_stays() {
-    let mut world = World::of(Release::Current);
+    let mut world = World::new();
     (world.config_ext.tombstone_bytes, world.config_ext.retained.max_bytes) = (Some(0), 1_000);
     let hub = world.start_gateway("hub");
     world.config_ext = ConfigExt::default();

@@ -62,9 +62,10 @@ fn a_single_broker_drops_a_tombstone_after_its_first_week_once_retention_has_pas
 }
 
 #[test]
-fn a_site_of_any_release_with_or_without_a_log_revives_nothing_after_weeks() {
-    for (release, has_log) in [(Release::Current, true), (Release::Current, false), (Release::V0_1_2, true)] {
-        let mut world = World::of(release);
+fn a_site_with_or_without_a_log_revives_nothing_after_weeks() {
+    for (has_log, keeps_log_format_1) in [(true, false), (false, false), (true, true)] {
+        let mut world = World::new();
+        world.keeps_log_format_1 = keeps_log_format_1;
         let site = if has_log { world.start_leaf_with_log("site") } else { world.start_leaf("site") };
         world.keep(site);
         let hub = world.start_gateway("hub");
@@ -89,14 +90,18 @@ fn a_site_of_any_release_with_or_without_a_log_revives_nothing_after_weeks() {
             world.advance(HOUR);
         }
         for broker in [hub, site] {
-            assert_eq!(world.retained(broker), contents(&[("kept", "3"), ("offline", "2")]), "{release:?} {has_log}");
+            assert_eq!(
+                world.retained(broker),
+                contents(&[("kept", "3"), ("offline", "2")]),
+                "{has_log} {keeps_log_format_1}"
+            );
         }
     }
 }
 
 #[test]
 fn a_network_drops_a_tombstone_after_a_week_once_every_core_broker_has_it() {
-    let mut world = World::of(Release::Current);
+    let mut world = World::new();
     let (a, b, site) = (world.start_gateway("a"), world.start_gateway("b"), world.start_leaf_with_log("site"));
     world.keep(site);
     world.link(a, b);
@@ -127,7 +132,7 @@ fn a_network_drops_a_tombstone_after_a_week_once_every_core_broker_has_it() {
 
 #[test]
 fn a_site_keeps_its_own_deletion_until_its_parent_has_it() {
-    let mut world = World::of(Release::Current);
+    let mut world = World::new();
     let (hub, site) = (world.start_gateway("hub"), world.start_leaf("site"));
     world.keep(site);
     world.attach(site, hub);

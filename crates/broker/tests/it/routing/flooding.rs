@@ -2,6 +2,7 @@
 
 use crate::support::peers::neighbour;
 use crate::support::{SECOND, World, identity};
+use enroute_broker::output::Output;
 use enroute_broker::*;
 
 #[test]
@@ -9,12 +10,15 @@ fn a_due_flood_skips_a_link_that_has_just_gone_down() {
     let config = Config::default();
     let due = Time(0) + config.coalesce;
     let mut broker = Broker::new(identity("a", 1), config, Time(0));
+    let mut config_ext = ConfigExt::default();
+    config_ext.run = Some(RunConfig::default());
+    broker.configure(config_ext);
     for (link, name) in [(LinkId(1), "b"), (LinkId(2), "c")] {
-        broker.handle(Input::LinkUp { link, neighbour: neighbour(name, Role::Core) }, Time(0), &mut Vec::new());
+        broker.process(Input::LinkUp { link, neighbour: neighbour(name, Role::Core) }, Time(0), &mut Vec::new());
     }
     let mut flooded_links = |now, input| -> Vec<u64> {
         let mut out = Vec::new();
-        broker.handle(input, now, &mut out);
+        broker.process(input, now, &mut out);
         let link_of = |output| match output {
             Output::Send { link, message: Message::LinkState(_) } => Some(link.0),
             _ => None,

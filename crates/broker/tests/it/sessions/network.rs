@@ -1,7 +1,7 @@
 //! Claims across brokers and leaves.
 
 use super::*;
-use crate::support::{HOUR, Release, event};
+use crate::support::{HOUR, event};
 
 pub(super) fn leaf(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
     let leaf = world.start_leaf_with_log(name);
@@ -197,20 +197,16 @@ fn a_leaf_with_a_silent_uplink_resumes_its_own_sessions_and_replaces_no_other() 
 }
 
 #[test]
-fn a_restricted_leaf_cannot_take_a_session_and_an_old_parent_is_not_asked() {
+fn a_restricted_leaf_cannot_take_a_session() {
     let mut world = World::new();
     let [a] = cores(&mut world);
     let holder = Holder::resume(&mut world, a, "s");
     let restricted = leaf(&mut world, "restricted", a);
     let link = LinkId(world.status(a).leaves[0].link);
     world.input_ext(a, InputExt::LeafTrust { link, is_restricted: true });
-    world.present_as(a, Release::V0_1_0);
-    let below_old = leaf(&mut world, "below old", a);
-    for leaf in [restricted, below_old] {
-        let claim = Holder::claim(&mut world, leaf, "s", OpenMode::Resume, persistent());
-        world.advance(SECOND / 10);
-        assert!(!claim.is_present(&world));
-    }
+    let claim = Holder::claim(&mut world, restricted, "s", OpenMode::Resume, persistent());
+    world.advance(SECOND / 10);
+    assert!(!claim.is_present(&world));
     assert_eq!(holder.notice(&mut world), None);
 }
 

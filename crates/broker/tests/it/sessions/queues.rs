@@ -1,7 +1,7 @@
 //! One session at its home.
 
 use super::*;
-use crate::support::{HOUR, Release, durable_subscription, event};
+use crate::support::{HOUR, durable_subscription, event};
 
 fn publish_all(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
     for x in values {
@@ -260,7 +260,8 @@ fn the_status_lists_the_longest_queues_after_the_durable_subscriptions() {
 
 #[test]
 fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
-    let mut world = World::of(Release::V0_1_2);
+    let mut world = World::new();
+    world.keeps_log_format_1 = true;
     let [home] = cores(&mut world);
     let publish_state_and_alarm = |world: &mut World, x| {
         let state = event("x", x).to_builder().attribute("mqtt.retain", true).build().unwrap();
@@ -272,7 +273,7 @@ fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
     publish_state_and_alarm(&mut world, 10);
     assert_eq!(holder.take(&mut world), [(1, 10), (2, 11)]);
     holder.update(&mut world, change(|it| it.ack = vec![1]));
-    world.release = Release::Current;
+    world.keeps_log_format_1 = false;
     for (x, expected) in [(20, &[(2, 11), (0, 20), (3, 21)][..]), (30, &[(2, 11), (3, 21), (0, 30), (4, 31)])] {
         restart(&mut world, home);
         let holder = Holder::resume(&mut world, home, "s");

@@ -116,8 +116,9 @@ fn a_consumer_reads_only_where_its_backlog_is() {
 
 #[test]
 fn a_checkpoint_of_either_format_covers_an_event_that_is_not_stored_yet() {
-    for release in [Release::V0_1_2, Release::Current] {
-        let mut world = World::of(release);
+    for keeps_log_format_1 in [true, false] {
+        let mut world = World::new();
+        world.keeps_log_format_1 = keeps_log_format_1;
         let id = world.start_with_log("home");
         world.subscribe_durably(id, 1);
         world.disconnect(id, 1);
@@ -160,8 +161,8 @@ fn a_read_without_an_answer_holds_up_only_the_consumers_that_need_it() {
     home.publish([0, 1]);
     let (command, now) = (durable_subscription("t0", "x >= 0 AND x < 1000"), home.world.now);
     let (input, mut ignored) = (Input::Command { client: ClientId(0), request: RequestId(0), command }, Vec::new());
-    home.world.broker(home.id).handle(input, now, &mut ignored);
-    assert!(ignored.iter().any(|output| matches!(output, Output::Fetch { .. })));
+    home.world.broker(home.id).process(input, now, &mut ignored);
+    assert!(ignored.iter().any(|output| matches!(output, output::Output::Fetch { .. })));
     home.attach(1, None);
     home.world.advance(SETTLE_TIME);
     assert!(home.has_all(1));

@@ -2,7 +2,7 @@
 //! never returns.
 
 use super::durable::publish;
-use crate::support::{Disk, HOUR, Release, SETTLE_TIME, World, durable_subscription, event, parse};
+use crate::support::{Disk, HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -34,11 +34,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(layout: Layout) -> Site {
-        Site::of(Release::default(), layout)
-    }
-
-    pub(crate) fn of(release: Release, layout: Layout) -> Site {
-        let mut world = World::of(release);
+        let mut world = World::new();
         let hub = world.start_with_log("hub");
         let [source, reader] = ["source", "reader"].map(BrokerId::of_peer);
         // This leaves room for a clock that goes back.
@@ -97,15 +93,11 @@ impl Site {
         (self.world.consumed(self.reader, CONSUMER), self.world.gaps(self.reader, CONSUMER).len())
     }
 
-    /// Checks the events after one restore. With lineage, the source's record of the loss can be a second gap.
+    /// Checks the events after one restore. The source's record of the loss can be a second gap.
     fn assert_restored(&self, events: &[i64]) {
-        let (most, gaps) = (1 + usize::from(self.has_lineage()), self.world.gaps(self.reader, CONSUMER));
+        let gaps = self.world.gaps(self.reader, CONSUMER);
         assert_eq!(self.consumed().0, events, "{:?}", self.layout);
-        assert!((1..=most).contains(&gaps.len()), "{:?}: {gaps:?}", self.layout);
-    }
-
-    pub(crate) fn has_lineage(&self) -> bool {
-        self.world.release == Release::Current
+        assert!((1..=2).contains(&gaps.len()), "{:?}: {gaps:?}", self.layout);
     }
 
     pub(crate) fn backup(&self) -> Disk {
@@ -200,7 +192,7 @@ fn the_gap_after_a_clone_covers_what_the_original_published_meanwhile() {
     site.restore(original);
     site.publish([4]);
     // Lineage leads the reader back to the fork.
-    assert_eq!(site.consumed().0, if site.has_lineage() { &[1, 3, 2, 4][..] } else { &[1, 3, 4] });
+    assert_eq!(site.consumed().0, [1, 3, 2, 4]);
     assert!(site.world.gaps(site.reader, CONSUMER).iter().any(|gap| gap.after < skipped.id && skipped.id <= gap.until));
 }
 
@@ -255,7 +247,7 @@ fn a_source_that_stays_away_is_reported_once_and_loses_nothing_if_it_returns() {
         site.publish([2]);
         site.world.advance(site.world.config.stream_age / 2);
         assert_eq!(site.consumed(), (vec![1], 0), "{layout:?}");
-        let is_lost = layout.source_is_leaf && site.world.release == Release::Current;
+        let is_lost = layout.source_is_leaf;
         if is_lost {
             // The roster lets readers wait a week for a leaf, whose events then count as lost.
             site.world.advance(7 * 24 * HOUR);
@@ -271,9 +263,7 @@ fn a_source_that_stays_away_is_reported_once_and_loses_nothing_if_it_returns() {
         site.world.advance(HOUR);
         site.connect(site.source);
         site.consume();
-        // A leaf of an earlier release never learns that a delay has ended.
-        let is_repeated = is_lost || layout.reader_is_leaf && site.world.release != Release::Current;
-        assert_eq!(site.consumed(), (vec![1, 2], usize::from(is_repeated)), "{layout:?}");
+        assert_eq!(site.consumed(), (vec![1, 2], usize::from(is_lost)), "{layout:?}");
     });
 }
 
@@ -387,12 +377,7 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
 
 #[test]
 fn a_late_event_from_before_a_restore_reveals_the_loss() {
-    // The reader has moved on to the new run before that event arrives, except in release 0.1.2.
-    assert_eq!(consumed_around_a_late_event(Site::of(Release::Current, LAYOUTS[0])), (vec![1, 3], 1));
-    assert_eq!(consumed_around_a_late_event(Site::of(Release::V0_1_2, LAYOUTS[0])), (vec![1, 2, 3], 1));
-}
-
-fn consumed_around_a_late_event(mut site: Site) -> (Vec<i64>, usize) {
+    let mut site = Site::new(LAYOUTS[0]);
     site.consume();
     site.publish([1]);
     let backup = site.backup();
@@ -406,5 +391,6 @@ fn consumed_around_a_late_event(mut site: Site) -> (Vec<i64>, usize) {
     let link = LinkId(site.world.status(site.reader).links[0].link);
     site.world.input(site.reader, Input::Event { link, frame });
     site.publish([3]);
-    site.consumed()
+    // The reader has moved on to the new run before that event arrives.
+    assert_eq!(site.consumed(), (vec![1, 3], 1));
 }

@@ -8,7 +8,7 @@ const READER: u64 = 2;
 const ADMIN: u64 = 3;
 
 fn hub_and_site(has_archive: bool) -> (World, BrokerId, BrokerId) {
-    let mut world = World::of(Release::Current);
+    let mut world = World::new();
     world.config_ext.archive = has_archive.then(ArchiveConfig::default);
     let hub = world.start_with_log("hub");
     let site = leaf_of(&mut world, "site", hub);

@@ -1,6 +1,6 @@
 //! Idempotency keys, across crashes, checkpoints and time.
 
-use crate::support::{Release, SECOND, World};
+use crate::support::{SECOND, World};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -92,7 +92,7 @@ fn a_key_belongs_to_one_owner_and_content_for_ten_minutes_of_running_time() {
 #[test]
 fn a_suspend_uses_none_of_the_lifetime_of_a_key() {
     for crashes in [false, true] {
-        let mut world = World::of(Release::Current);
+        let mut world = World::new();
         let broker = world.start_with_log("a");
         let (first, _) = publish(&mut world, broker, keyed("ann", 1, 7));
         world.suspend(broker, 3_600 * SECOND);

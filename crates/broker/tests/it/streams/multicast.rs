@@ -1,17 +1,14 @@
 //! A new event crosses a link once, however many readers are behind it.
 
-use crate::support::{Release, SECOND, World, event, parse};
+use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
 
 /// Publishes 1 to 20 to three readers behind one link. Returns the number of frames with those events on that link.
-fn copies(filters: [&str; 3], release: Release, mode: Mode) -> usize {
-    let mut world = World::of(Release::Current);
+fn copies(filters: [&str; 3], mode: Mode) -> usize {
+    let mut world = World::new();
     let source = world.start_with_log("source");
-    // The broker that forwards the frames cannot read a list of predecessors.
-    world.release = Release::V0_1_2;
     let entry = world.start("entry");
     world.link(entry, source);
-    world.release = release;
     let readers = ["r1", "r2", "r3"].map(|name| world.start(name));
     for (reader, filter) in readers.into_iter().zip(filters) {
         world.link(reader, entry);
@@ -37,12 +34,6 @@ const DIFFERENT: [&str; 3] = ["x > 0", "x IN (2, 4, 6, 8, 10)", "x IN (3, 6, 9, 
 #[test]
 fn readers_with_equal_or_different_filters_share_one_copy() {
     for mode in [Mode::Reliable, Mode::Durable] {
-        assert_eq!([["x > 0"; 3], DIFFERENT].map(|filters| copies(filters, Release::Current, mode)), [20, 20]);
+        assert_eq!([["x > 0"; 3], DIFFERENT].map(|filters| copies(filters, mode)), [20, 20]);
     }
-}
-
-#[test]
-fn readers_of_an_earlier_release_share_a_copy_only_if_they_have_the_same_predecessor() {
-    let [equal, different] = [["x > 0"; 3], DIFFERENT].map(|filters| copies(filters, Release::V0_1_2, Mode::Durable));
-    assert!(equal == 20 && (21..=29).contains(&different), "{equal} and {different} copies");
 }

@@ -316,7 +316,7 @@ fn a_run_without_a_known_invitation_is_a_gap_for_everybody() {
     let mut fleet = Fleet::with_readers(true);
     fleet.world.stop(id("van"));
     fleet.start("van");
-    // A hub of an earlier release records no invitation.
+    // The driver reports no admission, so the hub records no invitation.
     fleet.world.attach(id("van"), id("a"));
     fleet.world.advance(SETTLE_TIME);
     fleet.world.kill(id("van"));

@@ -15,10 +15,9 @@ struct Site {
 }
 
 impl Site {
-    fn new(release_of_hub: Release, is_nested: bool) -> Site {
-        let mut world = World::of(release_of_hub);
+    fn new(is_nested: bool) -> Site {
+        let mut world = World::new();
         let hub = world.start_with_log("hub");
-        world.release = Release::Current;
         world.advance(SETTLE_TIME);
         let (leaf, mut parent) = (world.start_leaf_with_log("leaf"), hub);
         if is_nested {
@@ -69,7 +68,7 @@ impl Site {
 #[test]
 fn only_matches_cross_the_uplink_live_and_after_an_outage() {
     for is_nested in [false, true] {
-        let mut site = Site::new(Release::Current, is_nested);
+        let mut site = Site::new(is_nested);
         site.world.crossings.clear();
         site.publish(1..250);
         site.world.cut(site.leaf, site.parent);
@@ -82,17 +81,8 @@ fn only_matches_cross_the_uplink_live_and_after_an_outage() {
 }
 
 #[test]
-fn a_leaf_counts_its_filters_as_widened_below_a_hub_that_cannot_prune() {
-    let mut site = Site::new(Release::V0_1_2, false);
-    site.publish(1..150);
-    assert_eq!(site.matches(), [0, 100]);
-    assert!(site.sent() >= 150, "{} frames", site.sent());
-    assert!(site.world.broker(site.leaf).status_ext().widened_filters >= 1_000);
-}
-
-#[test]
 fn a_filter_that_is_confirmed_before_the_hub_has_it_misses_no_event() {
-    let mut site = Site::new(Release::Current, false);
+    let mut site = Site::new(false);
     site.world.control_delay = 12 * SECOND;
     assert!(matches!(site.put(&[99]), Reply::Partial { .. }));
     site.publish(99..101);

@@ -3,7 +3,7 @@
 use super::durable::{acknowledge_all, publish};
 use super::eviction::{evict, seal};
 use super::gaps::{LAYOUTS, Site};
-use crate::support::{HOUR, Inbox, Release, SECOND, SETTLE_TIME, event, parse, replay_command};
+use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, parse, replay_command};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -110,23 +110,6 @@ fn a_replay_at_a_leaf_has_each_event_from_below_once() {
 }
 
 #[test]
-fn a_leaf_whose_parent_cannot_relay_says_so_and_delivers_new_events() {
-    let mut site = Site::new(LAYOUTS[2]);
-    site.publish([1]);
-    site.world.subscribe(site.reader, 1, "s", "x > 0");
-    site.world.advance(SETTLE_TIME);
-    site.world.command(site.reader, CLIENT, replay_command(HOUR, vec![]));
-    // A core broker of release 0.1.1 above the parent discards the request.
-    site.world.drop_all_in_flight();
-    site.publish([2]);
-    site.publish([3]);
-    assert_eq!(replayed(&site), (vec![2, 3], vec![1]));
-    site.world.cut(site.reader, site.hub);
-    site.connect(site.reader);
-    assert_eq!(replayed(&site), (vec![2, 3, 1], vec![1]));
-}
-
-#[test]
 fn a_slow_client_of_a_leaf_gets_a_long_replay_at_its_own_pace() {
     let mut site = Site::new(LAYOUTS[2]);
     site.publish(1..=14_000);
@@ -206,7 +189,7 @@ fn a_replay_after_an_id_that_is_unknown_or_deleted_reports_a_gap() {
         site.restore(backup);
         site.publish([3]);
         // A leaf has pushed event 2 to its hub, whose trail then reveals the loss to every reader.
-        let is_recorded = site.has_lineage() && layout.source_is_leaf;
+        let is_recorded = layout.source_is_leaf;
         for (after, expected) in [(first, usize::from(is_recorded)), (second, 1)] {
             replay(&mut site, Duration::ZERO, vec![after]);
             assert_eq!(replayed(&site), (vec![3], vec![expected]), "{layout:?}");
@@ -272,19 +255,6 @@ fn an_unreachable_source_is_counted_once_when_it_is_given_up() {
             assert_eq!((inbox(&site).gaps.len(), site.world.status(site.reader).counters.gaps), (1, 1));
         }
     }
-}
-
-#[test]
-fn a_parent_of_release_0_1_1_is_not_asked_for_a_relay() {
-    let mut site = Site::of(Release::V0_1_2, LAYOUTS[2]);
-    site.world.release = Release::default();
-    site.publish([1]);
-    site.world.present_as(site.hub, Release::V0_1_1);
-    site.restart(site.reader);
-    site.world.crossings.clear();
-    replay(&mut site, HOUR, vec![]);
-    assert_eq!(replayed(&site), (vec![], vec![1]));
-    assert!(site.world.crossings.iter().all(|(from, ..)| *from != site.reader));
 }
 
 #[test]

@@ -31,16 +31,14 @@ fn copies(world: &mut World, broker: BrokerId, events: usize, action: impl FnOnc
 }
 
 /// Returns the copies of a new event at the last of some nested leaves, which has 20 pages and two other subscribers.
-fn copies_of_new_events(depth: usize, is_archived: bool, leaf_release: Release) -> f64 {
-    let mut world = World::of(Release::Current);
+fn copies_of_new_events(depth: usize, is_archived: bool) -> f64 {
+    let mut world = World::new();
     world.config_ext.archive = is_archived.then(ArchiveConfig::default);
     let hub = world.start_with_log("hub");
     let site = world.start_leaf_with_log("site");
     world.attach(site, hub);
     let mut leaf = hub;
     for level in 0..depth {
-        // Only the first leaf has the given release, because one hop decides what a path can read.
-        world.release = if level == 0 { leaf_release } else { Release::Current };
         let child = world.start_leaf_with_log(&format!("leaf{level}"));
         world.attach(child, leaf);
         world.advance(SETTLE_TIME);
@@ -61,15 +59,8 @@ fn copies_of_new_events(depth: usize, is_archived: bool, leaf_release: Release) 
 #[test]
 fn the_readers_at_a_leaf_cost_one_copy_of_a_new_event_or_two_if_it_is_archived_or_forwarded() {
     for (depth, is_archived, expected) in [(1, false, 1.0), (1, true, 2.0), (2, false, 2.0), (2, true, 2.0)] {
-        let copies = copies_of_new_events(depth, is_archived, Release::Current);
+        let copies = copies_of_new_events(depth, is_archived);
         assert!((expected..expected + 0.2).contains(&copies), "depth {depth}, archived {is_archived}: {copies}");
-    }
-}
-
-#[test]
-fn a_path_with_a_leaf_of_release_0_1_2_gets_a_frame_for_each_reader() {
-    for depth in [1, 2] {
-        assert!(copies_of_new_events(depth, false, Release::V0_1_2) > 20.0);
     }
 }
 
@@ -77,7 +68,7 @@ fn a_path_with_a_leaf_of_release_0_1_2_gets_a_frame_for_each_reader() {
 #[test]
 fn pages_with_different_filters_share_a_history_on_a_narrow_link() {
     for is_leaf in [false, true] {
-        let mut world = World::of(Release::Current);
+        let mut world = World::new();
         let source = world.start_with_log("source");
         let reader = if is_leaf { world.start_leaf_with_log("reader") } else { world.start_with_log("reader") };
         world.slow_down(source, reader, 1_000, SECOND / 10);

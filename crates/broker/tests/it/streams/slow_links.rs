@@ -1,7 +1,7 @@
 //! Catch-up and replays on slow and distant links: their bytes, their duration, and the delay of other events.
 
 use super::durable::acknowledge_all;
-use crate::support::{HOUR, Release, SECOND, SETTLE_TIME, World, event, frame_bytes, replay_command};
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event, frame_bytes, replay_command};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::ops::RangeInclusive;
@@ -36,10 +36,7 @@ struct Site {
 
 impl Site {
     fn new(direction: Direction, (kbit, round_trip): (u64, u64)) -> Site {
-        Site::in_world(World::new(), direction, (kbit, round_trip))
-    }
-
-    fn in_world(mut world: World, direction: Direction, (kbit, round_trip): (u64, u64)) -> Site {
+        let mut world = World::new();
         let (hub, round_trip) = (world.start_with_log("hub"), Duration::from_millis(round_trip));
         let is_core = direction == Direction::BetweenCores;
         let site = if is_core { world.start_with_log("site") } else { world.start_leaf_with_log("site") };
@@ -286,20 +283,6 @@ fn a_catch_up_between_core_brokers_survives_lost_messages() {
     site.world.advance(5 * SETTLE_TIME);
     for client in [2, 3] {
         assert!(site.world.consumed(site.reader, client).into_iter().eq(1..=last), "client {client}");
-    }
-}
-
-#[test]
-fn brokers_that_do_not_pace_still_catch_up() {
-    for direction in DIRECTIONS {
-        let world = World::of(Release::V0_1_1);
-        let mut site = Site::in_world(world, direction, (1_000, 100));
-        site.cut();
-        site.publish(2..=3_000);
-        site.world.advance(HOUR / 3);
-        site.connect();
-        site.world.advance(10 * SETTLE_TIME);
-        assert!(site.world.consumed(site.reader, 2).into_iter().eq(1..=3_000), "{}", site.describe());
     }
 }
 

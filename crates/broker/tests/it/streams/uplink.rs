@@ -1,6 +1,5 @@
 //! An uplink carries only what its own site needs.
 
-use crate::support::Release;
 use crate::support::*;
 use enroute_broker::*;
 
@@ -79,19 +78,6 @@ fn a_delayed_request_skips_no_event_of_its_subscription() {
     world.publish_in(Mode::Durable, hub, 2);
     world.advance(5 * SETTLE_TIME);
     assert_eq!(world.consumed(leaf, 2).last(), Some(&2));
-}
-
-#[test]
-fn a_hub_of_an_earlier_release_serves_a_new_subscription() {
-    let mut world = World::of(Release::V0_1_2);
-    let hub = world.start_with_log("hub");
-    world.release = Release::Current;
-    let leaf = join(&mut world, "leaf", hub);
-    publish(&mut world, hub, 1..=50);
-    world.subscribe_durably(leaf, 2);
-    assert!(frames(&mut world, leaf) > 50, "the request has no starts");
-    publish(&mut world, hub, [51]);
-    assert_eq!(world.consumed(leaf, 2), [51]);
 }
 
 #[test]

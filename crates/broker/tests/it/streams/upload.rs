@@ -42,7 +42,6 @@ impl Site {
 
     pub(super) fn in_world(mut world: World, policy: RetentionPolicy, reads: Reads) -> Site {
         let hub = start_core(&mut world, "hub", reads);
-        world.release = Release::Current;
         let mut site = Site { world, hub, leaf: BrokerId::of_peer("leaf"), policy };
         // This leaves room for a clock that goes back.
         site.world.incarnations.insert(site.leaf, 100);
@@ -399,20 +398,4 @@ fn an_idle_link_carries_no_question() {
     let before = site.world.frame_bytes[&site.leaf];
     site.world.advance(12 * HOUR);
     assert_eq!(site.world.frame_bytes[&site.leaf], before);
-}
-
-#[test]
-fn below_an_earlier_hub_an_echo_confirms_pushes_and_a_backlog_needs_30_seconds() {
-    for release in [Release::V0_1_1, Release::V0_1_2] {
-        let mut site = Site::in_world(World::of(release), RetentionPolicy::Refuse, Reads::Durably);
-        let pushed = site.publish(2..=5);
-        assert!(site.releases_within(2, pushed), "{release:?}");
-        site.restart_offline();
-        let backlog = site.publish(6..=9);
-        site.restart_offline();
-        site.connect();
-        assert!(!site.releases_within(29, backlog), "{release:?}");
-        assert!(site.releases_within(10, backlog), "{release:?}");
-        site.assert_consumed(site.hub, 1..=9);
-    }
 }

@@ -172,23 +172,6 @@ fn a_call_that_has_ended_costs_no_traffic() {
 
 #[test]
 fn a_call_fails_without_waiting_where_nothing_can_confirm() {
-    for release in [Release::V0_1_1, Release::V0_1_2] {
-        let mut site = Site::in_world(World::of(release), RetentionPolicy::Refuse, Reads::Durably);
-        let (result, took) = call(&mut site, 600);
-        assert_fails(result, RejectionKind::Unsupported, "cannot confirm");
-        assert!(took < SECOND, "{release:?}: {took:?}");
-        site.restart_offline();
-        site.world.publish_in(Mode::Durable, site.leaf, 2);
-        site.connect();
-        site.world.advance(SECOND);
-        assert_eq!(site.problem("uplink_backlog"), None, "{release:?}");
-        site.world.cut(site.leaf, site.hub);
-        site.connect();
-        for _ in 0..1_000 {
-            site.world.advance(STEP / 10);
-            assert_eq!(site.problem("uplink_backlog"), None, "{release:?} after a reconnection");
-        }
-    }
     let mut world = World::new();
     let core = world.start_with_log("core");
     let request = begin_call(&mut world, core, 600);

@@ -5,15 +5,13 @@ mod describe;
 mod describe_stream;
 mod disk;
 pub(crate) mod peers;
-mod release;
 mod world;
 
 pub(crate) use disk::Disk;
-pub(crate) use release::Release;
 pub(crate) use world::{DELAY, Inbox, World, frame_bytes};
 
 use bytes::Bytes;
-use enroute_broker::{BrokerId, Command, EventId, Identity};
+use enroute_broker::{BrokerId, Command, EventId, Identity, extended_start_nonce};
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use std::time::Duration;
 
@@ -56,7 +54,7 @@ pub(crate) fn identity(name: &str, incarnation: u64) -> Identity {
         id: BrokerId::of_peer(name),
         peer_id: name.into(),
         incarnation,
-        start_nonce: Release::default().start_nonce(0),
+        start_nonce: extended_start_nonce(0),
         addresses: vec![],
         invitation: None,
         letter_key: None,

@@ -6,6 +6,8 @@ use enroute_filter::Event;
 use std::sync::Arc;
 
 pub(crate) const LINK: LinkId = LinkId(500);
+/// The random part of a fake peer's start nonce. No real broker of a test has it.
+const FAKE_START: u16 = 30_000;
 
 /// The handshake data of a fake peer in its first incarnation.
 pub(crate) fn neighbour(name: &str, role: Role) -> Neighbour {
@@ -14,7 +16,7 @@ pub(crate) fn neighbour(name: &str, role: Role) -> Neighbour {
         role,
         peer_id: name.into(),
         incarnation: 1,
-        start_nonce: 1,
+        start_nonce: extended_start_nonce(FAKE_START),
         dialled_by: BrokerId::of_peer(name),
         dial: 1,
         cost: 1,
@@ -114,7 +116,7 @@ pub(crate) fn link_state(name: &str) -> LinkState {
     LinkState {
         origin: BrokerId::of_peer(name),
         peer_id: name.into(),
-        start_nonce: 1,
+        start_nonce: extended_start_nonce(FAKE_START),
         version: Version { incarnation: 1, sequence: 1 },
         starting: false,
         addresses: vec![],

@@ -1,7 +1,7 @@
 //! A small simulated network in virtual time.
 
 use super::describe::{describe, describe_for_streams};
-use super::{Disk, Release, SECOND, identity};
+use super::{Disk, SECOND, identity};
 use enroute_broker::output::Output;
 use enroute_broker::*;
 use enroute_filter::Event;
@@ -98,10 +98,8 @@ pub(crate) struct World {
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
     /// Whether the next broker that starts has yet to try its peers.
     pub(crate) is_dialling: bool,
-    /// The release of the brokers that start from now on.
-    pub(crate) release: Release,
-    /// The release that each broker presents to its peers.
-    releases: BTreeMap<BrokerId, Release>,
+    /// Whether the brokers that start from now on keep their logs in format 1.
+    pub(crate) keeps_log_format_1: bool,
     /// The placements of the brokers that have a region. A real driver sends them with the link states.
     placements: BTreeMap<BrokerId, Placement>,
     /// The number of starts so far, which identifies a run.
@@ -149,23 +147,12 @@ impl World {
         let incarnation = self.incarnations.get(&broker).copied().unwrap_or(0);
         match self.replicated.contains(&broker) {
             true => replicated_start_nonce(incarnation as u16),
-            false => self.releases.get(&broker).unwrap_or(&self.release).start_nonce(incarnation),
+            false => extended_start_nonce(incarnation as u16),
         }
     }
 
-    /// A world of the current release, unless [`Release::VARIABLE`] names another.
     pub(crate) fn new() -> World {
-        World::of(Release::default())
-    }
-
-    /// A world for a test that needs one particular release.
-    pub(crate) fn of(release: Release) -> World {
-        World { delay: DELAY, release, ..World::default() }
-    }
-
-    /// Makes a broker look like another release to new neighbours, until its next start.
-    pub(crate) fn present_as(&mut self, broker: BrokerId, release: Release) {
-        self.releases.insert(broker, release);
+        World { delay: DELAY, ..World::default() }
     }
 
     /// Starts the next incarnation of a core broker. Its configured peers count as tried immediately.
@@ -181,12 +168,11 @@ impl World {
     fn start_with(&mut self, name: &str, config: Config) -> BrokerId {
         let id = BrokerId::of_peer(name);
         *self.incarnations.entry(id).or_insert(0) += 1;
-        self.present_as(id, self.release);
         let identity = Identity { start_nonce: self.nonce(id), ..identity(name, self.incarnations[&id]) };
         self.start_as(identity, config);
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
-            if self.release == Release::Current {
+            if !self.keeps_log_format_1 {
                 self.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
             }
         }
@@ -221,9 +207,7 @@ impl World {
         let mut broker = Broker::new(identity, config, self.now);
         let mut config_ext = self.config_ext.clone();
         self.starts += 1;
-        if self.release == Release::Current {
-            config_ext.run.get_or_insert_default().random = self.starts;
-        }
+        config_ext.run.get_or_insert_default().random = self.starts;
         if config_ext.placement.region.is_some() {
             self.placements.insert(id, config_ext.placement.clone());
         }
@@ -608,24 +592,20 @@ impl World {
         connection.ends.iter().copied().find(|&end| end != (id, link))
     }
 
-    fn transmit(&mut self, from: BrokerId, link: LinkId, mut what: InFlight) {
+    fn transmit(&mut self, from: BrokerId, link: LinkId, what: InFlight) {
         let lost = |connection: &Connection| connection.lost && connection.ends.contains(&(from, link));
         let Some((to, over)) = self.peer_of(from, link) else { return };
         if self.connections.iter().any(lost) {
             return;
         }
         let mut bytes = 40;
-        if let InFlight::Event(frame) = &mut what {
+        if let InFlight::Event(frame) = &what {
             self.crossings.push((from, to, frame.id));
             *self.archived_copies.entry([from, to]).or_default() += archived_events_of(&frame.event).len();
             for end in [from, to] {
                 *self.frame_bytes.entry(end).or_default() += frame.event.len();
             }
             bytes = frame_bytes(&frame.event);
-            // Release 0.1.1 counts its control frames down from the top, which shows that it paces nothing.
-            if self.releases.get(&frame.id.origin) == Some(&Release::V0_1_1) && is_control(frame) {
-                frame.id.sequence |= 1 << 60;
-            }
         }
         let mut arrival = self.now + self.delay;
         if matches!(what, InFlight::Control(Message::Scope(_))) {

@@ -1,6 +1,5 @@
 //! Administration of durable subscriptions: filter changes, seek, retention, ordering keys, dead letters and producers.
 
-mod older_replica;
 mod space;
 
 use crate::support::{SECOND, World, decode, durable_subscription, int, parse};

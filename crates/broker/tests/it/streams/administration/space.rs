@@ -1,7 +1,6 @@
 //! The reserve of a nearly full disk, and the room in the log.
 
 use super::*;
-use crate::support::Release;
 
 #[test]
 fn a_nearly_full_disk_refuses_events_but_not_acknowledgements() {
@@ -43,7 +42,6 @@ fn a_nearly_full_disk_leaves_durable_events_at_their_source() {
 fn health_warns_while_stored_rows_crowd_the_log() {
     let mut home = Home::new();
     home.world.config_ext.retention_size = Some(4_000);
-    home.world.release = Release::Current;
     home.restart();
     home.create("n > 0");
     for (number, bytes, problems) in [(1, 1_001, &["tables_shorten_retention"][..]), (2, 1_000, &[])] {

@@ -227,7 +227,8 @@ fn a_set_and_an_ordinary_subscription_never_become_each_other() {
 
 #[test]
 fn a_log_of_format_1_gets_no_set() {
-    let mut world = World::of(Release::V0_1_2);
+    let mut world = World::new();
+    world.keeps_log_format_1 = true;
     let mut home = Home { id: world.start_with_log("home"), world };
     assert_eq!(rejection(home.call(SetCommand::Put(FilterBatch::default()))), RejectionKind::Unsupported);
 }
