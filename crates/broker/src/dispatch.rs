@@ -6,7 +6,6 @@ mod leaves;
 mod readers;
 
 use crate::broker::Broker;
-use crate::capabilities::Capabilities;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
@@ -148,7 +147,7 @@ impl Broker {
             Timer::Unreachable(_) => net.interest.check_waits(&net.router, &mut net.cx),
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
-                self.net.cx.statements.set(broker, Capabilities::NONE);
+                self.net.cx.confirmed.remove(&broker);
                 self.streams.note_purge(broker, &mut self.net);
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();

@@ -93,7 +93,6 @@
 
 mod batches;
 mod broker;
-mod capabilities;
 mod commands;
 mod common;
 mod compat;

@@ -79,8 +79,8 @@ impl Requests {
         complete: bool,
         net: &mut Network,
     ) {
-        // Responders may be missing if a broker's interest is not synchronised, or if the parent cannot relay requests.
-        let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.control_capable_parent().is_none());
+        // Responders may be missing if a broker's interest is not synchronised, or if this leaf has no parent.
+        let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_none());
         if let Some(open) = self.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
             open.outstanding = open.outstanding.wrapping_add(sent.sum);

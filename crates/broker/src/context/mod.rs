@@ -7,9 +7,9 @@ mod round_trips;
 mod timers;
 mod wall_clock;
 
-use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
 use crate::common::{ReaderId, ReaderMemory, Room};
-use crate::envelope::{Origin, Stream, UnknownAges, random_base};
+use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
+use crate::envelope::{Origin, Statement, Stream, UnknownAges, random_base};
 use crate::output::{Output, put};
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, Delivery, EventId, Identity, LinkId,
@@ -17,6 +17,7 @@ use crate::{
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -58,7 +59,9 @@ pub(crate) struct Context {
     pub(crate) reader_memory: ReaderMemory,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
-    pub(crate) statements: Statements,
+    /// The peers whose latest statements show a supported release. Between a leaf broker and its core broker, that
+    /// holds for the whole path.
+    pub(crate) confirmed: BTreeSet<BrokerId>,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
     pub(crate) delays: Delays,
@@ -104,7 +107,7 @@ impl Context {
             reader_memory: ReaderMemory::default(),
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
-            statements: Statements::default(),
+            confirmed: BTreeSet::new(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
             delays: Delays::default(),
@@ -131,28 +134,17 @@ impl Context {
         Context::new(identity, config, Time(0))
     }
 
-    /// This broker's own capabilities.
-    pub(crate) fn capabilities(&self) -> Capabilities {
-        let own = Capabilities::of_start(self.identity.start_nonce);
-        if self.config_ext.run.is_some() {
-            own.with(Capability::Lineage)
-                .with(Capability::IndexedTests)
-                .with(Capability::UnknownAges)
-                .with(Capability::Inquiries)
-                .with(Capability::FeedStarts)
-                .with(Capability::Roster)
-                .with(Capability::Profiles)
-                .with(Capability::LagReports)
-                .with(Capability::PrunedFeeds)
-                .with(Capability::Bookmarks)
-                .with(Capability::BriefFeeds)
-                .with(Capability::ListedPredecessors)
-                .with(Capability::StoredPositions)
-                .with(Capability::Clearances)
-                .with(Capability::SharedCatchUp)
-                .with(Capability::SharedReplays)
+    /// This broker's own statement.
+    pub(crate) fn statement(&self) -> Statement {
+        Statement::own(self.identity.start_nonce)
+    }
+
+    /// Records the latest statement of a peer.
+    pub(crate) fn note_statement(&mut self, peer: BrokerId, stated: Statement) {
+        if stated.is_supported() {
+            self.confirmed.insert(peer);
         } else {
-            own
+            self.confirmed.remove(&peer);
         }
     }
 
@@ -167,11 +159,6 @@ impl Context {
     /// passed down, and they then arrive again on the new path.
     pub(crate) fn note_departure_from_site(&mut self) {
         self.duplicates.site_kept_until = self.now + duplicates::SITE_RETENTION;
-    }
-
-    /// The capabilities that this broker states. It states none if its start nonce shows them all.
-    pub(crate) fn stated_capabilities(&self) -> Capabilities {
-        self.config_ext.run.map_or(Capabilities::NONE, |_| self.capabilities())
     }
 
     /// Whether this is a leaf that copies only the retained messages that it wants.

@@ -22,6 +22,7 @@ mod roster;
 mod run_scope;
 pub(crate) mod session;
 mod signal;
+mod statement;
 mod stored;
 mod stream;
 mod test_marks;
@@ -44,7 +45,8 @@ pub(crate) use marker::{
     uses_reserved_attribute, without_marker,
 };
 pub(crate) use numbers::{
-    LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake, response_limit, with_response_limit,
+    LeaseRequest, Pushes, barrier, is_barrier, is_control_id, is_core_owner, is_intake, response_limit,
+    with_response_limit,
 };
 pub use overflow::{DroppedCopies, Overflow};
 pub(crate) use position::PositionKind;
@@ -58,11 +60,12 @@ pub(crate) use retained::{
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Inquiry, LagReport, Missed, Recheck, Reported, Request, Signal};
+pub(crate) use statement::Statement;
 pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, SharedReplay, SharedResponse,
-    Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed,
-    max_event_bytes, predecessor_of,
+    Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, max_event_bytes,
+    predecessor_of,
 };
 pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping};
 pub use test_marks::restore_tests;
@@ -187,7 +190,7 @@ mod tests {
         let (age, event, filter) = (Duration::from_micros(9), Bytes::from_static(b"e"), Filter::always());
         let part =
             |status| FetchResponse { fetch_id: a, previous: b, at: c, age, status, event: event.clone(), lost: None };
-        let stated = crate::capabilities::Capabilities::NONE;
+        let stated = Statement::NONE;
         let request = FeedRequest {
             feed: a,
             since: age,

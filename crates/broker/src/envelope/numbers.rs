@@ -92,3 +92,8 @@ impl LeaseRequest {
         self.seconds << LEASE_SECONDS_SHIFT | flag | u64::from(self.count)
     }
 }
+
+/// Whether an id is that of a frame which carries no new event.
+pub(crate) fn is_control_id(id: crate::EventId) -> bool {
+    id.sequence >= super::reserved::FIRST_CONTROL_SEQUENCE
+}

@@ -23,10 +23,9 @@
 //! | value | meaning |
 //! | --- | --- |
 //! | the sequence of a request's id, plus 1 to 3 | a [reply](reply_kind) to that request |
-//! | sequences counting down from [`LAST_CONTROL_SEQUENCE`](crate::capabilities::LAST_CONTROL_SEQUENCE) | the id of a frame that carries no new event |
-//! | sequences above that | the same in release 0.1.1, which knows no [signals](super::signal) |
+//! | sequences counting down from [`LAST_CONTROL_SEQUENCE`] | the id of a frame that carries no new event |
 //! | prompt 0.0 | a [signal](signal_kind) |
-//! | an echo of probe 0 | a statement of [capabilities](crate::capabilities) |
+//! | an echo of probe 0 | a [statement](super::Statement) |
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or [no position](super::position) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
@@ -54,6 +53,11 @@ use crate::{BrokerId, ClientId};
 
 /// First byte of a control message. No encoded event starts with it.
 pub(crate) const CONTROL_MARKER: u8 = 0xe5;
+
+/// The ids of control frames count their sequences down from here, while events count up.
+pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX - (1 << 60);
+/// No event has a sequence from here on.
+pub(super) const FIRST_CONTROL_SEQUENCE: u64 = 3 << 62;
 
 /// Kinds of stream message.
 pub(super) mod stream_kind {

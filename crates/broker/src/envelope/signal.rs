@@ -28,12 +28,12 @@
 //! | roster | none; a [`RosterMessage`] follows |
 //! | archive | none; an [`ArchiveMessage`] follows |
 
+use super::Statement;
 use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, AskStored, Stored};
 use super::{EventRange, RosterMessage, RunScope, Verdict, Witness};
-use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventId, Gap, Position};
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
@@ -226,10 +226,10 @@ pub(crate) enum Signal {
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     /// A question and its answer have a number, and the leaf's first announcement has none.
     Standby(Option<u64>),
-    /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
-    Capabilities {
+    /// The statement of a core broker, or of the path between a leaf and its core broker up to the hop that sent this.
+    Statement {
         hop: BrokerId,
-        capabilities: Capabilities,
+        stated: Statement,
         /// In a core broker's answer, its wall clock in seconds since 1970.
         time: Option<u64>,
     },
@@ -268,8 +268,8 @@ impl Signal {
         match self {
             Signal::Probe(number) => (PROBE, smallvec![*number]),
             Signal::Echo(number) => (ECHO, smallvec![*number]),
-            Signal::Capabilities { hop, capabilities, time } => {
-                (ECHO, [NO_PROBE, hop.0, capabilities.bits()].into_iter().chain(*time).collect())
+            Signal::Statement { hop, stated, time } => {
+                (ECHO, [NO_PROBE, hop.0, stated.0].into_iter().chain(*time).collect())
             }
             Signal::UnknownAges(range) => (UNKNOWN_AGES, range.numbers().into_iter().collect()),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
@@ -310,9 +310,9 @@ impl Signal {
         Some(match kind {
             PROBE => Signal::Probe(numbers.number()?),
             ECHO => match numbers.number()? {
-                NO_PROBE => Signal::Capabilities {
+                NO_PROBE => Signal::Statement {
                     hop: BrokerId(numbers.number()?),
-                    capabilities: numbers.capabilities(),
+                    stated: numbers.statement(),
                     time: numbers.number(),
                 },
                 number => Signal::Echo(number),

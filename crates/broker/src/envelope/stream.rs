@@ -54,10 +54,10 @@ pub(crate) use shared::{SharedResponse, predecessor_of};
 pub(crate) use shared_replay::SharedReplay;
 
 use super::ArchiveMessage;
+use super::Statement;
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
 use super::{LostRange, RunScope, Signal, for_request};
-use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
 use bytes::{Buf, Bytes};
 use enroute_filter::{Event, Filter, Limit};
@@ -98,8 +98,8 @@ pub fn is_control(body: &[u8]) -> bool {
     body.first() == Some(&CONTROL_MARKER)
 }
 
-/// Whether a control message is packed, so that a broker of an older release cannot read it.
-pub(crate) fn is_packed(body: &[u8]) -> bool {
+/// Whether a control message has the packed form.
+fn is_packed(body: &[u8]) -> bool {
     matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
@@ -110,9 +110,8 @@ pub(crate) fn is_packed(body: &[u8]) -> bool {
 pub fn is_housekeeping(body: &Bytes) -> bool {
     matches!(body[..], [CONTROL_MARKER, PACKED_DURABLE, kind, ..] | [CONTROL_MARKER, kind, ..]
         if kind & !NAMED_FLAG == PROMPT | DURABLE_FLAG)
-        && StreamMessage::read(body).is_some_and(|it| {
-            matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. } | Signal::Roster(_)))
-        })
+        && StreamMessage::read(body)
+            .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Statement { .. } | Signal::Roster(_))))
 }
 
 /// If a frame is a source's prompt to fetch from a reliable stream, returns that source and its incarnation.
@@ -345,7 +344,7 @@ pub(crate) enum StreamMessage {
     /// The source has a stream that the reader has not fetched from yet.
     Prompt {
         prompt: Position,
-        stated: Capabilities,
+        stated: Statement,
         scope: Option<Arc<RunScope>>,
     },
     /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
@@ -354,7 +353,7 @@ pub(crate) enum StreamMessage {
         fetch_id: Position,
         after: Position,
         since: Duration,
-        stated: Capabilities,
+        stated: Statement,
     },
     /// A new event. The frame carries its id.
     Live {
@@ -548,11 +547,9 @@ impl StreamMessage {
         let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(numbers.fixed()?)) };
         let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
             PROMPT => match numbers.position()? {
-                prompt if prompt != Position::default() => StreamMessage::Prompt {
-                    prompt,
-                    stated: numbers.capabilities(),
-                    scope: RunScope::read(&numbers.rest),
-                },
+                prompt if prompt != Position::default() => {
+                    StreamMessage::Prompt { prompt, stated: numbers.statement(), scope: RunScope::read(&numbers.rest) }
+                }
                 _ => StreamMessage::Signal(Signal::read(numbers.number()?, numbers)?),
             },
             FETCH => StreamMessage::Fetch {
@@ -560,7 +557,7 @@ impl StreamMessage {
                 fetch_id: numbers.position()?,
                 after: numbers.position()?,
                 since: numbers.duration()?,
-                stated: numbers.capabilities(),
+                stated: numbers.statement(),
             },
             LIVE => StreamMessage::Live { previous: numbers.position()?, event: numbers.rest },
             SHARED_LIVE => {
@@ -618,8 +615,8 @@ impl StreamMessage {
     }
 }
 
-fn statement(stated: Capabilities) -> Option<u64> {
-    (stated != Capabilities::NONE).then_some(stated.bits())
+fn statement(stated: Statement) -> Option<u64> {
+    (stated != Statement::NONE).then_some(stated.0)
 }
 
 pub(super) fn micros(span: Duration) -> u64 {

@@ -313,7 +313,7 @@ impl Groups {
         self.keyed.fences.retain(|_, until| *until > now);
         let (abandoned, resumed) = self.keyed.inbound.tick(now, |consumer| match consumer {
             Consumer::Client(_) => true,
-            Consumer::Leaf(link) => net.interest.leaves.control_capable_leaf(link).is_some(),
+            Consumer::Leaf(link) => net.interest.leaves.leaf_on(link).is_some(),
         });
         for in_flight in abandoned.iter().filter(|in_flight| in_flight.run.is_some()) {
             self.confirm(&in_flight.ticket, requests, net);

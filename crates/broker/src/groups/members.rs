@@ -279,11 +279,9 @@ impl Groups {
     fn interested_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Target> {
         let has_declined = |target: &Target| match target {
             Target::Pool(_) => false,
-            Target::Leaf(link) => net
-                .interest
-                .leaves
-                .control_capable_leaf(*link)
-                .is_some_and(|leaf| assignment.unwanted_at.contains(&leaf)),
+            Target::Leaf(link) => {
+                net.interest.leaves.leaf_on(*link).is_some_and(|leaf| assignment.unwanted_at.contains(&leaf))
+            }
         };
         let wanting =
             self.matching_members(&assignment.event).into_iter().filter(|(name, _)| *name == assignment.group);
@@ -296,7 +294,7 @@ impl Groups {
         // The filters of a disconnected leaf broker may still be registered.
         targets.retain(|target| match target {
             Target::Pool(_) => true,
-            Target::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
+            Target::Leaf(link) => net.interest.leaves.leaf_on(*link).is_some(),
         });
         targets.order();
         targets.dedup();
@@ -468,7 +466,7 @@ impl Groups {
             return;
         };
         let mut assignment = Assignment { key: None, run: None, ..assignment };
-        match net.interest.leaves.control_capable_leaf(link) {
+        match net.interest.leaves.leaf_on(link) {
             Some(leaf) if kind == AssignmentKind::Unwanted && assignment.unwanted_at.len() < MAX_UNWANTED => {
                 assignment.unwanted_at.push(leaf);
             }

@@ -10,7 +10,6 @@ use super::sync::difference::Difference;
 use super::sync::mark_limit::MAX_MARKED;
 use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
-use crate::capabilities::{Capabilities, Statements};
 use crate::context::Context;
 use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
@@ -35,7 +34,7 @@ pub(crate) struct Announcements {
     /// The number of announced filters that have expression tests.
     with_tests: usize,
     /// The statements that core brokers have signalled in their current incarnations.
-    pub(super) stated: Statements,
+    pub(super) stated: std::collections::BTreeSet<BrokerId>,
     senders: BTreeMap<BrokerId, InterestSender>,
     /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
@@ -139,20 +138,13 @@ impl Interests {
     /// Whether filters are or will be widened between this and another core broker, for lack of a statement.
     pub(crate) fn needs_statements(&self, with: BrokerId) -> bool {
         let Announcements { with_tests, stated, .. } = &self.announcements;
-        self.remote.is_widened_by(with) || (*with_tests >= MAX_MARKED.into() && stated.of(with) == Capabilities::NONE)
+        self.remote.is_widened_by(with) || (*with_tests >= MAX_MARKED.into() && !stated.contains(&with))
     }
 
     /// Applies a core broker's statement to the announcements for it. Returns whether it is that broker's first.
-    pub(crate) fn on_statement(
-        &mut self,
-        of: BrokerId,
-        stated: Capabilities,
-        router: &mut Router,
-        cx: &mut Context,
-    ) -> bool {
-        let is_first = self.announcements.stated.of(of) == Capabilities::NONE && stated != Capabilities::NONE;
-        self.announcements.stated.set(of, stated);
-        if self.announcements.senders.get_mut(&of).is_some_and(|sender| sender.on_capabilities(stated)) {
+    pub(crate) fn on_statement(&mut self, of: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
+        let is_first = self.announcements.stated.insert(of);
+        if self.announcements.senders.get_mut(&of).is_some_and(|sender| sender.on_capabilities(true)) {
             self.announce_next(of, router, cx);
         }
         is_first
@@ -226,7 +218,7 @@ impl Interests {
         }
         let scope_version = router.topology().scope_version(to).sequence;
         let sender = self.announcements.senders.entry(to).or_default();
-        sender.on_capabilities(self.announcements.stated.of(to));
+        sender.on_capabilities(self.announcements.stated.contains(&to));
         sender.request_full_sync(scope_version);
         self.announce_next(to, router, cx);
     }

@@ -20,7 +20,6 @@ mod uplink;
 mod view;
 mod watch;
 
-use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::routing::Router;
 use crate::{BrokerId, Config};
@@ -224,7 +223,7 @@ impl Interests {
     /// The broker's next incarnation would take those acknowledgements for its own.
     pub(crate) fn on_channel_dropped(&mut self, broker: BrokerId) {
         self.leaves.drop_deferred_acks(broker);
-        self.announcements.stated.set(broker, Capabilities::NONE);
+        self.announcements.stated.remove(&broker);
         self.announcements.forget(broker);
     }
 

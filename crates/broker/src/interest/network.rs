@@ -2,7 +2,6 @@
 
 use super::{Interests, RemoteFilters};
 use crate::BrokerId;
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Context, MAX_ROUND_TRIP, Timer};
 use crate::routing::Router;
 use std::time::Duration;
@@ -15,26 +14,15 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// The capabilities of any peer: a core broker, a leaf below this broker, or a broker above this leaf.
-    pub(crate) fn capabilities(&self, peer: BrokerId) -> Capabilities {
-        let is_parent = self.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(peer));
-        let at_start = match self.interest.leaves.link_to(peer) {
-            _ if peer == self.cx.identity.id => self.cx.capabilities(),
-            _ if is_parent => self.interest.parent_capabilities(),
-            Some(link) => self.interest.leaves.capabilities(link),
-            None => self.router.capabilities(peer),
-        };
-        at_start.union(self.cx.statements.of(peer))
+    /// Whether a broker is known to run a supported release. Any other peer may yet state that, unless it is too old.
+    pub(crate) fn is_confirmed(&self, broker: BrokerId) -> bool {
+        broker == self.cx.identity.id || self.cx.confirmed.contains(&broker)
     }
 
-    pub(crate) fn supports(&self, peer: BrokerId, capability: Capability) -> bool {
-        self.capabilities(peer).supports(capability)
-    }
-
-    /// Whether this is a leaf whose parent has a capability.
-    pub(crate) fn parent_supports(&self, capability: Capability) -> bool {
-        let parent = self.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
-        parent.is_some_and(|parent| self.supports(parent, capability))
+    /// Whether this is a leaf whose core broker has answered its statement on the current path.
+    pub(crate) fn has_confirmed_path(&self) -> bool {
+        let core = self.interest.uplink.as_ref().and_then(|uplink| uplink.path().last());
+        core.is_some_and(|core| self.cx.confirmed.contains(core))
     }
 
     /// A broker without links. `filters` stores the filters of other brokers.

@@ -32,7 +32,7 @@ impl Broker {
             }
             Envelope::Retained(message) => self.retained.on_leaf_message(link, message, streams, local, net),
             Envelope::Session(packet) => {
-                let leaf = net.interest.leaves.control_capable_leaf(link);
+                let leaf = net.interest.leaves.leaf_on(link);
                 self.on_session_packet(leaf, PeerKind::Leaf(link), packet)
             }
             Envelope::Malformed => {}

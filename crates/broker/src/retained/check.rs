@@ -395,7 +395,7 @@ impl Answers {
         while let Some(answer) = self.queue.pop_front_if(|it| it.after <= journal.last_stored()) {
             self.bytes -= answer.bytes();
             let Answer { link, lacking, .. } = answer;
-            if let Some(leaf) = net.interest.leaves.control_capable_leaf(link) {
+            if let Some(leaf) = net.interest.leaves.leaf_on(link) {
                 Path::Leaf(link).send(leaf, &RetainedMessage::Lacking(lacking), net);
             }
         }

@@ -317,7 +317,7 @@ pub(super) fn serve(
 pub(super) fn forward_copies(after: Position, peers: &BTreeMap<BrokerId, Peer>, map: &RetainedMap, net: &mut Network) {
     for entry in map.changes_after(after) {
         for link in net.interest.leaves.matcher.links(&entry.event) {
-            let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
+            let peer = net.interest.leaves.leaf_on(link).and_then(|leaf| peers.get(&leaf));
             if let Some(peer) = peer.filter(|peer| peer.is_on_demand) {
                 peer.send_unasked(Occasion::Unasked, entry.version, &entry.event, net);
             }

@@ -19,7 +19,6 @@ mod sync;
 mod waste;
 mod withheld;
 
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Occasion, RetainedMessage};
 use crate::interest::Network;
@@ -271,7 +270,7 @@ impl Retained {
             return;
         }
         let topology = net.router.topology();
-        let record = topology.link_state(broker).filter(|_| net.supports(broker, Capability::RetainedMessages));
+        let record = topology.link_state(broker);
         let Some(incarnation) = topology.route(broker).and(record).map(|record| record.version.incarnation) else {
             if self.peers.get(&broker).is_some_and(|peer| peer.path == Path::Core) {
                 self.peers.remove(&broker);
@@ -295,7 +294,7 @@ impl Retained {
     }
 
     pub(crate) fn on_leaf_rights(&mut self, link: LinkId, readable: &[Filter], net: &mut Network) {
-        let leaf = net.interest.leaves.control_capable_leaf(link);
+        let leaf = net.interest.leaves.leaf_on(link);
         if let Some(peer) = leaf.and_then(|leaf| self.peers.get_mut(&leaf)).filter(|it| it.path == Path::Leaf(link)) {
             peer.set_readable(readable.to_vec());
             if !readable.contains(&Filter::never()) {
@@ -319,9 +318,7 @@ impl Retained {
     pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
         let Some(parent) = parent.filter(|_| streams.durables.retained.keeps_retained()) else { return };
-        if net.parent_supports(Capability::RetainedMessages)
-            && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent)
-        {
+        if self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent) {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
             peer.set_readable(Vec::from_iter(net.interest.confinement().map(|bound| bound.publish.clone())));
             peer.announce(streams, net);
@@ -423,7 +420,7 @@ impl Retained {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let Some(leaf) = net.interest.leaves.control_capable_leaf(link) else { return };
+        let Some(leaf) = net.interest.leaves.leaf_on(link) else { return };
         let path = Path::Leaf(link);
         let readable = self.leaf_rights.get(&link).cloned().unwrap_or_default();
         let may_read = !readable.contains(&Filter::never());

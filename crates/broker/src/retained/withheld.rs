@@ -104,7 +104,7 @@ pub(super) fn pass_up(
 pub(super) fn pass_down(version: u64, event: &Event, peers: &BTreeMap<BrokerId, Peer>, net: &mut Network) {
     let Some(hidden) = hidden_from_maps(event) else { return };
     for link in net.interest.leaves.matcher.links(&hidden) {
-        let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
+        let peer = net.interest.leaves.leaf_on(link).and_then(|leaf| peers.get(&leaf));
         if let Some(peer) = peer.filter(|peer| peer.has_map() && !peer.is_on_demand) {
             peer.send_unasked(Occasion::Unasked, version, event, net);
         }
@@ -122,7 +122,7 @@ pub(super) fn current(event: Bytes, map: &RetainedMap, cx: &Context) -> Option<(
 pub(super) fn late_event(received: &Received, peers: &BTreeMap<BrokerId, Peer>, net: &Network) -> Option<Bytes> {
     let Received::Event { id, event, age, .. } = received else { return None };
     let leaves = &net.interest.leaves;
-    let peer = peers.get(&leaves.control_capable_leaf(leaves.link_to_source(id.origin)?)?)?;
+    let peer = peers.get(&leaves.leaf_on(leaves.link_to_source(id.origin)?)?)?;
     (peer.may_withhold() && !age.is_zero()).then(|| event.clone())
 }
 

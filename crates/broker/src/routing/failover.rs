@@ -2,9 +2,8 @@
 //! the old leader may still be up.
 
 use super::Router;
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::{BrokerId, LinkId, LinkState, Time};
+use crate::{BrokerId, LinkId, LinkState, Time, is_replicated};
 use std::time::Duration;
 
 /// The longest time for which a search for the home of a name waits for a failover.
@@ -12,7 +11,7 @@ pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Router {
     pub(crate) fn is_replicated(&self, broker: BrokerId) -> bool {
-        self.capabilities(broker).supports(Capability::Failover)
+        self.topology().link_state(broker).is_some_and(|record| is_replicated(record.start_nonce))
     }
 
     /// The replicated brokers that have just become unreachable, each with the end of the wait for its successor.
@@ -27,6 +26,6 @@ impl Router {
         let link = self.links.to(record.origin).filter(|_| record.seal.is_some())?;
         let old = &self.links.get(link)?.neighbour;
         let is_replaced = old.start_nonce != record.start_nonce && old.incarnation < record.version.incarnation;
-        (is_replaced && Capabilities::of_start(old.start_nonce).supports(Capability::Failover)).then_some(link)
+        (is_replaced && is_replicated(old.start_nonce)).then_some(link)
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{RouteChange, Router, ScopeView};
 use crate::BrokerId;
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Context, Timer};
 use enroute_covering::covers;
 use enroute_filter::{Event, Filter};
@@ -83,15 +82,9 @@ impl Router {
         cx.timers.set(Timer::Unreachable(broker), None);
     }
 
-    /// The capabilities with which a core broker has started.
-    pub(crate) fn capabilities(&self, broker: BrokerId) -> Capabilities {
-        self.topology()
-            .link_state(broker)
-            .map_or(Capabilities::NONE, |record| Capabilities::of_start(record.start_nonce))
-    }
-
-    pub(crate) fn supports_streams(&self, broker: BrokerId) -> bool {
-        self.capabilities(broker).supports(Capability::ControlFrames)
+    /// Whether this broker has the link state of another.
+    pub(crate) fn knows(&self, broker: BrokerId) -> bool {
+        self.topology().link_state(broker).is_some()
     }
 
     /// The ids on the path to a broker, ending with that broker. It is empty if there is no path.
@@ -118,10 +111,5 @@ impl Router {
     /// Whether the announced scope contains an event.
     pub(crate) fn has_event_in_scope(&self, event: &Event, cx: &Context) -> bool {
         self.topology().scope(cx.identity.id).contains(event)
-    }
-
-    /// Whether a broker can read streams. This broker always can, since it reads those of its leaves.
-    pub(crate) fn reads_streams(&self, broker: BrokerId, cx: &Context) -> bool {
-        broker == cx.identity.id || self.supports_streams(broker)
     }
 }

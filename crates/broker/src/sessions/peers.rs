@@ -3,12 +3,11 @@
 use super::channel::{Agreement, Channel};
 use super::site::stays_at_site;
 use super::{Layers, SessionTimer, Sessions};
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, READS_NESTED, READS_WORDS, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
-use crate::{BrokerId, LinkId, Neighbour, Role, Time};
+use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_replicated};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,8 +58,8 @@ pub(super) struct Peers {
     stale_leaves: BTreeSet<BrokerId>,
     /// The highest number of any epoch so far.
     last_epoch: u64,
-    /// The capabilities of the latest parent, which may be gone.
-    latest_parent: Capabilities,
+    /// Whether the latest parent, which may be gone, is replicated.
+    is_parent_replicated: bool,
     /// The end of the wait for a new parent, after a replicated one was lost.
     parent_awaited_until: Time,
     /// Brokers that may not read or publish everything. They could otherwise take over any session.
@@ -254,7 +253,7 @@ impl Sessions {
     pub(crate) fn on_link_up(&mut self, neighbour: &Neighbour, net: &Network) {
         // A second uplink is refused.
         if neighbour.role == Role::Parent && net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_none()) {
-            self.peers.latest_parent = Capabilities::of_start(neighbour.start_nonce);
+            self.peers.is_parent_replicated = is_replicated(neighbour.start_nonce);
         }
     }
 
@@ -301,11 +300,9 @@ impl Sessions {
         }
         let net = &*lower.net;
         let topology = net.router.topology();
-        let is_capable = |id: &BrokerId| net.supports(*id, Capability::StoredSessions);
-        let cores = topology.reachable().filter(is_capable).map(|id| (id, PeerKind::Core));
+        let cores = topology.reachable().map(|id| (id, PeerKind::Core));
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
-        let parent =
-            parent.filter(|_| net.parent_supports(Capability::StoredSessions) && net.interest.has_path_to_core());
+        let parent = parent.filter(|_| net.interest.has_path_to_core());
         for (id, kind) in cores.chain(parent.map(|id| (id, PeerKind::Parent))) {
             if id != net.cx.identity.id && !self.peers.all.contains_key(&id) {
                 self.peers.add(id, kind, net);
@@ -328,7 +325,7 @@ impl Sessions {
             self.absences.on_routes_changed();
         }
         let is_parent = |peer: &Peer| peer.kind == PeerKind::Parent && peer.is_synced;
-        if self.peers.latest_parent.supports(Capability::Failover) && self.peers.all.get(&id).is_some_and(is_parent) {
+        if self.peers.is_parent_replicated && self.peers.all.get(&id).is_some_and(is_parent) {
             self.peers.parent_awaited_until = lower.net.cx.now + FAILOVER_TIMEOUT;
         }
         if self.peers.all.get(&id).is_some_and(Peer::is_up) {

@@ -1,6 +1,5 @@
 //! The helpers for positions, gaps and times that several owners use.
 
-use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
 use crate::envelope::{EventRange, FeedRequest, LostRange, PositionKind, Signal, StreamMessage};
@@ -60,7 +59,7 @@ pub(crate) fn unknown_age_mark(
     announced: &mut Option<EventRange>,
     net: &Network,
 ) -> Option<StreamMessage> {
-    if net.cx.unknown_ages.is_empty() || to == net.cx.identity.id || !net.supports(to, Capability::UnknownAges) {
+    if net.cx.unknown_ages.is_empty() || to == net.cx.identity.id || !net.is_confirmed(to) {
         return None;
     }
     let range = net.cx.unknown_ages.announce(event, announced)?;

@@ -1,7 +1,6 @@
 //! Delivers an event at its destination, to the matching clients and leaves.
 
 use super::{ANY_TIME, Clients, Subscription};
-use crate::capabilities::Capability;
 use crate::context::{Context, Received, Receiver};
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
@@ -158,8 +157,7 @@ impl Clients {
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
     /// recognise the duplicate.
     pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
-        let mut leaves = net.interest.leaves.recipients(event);
-        leaves.retain(|link| net.interest.leaves.capabilities(*link).supports(Capability::Signals));
+        let leaves = net.interest.leaves.recipients(event);
         send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
     }
 }
@@ -173,7 +171,7 @@ fn send_to_leaves(
     net: &mut Network,
 ) {
     // The leaves on the way to a source lack the events that were fetched from it, or that took another path.
-    let has_event = |link: &LinkId| net.interest.leaves.control_capable_leaf(*link) == Some(id.origin);
+    let has_event = |link: &LinkId| net.interest.leaves.leaf_on(*link) == Some(id.origin);
     let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
     leaves.retain(|&link| Some(link) != from);
     net.cx.counters.forwarded += leaves.len() as u64;
@@ -182,11 +180,7 @@ fn send_to_leaves(
         let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
         reached.leaves.add(leaf.0);
         // A stream can lag far behind its source's other events, so a leaf must be able to tell them apart.
-        let is_understood = |stream: &Stream| match stream {
-            Stream::Reliable => net.interest.leaves.capabilities(link).supports(Capability::Signals),
-            Stream::Durable => net.interest.leaves.control_capable_leaf(link).is_some(),
-        };
-        let event = match stream.filter(is_understood) {
+        let event = match stream {
             Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream, chain)).clone(),
             None => event.as_bytes().clone(),
         };

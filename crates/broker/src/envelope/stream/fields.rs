@@ -1,7 +1,7 @@
 //! Reads and writes the fields of stream messages, in their fixed or packed form.
 
 use super::{FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_HEADER_BYTES, Stream, micros};
-use crate::capabilities::Capabilities;
+use crate::envelope::Statement;
 use crate::envelope::reserved::CONTROL_MARKER;
 use crate::envelope::reserved::stream_kind::{DURABLE_FLAG, NAMED_FLAG, PACKED_DURABLE, PACKED_RELIABLE};
 use crate::envelope::{LostRange, for_request};
@@ -44,8 +44,8 @@ impl Numbers {
     }
 
     /// Reads a statement, which the sender may have omitted.
-    pub(in crate::envelope) fn capabilities(&mut self) -> Capabilities {
-        Capabilities::from_bits(self.number().unwrap_or(0))
+    pub(in crate::envelope) fn statement(&mut self) -> Statement {
+        Statement(self.number().unwrap_or(0))
     }
 
     pub(super) fn response(mut self, status: u8) -> Option<FetchResponse> {

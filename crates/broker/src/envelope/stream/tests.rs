@@ -5,7 +5,7 @@ use crate::envelope::{Missed, Recheck, Reported, Request, Verdict, Witness};
 fn messages_round_trip_and_truncated_ones_are_rejected() {
     let [a, b, c] = [1, 2, 3].map(|number| Position { incarnation: number << 40, number });
     let span = Duration::from_micros(77);
-    let (lost, stated) = (Some(LostRange { after: a, until: c }), Capabilities::from_bits(0xff));
+    let (lost, stated) = (Some(LostRange { after: a, until: c }), Statement(0xff));
     let part = |status| FetchResponse {
         fetch_id: a,
         previous: b,
@@ -16,7 +16,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         lost: lost.filter(|_| status == FetchStatus::Gap),
     };
     let mut messages = vec![
-        StreamMessage::Prompt { prompt: a, stated: Capabilities::NONE, scope: None },
+        StreamMessage::Prompt { prompt: a, stated: Statement::NONE, scope: None },
         StreamMessage::Prompt { prompt: a, stated, scope: None },
         StreamMessage::Fetch { prompt: a, fetch_id: b, after: c, since: span, stated },
         StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
@@ -92,8 +92,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             position: None,
             awaited: Some(crate::envelope::Awaited { broker: BrokerId(1), name: "köln".into(), is_absent: true }),
         })),
-        Signal::Capabilities { hop: BrokerId(1), capabilities: stated, time: None },
-        Signal::Capabilities { hop: BrokerId(1), capabilities: stated, time: Some(1_800_000_000) },
+        Signal::Statement { hop: BrokerId(1), stated, time: None },
+        Signal::Statement { hop: BrokerId(1), stated, time: Some(1_800_000_000) },
         Signal::UnknownAges(crate::envelope::EventRange::up_to(BrokerId(1), c)),
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
         Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),

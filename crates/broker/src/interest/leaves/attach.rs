@@ -4,7 +4,6 @@
 //! the leaf, here or elsewhere, ends the earlier one.
 
 use super::{Leaf, LeafFilters, Leaves};
-use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::receiver::InterestReceiver;
@@ -31,8 +30,7 @@ impl Leaves {
                 id: neighbour.broker,
                 peer_id: neighbour.peer_id,
                 incarnation: neighbour.incarnation,
-                capabilities: Capabilities::of_start(neighbour.start_nonce),
-                stated: Capabilities::NONE,
+                is_confirmed: false,
                 readable: Vec::new(),
                 stated_bounds: Default::default(),
                 epoch: None,
@@ -69,9 +67,9 @@ impl Leaves {
         self.by_link.get(&link).map(|leaf| (leaf.id, leaf.incarnation))
     }
 
-    /// The capabilities that the leaf on a link has stated.
-    pub(crate) fn stated(&self, link: LinkId) -> Capabilities {
-        self.by_link.get(&link).map_or(Capabilities::NONE, |leaf| leaf.stated)
+    /// Whether the statement of the leaf on a link has arrived.
+    pub(crate) fn is_confirmed(&self, link: LinkId) -> bool {
+        self.by_link.get(&link).is_some_and(|leaf| leaf.is_confirmed)
     }
 
     /// Whether the attachment on a link is older than the given one.

@@ -13,7 +13,6 @@ pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
 pub(super) use quench::{MAX_LEASE, honoured, requested_lease};
 
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::output::Output;
@@ -40,9 +39,8 @@ struct Leaf {
     id: BrokerId,
     peer_id: Arc<str>,
     incarnation: u64,
-    capabilities: Capabilities,
-    /// The capabilities that it has stated on this link.
-    stated: Capabilities,
+    /// Whether its statement has arrived on this link.
+    is_confirmed: bool,
     /// The filters that an event must all match for the leaf to read it.
     readable: Vec<Filter>,
     /// The sources whose bounds it has been sent on this link.
@@ -202,14 +200,9 @@ impl Leaves {
         own.is_some_and(|leaf| leaf.has_never_moved && leaf.incarnation == id.incarnation)
     }
 
-    /// The leaf on a link, if it supports control messages.
-    pub(crate) fn control_capable_leaf(&self, link: LinkId) -> Option<BrokerId> {
-        self.by_link.get(&link).filter(|leaf| leaf.capabilities.supports(Capability::ControlFrames)).map(|leaf| leaf.id)
-    }
-
-    /// The capabilities with which the leaf on a link has started.
-    pub(crate) fn capabilities(&self, link: LinkId) -> Capabilities {
-        self.by_link.get(&link).map_or(Capabilities::NONE, |leaf| leaf.capabilities)
+    /// The leaf on a link.
+    pub(crate) fn leaf_on(&self, link: LinkId) -> Option<BrokerId> {
+        self.by_link.get(&link).map(|leaf| leaf.id)
     }
 
     /// Whether events are accepted on this link: its leaf is attached or has just moved.
@@ -241,10 +234,9 @@ impl Leaves {
         }
     }
 
-    /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know
-    /// it.
+    /// Sends an encoded control message or reply to the leaf broker on a link.
     pub(crate) fn send_to_child(&self, link: LinkId, id: EventId, event: Bytes, cx: &mut Context) {
-        if let Some(leaf) = self.control_capable_leaf(link) {
+        if let Some(leaf) = self.leaf_on(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
             cx.out.push(Output::Forward { link, frame });
         }

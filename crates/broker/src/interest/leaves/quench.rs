@@ -11,7 +11,6 @@
 use super::budget::{Budget, step_size};
 use super::wanted::{Wanted, WantedFilter, of_others};
 use super::{Leaf, Leaves};
-use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::envelope::LeaseRequest;
 use crate::interest::deadlines::ResponseDeadlines;
@@ -132,10 +131,10 @@ impl Leaves {
     }
 
     /// Applies a statement that came over a link, if it is that of the leaf at its end.
-    pub(crate) fn on_statement(&mut self, link: LinkId, of: BrokerId, stated: Capabilities, cx: &mut Context) {
+    pub(crate) fn on_statement(&mut self, link: LinkId, of: BrokerId, is_confirmed: bool, cx: &mut Context) {
         let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.id == of) else { return };
-        leaf.stated = stated;
-        if leaf.quenched.as_mut().is_some_and(|quenched| quenched.sender.on_capabilities(stated)) {
+        leaf.is_confirmed = is_confirmed;
+        if leaf.quenched.as_mut().is_some_and(|quenched| quenched.sender.on_capabilities(is_confirmed)) {
             self.send_steps(link, cx);
         }
     }
@@ -239,7 +238,7 @@ impl Interests {
             difference.queue(sender, leaf.scope_version, version);
         } else {
             let quenched = leaf.quenched.get_or_insert_default();
-            quenched.sender.on_capabilities(leaf.stated);
+            quenched.sender.on_capabilities(leaf.is_confirmed);
             quenched.sender.request_full_sync(leaf.scope_version);
             self.prepare_full_sync(link);
         }

@@ -1,6 +1,6 @@
 //! Limits the expression tests that are sent to a broker which may evaluate them one by one.
 //!
-//! 1. Until the receiver states [`IndexedTests`](crate::capabilities::Capability::IndexedTests), it gets at most
+//! 1. Until the receiver states its protocols, it gets at most
 //!    [`MAX_MARKED`] filters with marks. Further ones are [widened](widen), and equal results are sent once.
 //! 2. A filter is withdrawn in the form in which it was sent.
 //! 3. The statement lifts the limit. If any filter was widened, a full sync follows.

@@ -6,7 +6,6 @@
 //! takes several steps, the receiver sees them as parts of one, because it relies on the set after a complete step.
 
 use super::mark_limit::MarkLimit;
-use crate::capabilities::{Capabilities, Capability};
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use std::collections::{BTreeSet, VecDeque};
@@ -191,10 +190,9 @@ impl InterestSender {
 
     /// Lifts the limit on marks if the receiver's capabilities allow it. Returns whether that needs a full sync, which
     /// is then due.
-    pub(crate) fn on_capabilities(&mut self, capabilities: Capabilities) -> bool {
-        let needs_sync = capabilities.supports(Capability::IndexedTests)
-            && !std::mem::replace(&mut self.marks.is_lifted, true)
-            && self.marks.widened() > 0;
+    pub(crate) fn on_capabilities(&mut self, is_confirmed: bool) -> bool {
+        let needs_sync =
+            is_confirmed && !std::mem::replace(&mut self.marks.is_lifted, true) && self.marks.widened() > 0;
         if needs_sync {
             self.resync();
         }

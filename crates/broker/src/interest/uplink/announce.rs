@@ -1,6 +1,5 @@
 //! Announces the interest and the scope of a leaf, including those of its own leaves, to its parent.
 
-use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::routing::Router;
@@ -35,8 +34,8 @@ impl Interests {
     }
 
     /// Applies the capabilities of the path to the core to the announcements for the parent.
-    pub(crate) fn on_path_statement(&mut self, stated: Capabilities, cx: &mut Context) {
-        if self.uplink.as_mut().is_some_and(|uplink| uplink.sender.on_capabilities(stated)) {
+    pub(crate) fn on_path_statement(&mut self, is_confirmed: bool, cx: &mut Context) {
+        if self.uplink.as_mut().is_some_and(|uplink| uplink.sender.on_capabilities(is_confirmed)) {
             self.announce_up(cx);
         }
     }

@@ -4,7 +4,6 @@
 //! its path, the leaf waits briefly for a new one. It rejects a path that leads through itself.
 
 use super::Parent;
-use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
@@ -42,7 +41,6 @@ impl Interests {
             id: neighbour.broker,
             peer_id: neighbour.peer_id,
             attached: false,
-            capabilities: Capabilities::of_start(neighbour.start_nonce),
             path: Vec::new(),
             counts: LinkCounts::default(),
         });

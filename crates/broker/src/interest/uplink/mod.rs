@@ -6,7 +6,6 @@ mod buffer;
 mod lease;
 mod send;
 
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
@@ -25,7 +24,6 @@ struct Parent {
     peer_id: Arc<str>,
     /// Whether it has accepted this leaf.
     attached: bool,
-    capabilities: Capabilities,
     /// Its path to the core, starting with itself. It is empty while there is none.
     path: Vec<BrokerId>,
     counts: LinkCounts,
@@ -81,18 +79,6 @@ impl Uplink {
     /// The id of the parent, if it has accepted this leaf.
     pub(crate) fn parent(&self) -> Option<BrokerId> {
         self.attached().map(|parent| parent.id)
-    }
-
-    /// The parent, if it supports control messages.
-    pub(crate) fn control_capable_parent(&self) -> Option<(LinkId, BrokerId)> {
-        self.attached()
-            .filter(|parent| parent.capabilities.supports(Capability::ControlFrames))
-            .map(|parent| (parent.link, parent.id))
-    }
-
-    /// Whether the parent's release is too old for control messages.
-    fn is_old(&self) -> bool {
-        self.attached().is_some_and(|parent| !parent.capabilities.supports(Capability::ControlFrames))
     }
 
     /// Whether an `Attach` is waiting for its response.

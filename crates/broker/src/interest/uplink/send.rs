@@ -5,7 +5,6 @@
 
 use super::Uplink;
 use super::buffer::QueuedEvent;
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::{MAX_UPSTREAM_HOPS, event_of, is_housekeeping};
 use crate::interest::Interests;
@@ -85,9 +84,8 @@ impl Interests {
             return sent;
         }
         let Some(uplink) = &mut self.uplink else { return sent };
-        // A request is never buffered, because its replies are addressed to the current core broker. An old parent
-        // cannot handle it.
-        if id.is_request() && uplink.control_capable_parent().is_none() {
+        // A request is never buffered, because its replies are addressed to the current core broker.
+        if id.is_request() && uplink.parent().is_none() {
             return sent;
         }
         let Some(parent) = uplink.parent.as_mut().filter(|parent| parent.attached) else {
@@ -111,20 +109,14 @@ impl Interests {
         sent
     }
 
-    pub(crate) fn has_old_parent(&self) -> bool {
-        self.uplink.as_ref().is_some_and(Uplink::is_old)
+    /// Whether this is a leaf that a parent has accepted.
+    pub(crate) fn has_parent(&self) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some())
     }
 
-    /// The capabilities with which the parent has started, if it has accepted this leaf.
-    pub(crate) fn parent_capabilities(&self) -> Capabilities {
-        self.uplink.as_ref().and_then(Uplink::attached).map_or(Capabilities::NONE, |parent| parent.capabilities)
-    }
-
-    /// Whether there is a path to the core through a parent that supports streams.
+    /// Whether there is a path to the core.
     pub(crate) fn has_path_to_core(&self) -> bool {
-        self.uplink
-            .as_ref()
-            .is_some_and(|uplink| uplink.control_capable_parent().is_some() && !uplink.path().is_empty())
+        self.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && !uplink.path().is_empty())
     }
 
     /// Sends a stream message to the core, if there is a path to it.
@@ -138,12 +130,10 @@ impl Interests {
         self.forward_up(EventFrame { hop_limit: MAX_UPSTREAM_HOPS, destinations: SmallVec::new(), id, event }, cx);
     }
 
-    /// Sends a control frame to the parent, if that has a path to the core and supports such frames.
+    /// Sends a control frame to the parent, if that has a path to the core.
     pub(crate) fn forward_up(&mut self, frame: EventFrame, cx: &mut Context) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
-        let Some(parent) = parent
-            .filter(|it| it.attached && it.capabilities.supports(Capability::ControlFrames) && !it.path.is_empty())
-        else {
+        let Some(parent) = parent.filter(|it| it.attached && !it.path.is_empty()) else {
             return;
         };
         parent.counts.events_sent += u64::from(!is_housekeeping(&frame.event));
@@ -187,18 +177,17 @@ impl Interests {
         }
     }
 
-    /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to
-    /// know it.
+    /// Sends an encoded control message or reply to the parent. Returns false if there is none.
     pub(crate) fn send_to_parent(&self, id: EventId, event: Bytes, hop_limit: u16, cx: &mut Context) -> bool {
-        let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::control_capable_parent) else { return false };
-        let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
-        cx.out.push(Output::Forward { link, frame });
+        let Some(parent) = self.uplink.as_ref().and_then(Uplink::attached) else { return false };
+        let frame = EventFrame { hop_limit, destinations: smallvec![parent.id], id, event };
+        cx.out.push(Output::Forward { link: parent.link, frame });
         true
     }
 
     /// Sends the parent a control message that it does not forward. Returns false if there is no parent.
     pub(crate) fn send_control_to_parent(&self, body: Bytes, cx: &mut Context) -> bool {
-        if self.uplink.as_ref().and_then(Uplink::control_capable_parent).is_none() {
+        if !self.has_parent() {
             return false;
         }
         let id = cx.next_control_id();

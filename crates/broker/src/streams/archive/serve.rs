@@ -11,7 +11,6 @@ use super::follow::{send_in_order, send_to_follower};
 use super::progress::Told;
 use super::turns::SILENCE;
 use super::{Archive, Item};
-use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, PositionKind, Stream, is_same_run};
@@ -138,7 +137,7 @@ impl Archive {
         {
             // A page may need marks, and hubs without connected leaves have not exchanged their capabilities. The
             // follower's answer precedes its fetch.
-            if !net.cx.unknown_ages.is_empty() && !net.supports(id, Capability::UnknownAges) {
+            if !net.cx.unknown_ages.is_empty() && !net.is_confirmed(id) {
                 state_to_peer(id, pacer, net);
             }
             follower.told = Told::default();

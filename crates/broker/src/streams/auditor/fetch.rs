@@ -2,7 +2,6 @@
 
 use super::narrow::Narrow;
 use super::{Audit, Auditor, scope};
-use crate::capabilities::Capability;
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream, is_same_run};
@@ -315,7 +314,7 @@ impl Auditor {
     fn report_nothing(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
         if let Some(AuditFetch { audit, origin: (source, _), .. }) =
             self.fetches.get(&number).filter(|it| it.is_clearance())
-            && net.supports(audit.leaf, Capability::Clearances)
+            && net.is_confirmed(audit.leaf)
         {
             pacer.send_signal(audit.leaf, (audit.leaf, Stream::Reliable), Signal::Cleared(*source), net);
         }

@@ -37,7 +37,6 @@ use super::roster::{concerns, gap_filter_on, state_bound};
 use super::shared::{FOREVER, before, event_id};
 use super::signals::MIN_TRANSIT_MARGIN;
 use super::sources::Sources;
-use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
 use crate::envelope::RunScope;
@@ -198,7 +197,7 @@ impl Auditor {
                 .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
                 .collect(),
             core_sources,
-            reports_delays: stream == Stream::Durable && net.supports(leaf, Capability::Inquiries),
+            reports_delays: stream == Stream::Durable && net.is_confirmed(leaf),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
             earlier_outage,
@@ -436,8 +435,7 @@ pub(super) fn send_to_leaves(
 ) {
     let leaves = &net.interest.leaves;
     let concerned = leaves.interests().filter(|(link, _, filters)| {
-        leaves.capabilities(*link).supports(Capability::Signals)
-            && filters.iter().next().is_some()
+        filters.iter().next().is_some()
             && gap_filter_on(*link, missed.to_gap(), journal, net)
                 .concerns_any(filters.iter().map(|(it, _)| it.or_always()))
     });

@@ -9,7 +9,6 @@
 //! 3. This broker has restarted, and has not met a source again. The audits of its leaves still owe that source.
 
 use super::{Auditor, DISCOVERY_TIME};
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedRequest, Origin, PositionKind, Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -148,7 +147,7 @@ impl Auditor {
 
     /// Repeats the notice for a leaf that has stated its capabilities on a new path.
     pub(crate) fn repeat_partition(&self, leaf: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-        if let Some(start) = self.partition.announced.filter(|_| net.supports(leaf, Capability::Inquiries)) {
+        if let Some(start) = self.partition.announced.filter(|_| net.is_confirmed(leaf)) {
             let notice = StreamMessage::Signal(Signal::Partition(Some(net.cx.now.since(start))));
             pacer.send_message(leaf, (leaf, Stream::Durable), &notice, net);
         }
@@ -159,7 +158,7 @@ impl Auditor {
 pub(crate) fn announce_partition(age: Option<Duration>, net: &mut Network) {
     let leaves = &net.interest.leaves;
     for (link, ..) in leaves.interests() {
-        if leaves.stated(link).supports(Capability::Inquiries) {
+        if leaves.is_confirmed(link) {
             let body = StreamMessage::Signal(Signal::Partition(age)).to_bytes(Stream::Durable, None);
             leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
         }

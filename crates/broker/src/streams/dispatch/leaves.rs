@@ -1,11 +1,10 @@
 //! The messages between leaf brokers and their parents, and the changes of their paths.
 
 use super::{Streams, lower, outlets};
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Receiver, Waiter};
 use crate::envelope::{
-    FeedGap, FeedItem, FeedKind, Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage,
-    bookmark_source, chain_of_copy, is_packed, without_event,
+    FeedGap, FeedItem, FeedKind, Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, bookmark_source,
+    chain_of_copy, is_control_id, without_event,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -76,19 +75,13 @@ impl Streams {
         net.cx.check_delays_soon();
         let StreamEnvelope { stream, named, message } = envelope;
         if let Some(leaf) = named.filter(|leaf| *leaf != net.cx.identity.id) {
-            let leaves = &net.interest.leaves;
-            let is_readable = !is_packed(&frame.event)
-                || leaves.link_to_source(leaf).is_none_or(|it| leaves.capabilities(it).supports(Capability::Signals));
-            let body = if is_readable { frame.event } else { message.to_bytes(stream, named) };
-            return leaves.send_down(leaf, frame.id, body, &mut net.cx);
+            return net.interest.leaves.send_down(leaf, frame.id, frame.event, &mut net.cx);
         }
         if from == core_of(net) {
-            if Capabilities::of_control_frame(frame.id).is_some()
-                && self.leaf_streams.note_core_run(frame.id.incarnation, net)
-            {
+            if is_control_id(frame.id) && self.leaf_streams.note_core_run(frame.id.incarnation, net) {
                 self.request_audits(local, net);
             }
-            self.sources.note_release_of_sender(frame.id, outlets!(self), net);
+            self.pacer.note_sender(frame.id);
             self.leaf_streams.release_audits(&self.sources, net);
         }
         let own = net.cx.own_stream(stream);
@@ -183,7 +176,7 @@ impl Streams {
         let Some((mut gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
         else {
             // This path cannot continue an audit after an event that has arrived, so only a replay finds the later ones.
-            if stream == Stream::Durable && !net.supports(core_of(net), Capability::Lineage) {
+            if stream == Stream::Durable && !net.has_confirmed_path() {
                 self.retrieval.on_missed(missed.source, None, false, &mut net.cx);
             }
             return;
@@ -216,7 +209,7 @@ impl Streams {
             self.leaf_streams.note_reported(stream, missed, net);
         }
         // An earlier core broker does not audit such a source when it returns.
-        let is_delay = gap.is_unreachable() && net.supports(core_of(net), Capability::Inquiries);
+        let is_delay = gap.is_unreachable() && net.has_confirmed_path();
         report(gap, if is_delay { Cause::Outage(stream) } else { Cause::Loss }, Audience::of(others), &mut net.cx);
         if gap.is_unreachable() {
             report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);
@@ -250,7 +243,7 @@ impl Streams {
     pub(crate) fn on_message_from_leaf(
         &mut self,
         link: LinkId,
-        mut frame: EventFrame,
+        frame: EventFrame,
         envelope: StreamEnvelope,
         local: &mut Recipients,
         net: &mut Network,
@@ -264,7 +257,7 @@ impl Streams {
         // The limit keeps forged leaf ids from using up memory.
         let links = &net.interest.leaves.sources;
         let is_too_many = links.len() >= net.cx.config.brokers && links.link_to(leaf).is_none();
-        if of_core || is_too_many || net.interest.leaves.control_capable_leaf(link).is_none() {
+        if of_core || is_too_many || net.interest.leaves.leaf_on(link).is_none() {
             net.cx.counters.strays += 1;
             return;
         }
@@ -283,33 +276,30 @@ impl Streams {
             _ => {
                 let earlier = net.interest.leaves.sources.insert(leaf, link);
                 // A restarted leaf can return below the same link before its old path has ended.
-                if earlier != Some(link) || matches!(message, StreamMessage::Signal(Signal::Capabilities { .. })) {
+                if earlier != Some(link) || matches!(message, StreamMessage::Signal(Signal::Statement { .. })) {
                     let earlier = earlier.filter(|earlier| *earlier != link);
                     self.roster.on_leaf_path((leaf, frame.id.incarnation), earlier, &mut self.journal, net);
                 }
             }
         }
-        if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities, .. }) = message {
-            on_statement_from_leaf(link, &frame, hop, capabilities, net);
+        if let StreamMessage::Signal(Signal::Statement { hop, stated, .. }) = message {
+            on_statement_from_leaf(link, &frame, hop, stated, net);
             return self.auditor.repeat_partition(leaf, &mut self.pacer, net);
         }
         if net.interest.uplink.is_some() {
-            if is_packed(&frame.event) && !net.parent_supports(Capability::Signals) {
-                frame.event = message.to_bytes(stream, named);
-            }
             return self.forward_upstream(link, frame, stream, &message, local, net);
         }
         if matches!(message, StreamMessage::Offer { .. } | StreamMessage::Signal(_)) {
             self.replays.end_earlier_relays(leaf, frame.id.incarnation, base!(self), net);
         }
         if matches!(message, StreamMessage::Feed(_) | StreamMessage::Relay(_) | StreamMessage::Signal(Signal::Audit(_)))
-            && net.interest.leaves.control_capable_leaf(link) != Some(leaf)
+            && net.interest.leaves.leaf_on(link) != Some(leaf)
         {
             self.sources.expire_selections(link, net);
         }
         let origin = (leaf, stream);
         if !matches!(message, StreamMessage::ProxyEnded { .. }) {
-            self.sources.note_release_of_sender(frame.id, outlets!(self), net);
+            self.pacer.note_sender(frame.id);
         }
         if matches!(message, StreamMessage::Live { .. } | StreamMessage::ReplayResponse(_)) {
             self.sources.note_leaf_activity(origin, net.cx.now);
@@ -374,21 +364,11 @@ impl Streams {
                 &self.sources,
                 net,
             );
-        } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
-            return;
-        } else if let StreamMessage::Signal(Signal::Query(relay @ Request::Relay(_))) = message
-            && net.interest.has_path_to_core()
-            && !net.parent_supports(Capability::ReplayRelay)
-        {
-            return refuse_relay(link, frame.id.origin, *relay, net);
         }
         if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
         {
             self.on_event_in_transit(link, (frame.id, stream), *previous, &event, local, net);
-            if net.interest.has_old_parent() {
-                net.interest.send_event_up(frame.id, hop_limit, &event, &mut net.cx);
-            }
         }
         // The proxy of the lower leaf still needs the position of a local event.
         let is_local = net.interest.has_local_event(&frame.event, &net.cx);
@@ -412,7 +392,7 @@ impl Streams {
         self.leaf_streams.forget_leaf(leaf);
         net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
         self.replays.end_standby(leaf);
-        net.cx.statements.set(leaf, Capabilities::NONE);
+        net.cx.confirmed.remove(&leaf);
         self.replays.end_replays(Namespace::of_leaf(leaf), base!(self), net);
         self.sources.forget_peer(leaf, &mut self.pacer);
         for stream in Stream::ALL {
@@ -422,20 +402,10 @@ impl Streams {
     }
 }
 
-/// Tells a child that this leaf's parent is too old to relay. Any other leaf concludes that from the silence.
-fn refuse_relay(link: LinkId, leaf: BrokerId, relay: Request, net: &mut Network) {
-    let leaves = &net.interest.leaves;
-    if leaves.control_capable_leaf(link) == Some(leaf) && leaves.stated(link).supports(Capability::Inquiries) {
-        let body = StreamMessage::Signal(Signal::Ended(relay)).to_bytes(Stream::Durable, Some(leaf));
-        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
-    }
-}
-
-/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone. A leaf
-/// of release 0.1.2 only passes this on.
+/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone.
 fn renew_path(leaf: BrokerId, link: Option<LinkId>, net: &mut Network) {
     let leaves = &net.interest.leaves;
-    if let Some(link) = link.filter(|link| leaves.capabilities(*link).supports(Capability::Signals)) {
+    if let Some(link) = link {
         let body = StreamMessage::ProxyEnded { prompt: None }.to_bytes(Stream::Durable, Some(leaf));
         leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }

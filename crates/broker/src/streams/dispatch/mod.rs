@@ -184,9 +184,9 @@ impl Streams {
         let from = id.origin;
         net.cx.check_delays_soon();
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
-            self.sources.note_release_of_sender(id, outlets!(self), net);
+            self.pacer.note_sender(id);
             if let StreamMessage::Prompt { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
-                net.cx.statements.set(from, stated);
+                net.cx.note_statement(from, stated);
             }
         } else if let StreamMessage::Prompt { stated, .. } = message
             && (self.readers.knows_stream_of(from, &self.journal, &net.cx)
@@ -194,7 +194,7 @@ impl Streams {
                 || net.router.topology().link_state(from).is_some())
         {
             // A prompt can overtake its route, and decides whether this broker presents its trail or skips unread runs.
-            net.cx.statements.set(from, stated);
+            net.cx.note_statement(from, stated);
         }
         let theirs = (named.unwrap_or(from), stream);
         let requested = (named.unwrap_or(net.cx.identity.id), stream);
@@ -383,20 +383,20 @@ impl Streams {
             Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
                 self.journal.mark_unknown_ages(range, &mut net.cx)
             }
-            Signal::Capabilities { capabilities, time, .. } if is_leaf => {
+            Signal::Statement { stated, time, .. } if is_leaf => {
                 if let Some(time) = time {
                     net.cx.wall_clock.compare_with_core(time, net.cx.now);
                     self.journal.review_downtime(&mut net.cx);
                 }
-                on_statement_from_core(from, capabilities, net);
+                on_statement_from_core(from, stated, net);
                 self.leaf_streams.on_path_statement(net);
                 say_hello(&mut self.pacer, &self.journal, net);
                 self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
                 self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
             }
-            Signal::Capabilities { capabilities, .. } => {
-                on_statement_from_peer(from, capabilities, &mut self.pacer, net);
-                self.roster.exchange.on_statement(from, capabilities, &mut self.pacer, net);
+            Signal::Statement { stated, .. } => {
+                on_statement_from_peer(from, stated, &mut self.pacer, net);
+                self.roster.exchange.on_statement(from, &mut self.pacer, net);
             }
             Signal::Roster(message) if is_leaf => {
                 self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)

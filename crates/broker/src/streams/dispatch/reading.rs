@@ -1,7 +1,6 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
 
 use super::{Streams, outlets};
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer, Waiter};
 use crate::envelope::{
     Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, SharedResponse, Stream, Verdict, is_same_run,
@@ -52,8 +51,8 @@ impl Streams {
                 }
             }
             Stream::Reliable
-                if net.supports(origin.0, Capability::Roster)
-                    && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal, &net.cx) =>
+                if net.is_confirmed(origin.0)
+                    && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal) =>
             {
                 self.readers.held_prompts.insert(origin.0, HeldPrompt { proxy, prompt });
                 return self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx);
@@ -110,7 +109,7 @@ impl Streams {
     ) {
         let timer = Timer::EndReliableStream(source, incarnation);
         self.readers.end_at_goodbye(source, &self.journal);
-        if self.readers.awaits_roster(source, incarnation, &self.journal, cx) {
+        if self.readers.awaits_roster(source, incarnation, &self.journal) {
             cx.timers.start(timer, cx.now + ROSTER_TIMEOUT);
         } else if self.sources.run_scopes.get((source, Stream::Reliable)).is_some()
             || self.readers.expects_rest_of_run(source, incarnation, &self.journal)

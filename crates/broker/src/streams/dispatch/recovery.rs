@@ -4,7 +4,6 @@
 //! waiting reader's position with its source, soon after any input that may have moved one.
 
 use super::Streams;
-use crate::capabilities::Capability;
 use crate::context::{Context, Delay, Timer, Waiter};
 use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -14,7 +13,6 @@ use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{DelayChange, is_table};
 use crate::streams::readers::Supply;
 use crate::streams::replay::{Key, Namespace};
-use crate::streams::shared::core_of;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Refusal, Reply, ReplyExt, RequestId};
 use enroute_covering::filter_overlaps;
@@ -135,7 +133,7 @@ impl Streams {
             let own_feed = self.leaf_streams.feed_progress(&net.cx);
             self.leaf_streams.inquiries.supply(Inquiry::NETWORK, Some(own_feed), &mut self.pacer, net)
                 != Supply::Delayed
-                || self.unread_sources(net).is_some() && !net.supports(core_of(net), Capability::Inquiries)
+                || self.unread_sources(net).is_some() && !net.has_confirmed_path()
         } else {
             !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
                 && self.unread_sources(net).is_some_and(|unread| unread.is_empty())

@@ -98,7 +98,7 @@ impl Homes {
         net: &mut Network,
     ) {
         for (broker, last) in std::mem::take(&mut self.progress) {
-            if net.router.topology().route(broker).is_none() || !net.router.supports_streams(broker) {
+            if net.router.topology().route(broker).is_none() {
                 continue;
             }
             if last.is_none() && has_sessions {
@@ -152,6 +152,6 @@ impl Homes {
 
 /// Tells all reachable brokers that a subscription exists here, or has been deleted.
 pub(crate) fn announce_home(name: &str, exists: bool, net: &mut Network) {
-    let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
+    let others = net.router.topology().reachable().collect();
     announce(name, exists, &others, net);
 }

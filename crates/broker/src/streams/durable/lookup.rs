@@ -155,8 +155,7 @@ impl Lookups {
         let is_here = net.interest.uplink.is_some()
             || journal.ledger().subscriptions.contains_key(name)
             || self.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
-        let others =
-            net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
+        let others = net.router.topology().reachable().filter(|_| !is_here);
         let mut others: BTreeSet<BrokerId> = others.collect();
         let awaited = if is_here { BTreeMap::new() } else { awaited_brokers(journal, net) };
         others.extend(awaited.keys());

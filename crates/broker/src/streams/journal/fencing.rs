@@ -17,8 +17,8 @@
 use super::Journal;
 use super::commit::{Deferral, OnCommit};
 use super::entry::LogRecord;
-use crate::capabilities::Capability;
 use crate::context::Context;
+use crate::is_replicated;
 use crate::output::Output;
 use crate::{ClientId, Position, Refusal, Reply, ReplyExt, RequestId};
 
@@ -28,7 +28,7 @@ const NEVER: Position = Position { incarnation: u64::MAX, number: u64::MAX };
 impl Journal {
     /// Whether this broker is replicated, so that a successor may have replaced it.
     pub(crate) fn is_fenced(&self, cx: &Context) -> bool {
-        self.has_log && cx.capabilities().supports(Capability::Failover)
+        self.has_log && is_replicated(cx.identity.start_nonce)
     }
 
     /// Returns the position of a fence for the current input, or `None` if the broker needs no fences.

@@ -12,7 +12,6 @@ use super::arrivals::{Arrival, Arrivals, Route, Trust};
 use super::clearance::Clearance;
 use super::findings::Continued;
 use super::outage::{Outage, Phase, earliest_start};
-use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
 use crate::envelope::{FeedRequest, Origin, Signal, Stream, StreamMessage};
@@ -107,7 +106,7 @@ impl LeafStreams {
             return false;
         };
         let has_one_route = net.interest.uplink.as_ref().is_some_and(|it| it.path().len() == 1);
-        let knows_routes = has_one_route || net.supports(core_of(net), Capability::Inquiries);
+        let knows_routes = has_one_route || net.has_confirmed_path();
         // The window is exact for a span whose first copy it still has.
         let has_seen = |at| net.cx.has_seen_event(event_id(id.origin, at));
         let is_new = has_seen(if knows_routes { first } else { last }) && !has_seen(id.into());
@@ -125,13 +124,6 @@ impl LeafStreams {
             None => Trust::Past,
             Some(Phase::Audited) => Trust::Route,
             Some(_) if passage.from.is_some() => Trust::Route,
-            // An earlier core broker would need a round trip for each listed copy.
-            Some(Phase::Requested(_))
-                if !net.supports(core_of(net), Capability::Inquiries)
-                    && net.supports(core_of(net), Capability::Lineage) =>
-            {
-                Trust::Route
-            }
             Some(Phase::Requested(_)) => Trust::Interest,
             Some(_) => Trust::Nothing,
         };
@@ -252,7 +244,7 @@ impl LeafStreams {
             if stream == Stream::Reliable {
                 self.audits.clearances.values_mut().for_each(Clearance::abandon);
             }
-            if wanted.is_empty() || !net.parent_supports(Capability::Signals) {
+            if wanted.is_empty() || !net.interest.has_parent() {
                 *slot = None;
                 continue;
             }
@@ -286,7 +278,6 @@ impl LeafStreams {
             self.audits.margins[stream as usize] = needs_margin.then_some(margin);
             let since = if needs_margin { since + margin } else { since };
             let request = FeedRequest { feed, since, after, filter, starts: Vec::new() };
-            // A core broker of release 0.1.1 above that parent ignores the request.
             let message = StreamMessage::Signal(Signal::Audit(request));
             pacer.send_message(core_of(net), net.cx.own_stream(stream), &message, net);
         }
@@ -313,7 +304,7 @@ impl LeafStreams {
         let Some(outage) = self.audits.outages[stream as usize].as_mut().filter(is_answered) else { return };
         outage.phase = Phase::Audited;
         // A path that cannot continue an audit would stop at the first event after a seam.
-        let can_continue = net.supports(core_of(net), Capability::Lineage);
+        let can_continue = net.has_confirmed_path();
         if can_continue && stream == Stream::Durable {
             outage.await_discovery(stream, net);
         }

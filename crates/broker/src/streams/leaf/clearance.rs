@@ -7,12 +7,11 @@
 use super::LeafStreams;
 use super::findings::{Concerned, Next, send};
 use super::wanted::Wanted;
-use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::{FeedStart, Missed, Recheck, Reported, Stream};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, core_of};
+use crate::streams::shared::FOREVER;
 use crate::{BrokerId, Gap, Position, Time};
 use enroute_covering::covers;
 use enroute_filter::{Conjunction, Filter};
@@ -93,7 +92,7 @@ impl LeafStreams {
             // The answer to the earlier question would be taken for that to the next one.
             clearance.gap.after = gap.after.min(earlier.gap.after);
             clearance.abandon();
-        } else if !net.supports(core_of(net), Capability::Inquiries) {
+        } else if !net.has_confirmed_path() {
             clearance.abandon();
         }
         self.audits.clearances.insert(source, clearance);
@@ -119,7 +118,7 @@ impl LeafStreams {
     pub(crate) fn conclude_group(&mut self, source: BrokerId, outcome: Outcome, pacer: &mut Pacer, net: &mut Network) {
         if let Some(clearance) = self.audits.clearances.get_mut(&source) {
             // An earlier core broker reports only the end of the whole audit, for which a known loss must not wait.
-            clearance.conclude_group(outcome, net.supports(core_of(net), Capability::Clearances));
+            clearance.conclude_group(outcome, net.has_confirmed_path());
             self.check_next_group(source, pacer, net);
         }
     }

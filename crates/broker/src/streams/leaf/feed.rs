@@ -25,7 +25,6 @@
 
 use super::wanted::FeedFilters;
 use super::{LeafStreams, Wanted};
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage, is_bookmark};
 use crate::interest::Network;
@@ -137,7 +136,7 @@ impl LeafStreams {
     pub(crate) fn is_feed_behind(&self, pacer: &Pacer, net: &Network) -> bool {
         let core = core_of(net);
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
-        let reports_end = if is_parent { net.parent_supports(Capability::Signals) } else { pacer.is_paced(core) };
+        let reports_end = is_parent || pacer.is_paced(core);
         reports_end && !self.feed.is_caught_up
     }
 
@@ -146,7 +145,7 @@ impl LeafStreams {
     pub(super) fn awaits_feed(&self, net: &Network) -> bool {
         let is_distant = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().len() > 1);
         let is_recent = self.feed.awaits_statement || net.cx.now < self.feed.requested_at + BEGIN_TIMEOUT;
-        let is_expected = net.supports(core_of(net), Capability::Signals) || is_recent && !self.has_feed_begun();
+        let is_expected = net.has_confirmed_path() || is_recent && !self.has_feed_begun();
         is_distant && is_expected && !self.feed.is_caught_up
     }
 
@@ -201,7 +200,7 @@ impl LeafStreams {
 
     /// The number of conjunctions that the feed's request has widened, or `None` if they cost the uplink nothing.
     pub(crate) fn widened_in_feed(&self, net: &Network) -> Option<usize> {
-        (self.has_feed_begun() && !net.supports(core_of(net), Capability::PrunedFeeds)).then_some(self.feed.widened)
+        (self.has_feed_begun() && !net.has_confirmed_path()).then_some(self.feed.widened)
     }
 
     /// Requests a new feed, which continues after the positions that this leaf has reached.
@@ -221,7 +220,7 @@ impl LeafStreams {
         self.feed = Feed {
             number: self.feed.number + 1,
             is_caught_up: wanted.0.is_empty(),
-            is_brief: !self.dispensable.is_empty() && net.supports(core_of(net), Capability::BriefFeeds),
+            is_brief: !self.dispensable.is_empty() && net.has_confirmed_path(),
             wide_filters: filters.filter(|_| is_wide).cloned().collect(),
             widened,
             requested_at: net.cx.now,
@@ -277,7 +276,7 @@ impl LeafStreams {
 
     /// Notes the margin of this leaf's request and adds it to the starts, or removes those if the path does not support them.
     fn set_margin(&mut self, request: &mut FeedRequest, net: &Network) {
-        if !net.supports(core_of(net), Capability::FeedStarts) {
+        if !net.has_confirmed_path() {
             drop_starts(request);
         }
         let margin = self.transit_margin(net);
@@ -305,9 +304,7 @@ impl LeafStreams {
 
     /// Discards the held requests on a new path. Lower leaves learn of that path too, and repeat them.
     pub(crate) fn drop_feed_requests(&mut self, net: &Network) {
-        if net.cx.capabilities().supports(Capability::FeedStarts) {
-            self.statement_due = net.cx.now + net.retry_delay(core_of(net), STATEMENT_TIMEOUT);
-        }
+        self.statement_due = net.cx.now + net.retry_delay(core_of(net), STATEMENT_TIMEOUT);
         self.held_feed_requests.clear();
     }
 

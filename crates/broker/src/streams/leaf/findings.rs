@@ -8,7 +8,6 @@
 
 use super::LeafStreams;
 use super::outage::Phase;
-use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Receiver};
 use crate::envelope::{
@@ -145,7 +144,7 @@ impl LeafStreams {
         let may_predate = |created| arrivals.is_none_or(|it| it.audit_position(created).is_none());
         let is_exact = !may_repeat
             && matches!(&plain[..], [(created, only)] if audits.filter.as_ref() == Some(only) && !may_predate(*created));
-        if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) {
+        if plain.is_empty() || is_exact || !net.has_confirmed_path() {
             return false;
         }
         let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
@@ -168,7 +167,7 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
-        if !net.supports(core_of(net), Capability::Lineage) {
+        if !net.has_confirmed_path() {
             return true;
         }
         let next = self.next_after(origin, [after, until]);
@@ -219,7 +218,7 @@ impl LeafStreams {
 }
 
 pub(super) fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
-    let signal = match net.supports(core_of(net), Capability::Inquiries) {
+    let signal = match net.has_confirmed_path() {
         true => Signal::Recheck(Box::new(request)),
         false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after },
     };

@@ -1,7 +1,6 @@
 //! A leaf's questions about the sources that its readers wait for. Only its core broker can see such a source return.
 
 use crate::Position;
-use crate::capabilities::Capability;
 use crate::envelope::{Inquiry, Origin, Signal, StreamMessage};
 use crate::interest::Network;
 use crate::streams::numbered::FlowProgress;
@@ -35,7 +34,7 @@ impl Inquiries {
         let feed = flow.map(|it| it.feed);
         let received = flow.map(|it| it.received);
         // Before the first message, the question could overtake the request.
-        if received == Some(0) || !net.interest.has_path_to_core() || !net.supports(core, Capability::Inquiries) {
+        if received == Some(0) || !net.interest.has_path_to_core() || !net.has_confirmed_path() {
             return Supply::Delayed;
         }
         self.needed.insert((origin, feed));

@@ -24,7 +24,6 @@ use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::Sources;
-use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -72,9 +71,8 @@ impl LeafStreams {
         previous: Position,
         net: &mut Network,
     ) -> bool {
-        let is_new = match net.parent_supports(Capability::Signals) {
+        let is_new = match net.interest.has_parent() {
             true => !self.has_delivered(id, stream, &net.cx),
-            // That parent sends reliable events as plain ones, which only the window recognises.
             false => net.cx.is_new_stream_event(id, stream),
         };
         self.transit.record(id, stream, previous, 2 * net.cx.config.brokers);

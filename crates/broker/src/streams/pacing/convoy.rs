@@ -14,7 +14,6 @@
 use super::membership::ConvoyId;
 use super::multicast::{LiveEvent, Predecessors, can_list};
 use super::{Destination, Drained, FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
-use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, SharedResponse, StreamMessage};
 use crate::interest::Network;
@@ -99,9 +98,7 @@ impl Pacer {
     /// Adds a capable reader to its convoy, and returns whether it is new there.
     pub(super) fn join_convoy(&mut self, reader: BrokerId, origin: Origin, net: &Network) -> bool {
         let Some(link) = net.router.link_towards(reader, None) else { return false };
-        let is_capable = net.cx.capabilities().supports(Capability::SharedCatchUp)
-            && net.supports(reader, Capability::SharedCatchUp)
-            && self.is_paced(reader);
+        let is_capable = net.is_confirmed(reader) && self.is_paced(reader);
         is_capable && self.convoys.join((origin, link), reader)
     }
 

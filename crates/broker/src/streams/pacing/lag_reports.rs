@@ -2,7 +2,6 @@
 
 use super::{Destination, Flow, Pacer};
 use crate::Position;
-use crate::capabilities::Capability;
 use crate::envelope::{LagReport, Origin, Signal, StreamMessage};
 use crate::interest::Network;
 use enroute_tables::Order;
@@ -29,7 +28,7 @@ impl Pacer {
             return;
         }
         outbox.lag_checked_at = Some(now);
-        if elapsed > MAX_REPORT_INTERVAL || net.cx.config.leaf || !net.supports(to, Capability::LagReports) {
+        if elapsed > MAX_REPORT_INTERVAL || net.cx.config.leaf || !net.is_confirmed(to) {
             return;
         }
         let streams = outbox.queues.iter().filter(|(flow, _)| matches!(flow, Flow::Stream(_)));

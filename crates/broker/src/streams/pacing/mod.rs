@@ -25,8 +25,8 @@ pub(super) use multicast::{LiveEvent, Predecessors};
 pub(super) use outbox::Outbox;
 pub(super) use replays::can_share_replays;
 
-use crate::capabilities::{Capabilities, Capability};
 use crate::context::Timer;
+use crate::envelope::is_control_id;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
@@ -191,7 +191,7 @@ impl Pacer {
     ) -> usize {
         let (own, is_paced) = (net.cx.identity.id, self.is_paced(to));
         if net.interest.uplink.is_some() {
-            let body = message.encode(stream, Some(to), is_paced && net.parent_supports(Capability::Signals));
+            let body = message.encode(stream, Some(to), is_paced);
             let bytes = body.len();
             net.interest.send_stream_frame_up(id, body, &mut net.cx);
             return bytes;
@@ -199,9 +199,7 @@ impl Pacer {
         let (leaves, has_route) = (&net.interest.leaves, net.router.topology().route(to).is_some());
         let link = if has_route { None } else { leaves.link_to_source(to) };
         let body = match link {
-            Some(link) => {
-                message.encode(stream, Some(to), is_paced && leaves.capabilities(link).supports(Capability::Signals))
-            }
+            Some(_) => message.encode(stream, Some(to), is_paced),
             None => message.encode(stream, (source != own && source != to).then_some(source), is_paced),
         };
         let bytes = body.len();
@@ -367,14 +365,11 @@ impl Pacer {
         Dropped::Nothing
     }
 
-    /// Learns from the id of a control frame whether its sender echoes probes. Returns true if its pacing has ended.
-    pub(super) fn note_sender(&mut self, id: EventId) -> bool {
-        match Capabilities::of_control_frame(id).map(|sender| sender.supports(Capability::Signals)) {
-            Some(true) => self.peers.entry(id.origin).or_default().assumed_until = None,
-            Some(false) => return self.peers.remove(&id.origin).is_some(),
-            None => {}
+    /// Paces the sender of a control frame from now on.
+    pub(super) fn note_sender(&mut self, id: EventId) {
+        if is_control_id(id) {
+            self.peers.entry(id.origin).or_default().assumed_until = None;
         }
-        false
     }
 
     pub(super) fn paced_brokers(&self) -> Vec<BrokerId> {

@@ -9,7 +9,6 @@
 //!    or in a [convoy](super::convoy), until it has caught up with the others.
 
 use super::{FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
-use crate::capabilities::Capability;
 use crate::envelope::{FetchResponse, Origin, StreamMessage, max_event_bytes};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position};
@@ -164,7 +163,7 @@ impl Pacer {
         let is_uniform = readers.iter().all(|(_, previous)| *previous == readers[0].1);
         let mut frames: BTreeMap<Form, Predecessors> = BTreeMap::new();
         for &(to, previous) in readers.iter().filter(|(to, _)| net.router.topology().route(*to).is_some()) {
-            let form = match !is_uniform && can_list && net.supports(to, Capability::ListedPredecessors) {
+            let form = match !is_uniform && can_list && net.is_confirmed(to) {
                 true => Form::Listed(net.router.placement(to, &net.cx).region.clone().filter(|_| is_long)),
                 false => Form::Plain { previous, is_packed: self.is_paced(to) },
             };

@@ -13,7 +13,6 @@
 use super::fronts::{NextEvent, Published};
 use super::{Destination, Drained, Flow, Outgoing, Pacer, Waiting};
 use crate::BrokerId;
-use crate::capabilities::Capability;
 use crate::envelope::{SharedReplay, StreamMessage};
 use crate::interest::Network;
 use crate::streams::shared::event_id;
@@ -21,9 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether this broker may send shared frames to another.
 pub(crate) fn can_share_replays(to: BrokerId, net: &Network) -> bool {
-    !net.cx.config.leaf
-        && net.cx.capabilities().supports(Capability::SharedReplays)
-        && net.supports(to, Capability::SharedReplays)
+    !net.cx.config.leaf && net.is_confirmed(to)
 }
 
 impl Waiting {

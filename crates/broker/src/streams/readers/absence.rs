@@ -9,7 +9,6 @@
 
 use super::cursor::{Cursor, Discovery, Ending, Presence};
 use super::{Readers, Skipped};
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
@@ -40,9 +39,8 @@ impl Readers {
     }
 
     /// Whether the roster may still show that a core broker has ended such a run cleanly while this broker was down.
-    pub(crate) fn awaits_roster(&self, source: BrokerId, incarnation: u64, journal: &Journal, cx: &Context) -> bool {
-        cx.capabilities().supports(Capability::Roster)
-            && self.has_stored_run_before(source, incarnation)
+    pub(crate) fn awaits_roster(&self, source: BrokerId, incarnation: u64, journal: &Journal) -> bool {
+        self.has_stored_run_before(source, incarnation)
             && journal.roster_record(source).is_none_or(|it| !it.entry.is_leaf() && it.entry.incarnation < incarnation)
     }
 

@@ -2,7 +2,6 @@
 
 use super::cursor::{Completion, Cursor, Downtime, LeafDelay, Losses, Phase, Presence};
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
-use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, is_same_run};
@@ -65,10 +64,6 @@ pub(crate) struct FirstTime {
     pub(crate) ever: bool,
 }
 
-fn shares_lineage(proxy: BrokerId, net: &Network) -> bool {
-    net.cx.capabilities().supports(Capability::Lineage) && net.supports(proxy, Capability::Lineage)
-}
-
 impl Readers {
     /// The time for which a live event has waited at its leaf, as another proxy has announced it.
     pub(crate) fn leaf_delay(&self, origin: Origin, at: Position) -> Option<Duration> {
@@ -87,7 +82,7 @@ impl Readers {
     ) -> Option<bool> {
         if let Some(cursor) =
             self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && !it.prompt.is_entry())
-            && !shares_lineage(proxy, net)
+            && !net.is_confirmed(proxy)
         {
             // This source cannot tell whether the runs that never prompted this broker had any events.
             cursor.offset = cursor.offset.max(cursor.prompt);
@@ -113,7 +108,7 @@ impl Readers {
         journal: &Journal,
         net: &mut Network,
     ) -> Prompted {
-        let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
+        let (present, has_lineage) = (net.router.topology().incarnation(origin.0), net.is_confirmed(proxy));
         self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
         let cursor = self.cursors.entry(origin).or_insert_with(Cursor::unread);
         cursor.given_up_at = cursor.given_up_at.and(Some(net.cx.uptime()));
@@ -213,7 +208,7 @@ impl Readers {
         cursor.review_drain(origin, net);
         if origin.1 == Stream::Durable
             && cursor.has_left_run_before(at)
-            && cursor.proxy.is_some_and(|it| shares_lineage(it, net))
+            && cursor.proxy.is_some_and(|it| net.is_confirmed(it))
         {
             // The source has ended that run earlier, so it may have been restored. It learns that from the trail.
             cursor.trail.push(at);

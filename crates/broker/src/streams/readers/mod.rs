@@ -195,7 +195,7 @@ impl Readers {
         let since = journal.first_contact_span(stream, &net.cx).max(net.cx.now.since(net.cx.started_at) + unread_past)
             + cursor.measured_margin;
         cursor.margin = Margin::with_implied(since, cursor.measured_margin, net.cx.now).filter(|_| after.is_unset());
-        let stated = net.cx.stated_capabilities();
+        let stated = net.cx.statement();
         pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
     }
 

@@ -4,8 +4,8 @@
 //! each reader a private message first. A shared one belongs to the same fetch if its control id is later in that run.
 
 use super::Readers;
-use crate::capabilities::LAST_CONTROL_SEQUENCE;
 use crate::context::Context;
+use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
 use crate::envelope::{Origin, is_same_run};
 use crate::{EventId, Position};
 

@@ -2,7 +2,6 @@
 
 use super::Readers;
 use super::cursor::Cursor;
-use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, Signal, Stream, StreamMessage, Trail, Verdict, Witness};
@@ -18,9 +17,8 @@ const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);
 impl Readers {
     /// Whether this broker knows that a source has had a durable stream.
     pub(crate) fn knows_stream_of(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
-        cx.capabilities().supports(Capability::Lineage)
-            && (self.cursors.contains_key(&(source, Stream::Durable))
-                || journal.positions(cx).lineage.trails.contains_key(&source))
+        self.cursors.contains_key(&(source, Stream::Durable))
+            || journal.positions(cx).lineage.trails.contains_key(&source)
     }
 
     /// Whether a reachable core broker has had a durable stream, but its current run does not serve it here.
@@ -130,7 +128,7 @@ pub(crate) fn request_prompt(source: BrokerId, pacer: &mut Pacer, net: &mut Netw
         fetch_id: none,
         after: none,
         since: Duration::ZERO,
-        stated: net.cx.stated_capabilities(),
+        stated: net.cx.statement(),
     };
     pacer.send_message(source, (source, Stream::Durable), &fetch, net);
 }

@@ -1,7 +1,6 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
 use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, Target};
-use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream};
 use crate::interest::Network;
@@ -33,8 +32,7 @@ impl Replays {
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
             // The leaf's own interest covers its subscriptions, and has arrived before the request.
-            let can_prune =
-                net.capabilities(leaf).intersection(net.cx.capabilities()).supports(Capability::PrunedFeeds);
+            let can_prune = net.is_confirmed(leaf);
             let pruned_by = net.interest.leaves.narrower_link(leaf, &filter).filter(|_| can_prune);
             let options = ReplayOptions { pruned_by, ..ReplayOptions::for_leaf(leaf, net) };
             self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);

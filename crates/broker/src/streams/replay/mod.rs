@@ -50,7 +50,6 @@ use super::readers::ReplayLag;
 use super::roster::{concerns, state_bound};
 use super::shared::{event_id, gap_of, unknown_age_mark};
 use super::signals::Margin;
-use crate::capabilities::Capability;
 use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Room, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
@@ -516,7 +515,7 @@ impl Replays {
             }
             Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(leaf, _) if offset.is_unset() && !net.supports(leaf, Capability::Roster) => {}
+            Target::Feed(leaf, _) if offset.is_unset() && !net.is_confirmed(leaf) => {}
             Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
         }
     }
@@ -535,12 +534,12 @@ impl Replays {
         } else if let Target::Feed(leaf, _) = replay.target {
             self.read_ahead.forget(leaf, &mut net.cx);
             // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
-            if !net.supports(leaf, Capability::Inquiries) {
+            if !net.is_confirmed(leaf) {
                 age = Duration::ZERO;
             }
         }
         if let Some((leaf, _)) = replay.target.leaf() {
-            let lost = lost.filter(|_| net.supports(leaf, Capability::Lineage));
+            let lost = lost.filter(|_| net.is_confirmed(leaf));
             // The leaf has to move its position, so it selects the audience itself.
             state_bound(leaf, (until.origin, Stream::Durable), journal, net);
             return self.send_item(key, FeedItem::Gap(FeedGap { after, until, age, lost }));

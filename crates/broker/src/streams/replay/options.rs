@@ -1,6 +1,5 @@
 //! The request for a replay: its events, and the options in which its callers differ.
 
-use crate::capabilities::Capability;
 use crate::context::Receiver;
 use crate::envelope::Age;
 use crate::interest::Network;
@@ -90,9 +89,9 @@ impl ReplayOptions {
 
     /// The options that the feed and the relays of a leaf share.
     pub(super) fn for_leaf(leaf: BrokerId, net: &Network) -> ReplayOptions {
-        let reads_archive = net.supports(leaf, Capability::Bookmarks);
+        let reads_archive = net.is_confirmed(leaf);
         // Such a leaf applies the window again, with the downtime if its receiver wants that.
-        let ignores_downtime = net.supports(leaf, Capability::Inquiries);
+        let ignores_downtime = net.is_confirmed(leaf);
         ReplayOptions { reads_archive, sends_bookmarks: true, ignores_downtime, ..ReplayOptions::MINIMAL }
     }
 

@@ -4,7 +4,7 @@
 //! subscribers. Such a list needs room in the window, and without room its readers get a paced copy.
 
 use super::Replays;
-use crate::capabilities::Capabilities;
+use crate::envelope::is_control_id;
 use crate::envelope::{SharedReplay, Stream, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
@@ -56,7 +56,7 @@ fn plain_copies(id: EventId, outputs: &[Output]) -> BTreeMap<LinkId, usize> {
             Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
                 copies.insert(*link, index);
             }
-            Output::Forward { frame, .. } if frame.id != id && Capabilities::of_control_frame(frame.id).is_none() => {
+            Output::Forward { frame, .. } if frame.id != id && !is_control_id(frame.id) => {
                 break;
             }
             _ => {}

@@ -9,7 +9,6 @@
 //! unless the path cannot relay at all.
 
 use super::{AsksLeaves, Key, Reach, Replay, Replays};
-use crate::capabilities::Capability;
 use crate::common::Charge;
 use crate::context::Context;
 use crate::envelope::{
@@ -178,7 +177,7 @@ impl Relay {
             if is_obsolete { Reach::Reached } else { Reach::Absent(at) }
         } else if is_answered && !self.has_reported(source) {
             // A core broker that answers inquiries also marks each named source that it has read.
-            let is_short = self.offset.contains_key(&source) && net.supports(core_of(net), Capability::Inquiries);
+            let is_short = self.offset.contains_key(&source) && net.has_confirmed_path();
             if is_short || self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
         } else if !net.interest.has_path_to_core() || !(self.is_behind() || self.state == RelayState::CaughtUp) {
             Reach::Unknown
@@ -197,7 +196,7 @@ fn request_timeout(net: &Network) -> Duration {
 
 /// Sends the request for a relay, unless the parent is too old for it and would log it as unreadable.
 fn send_request(request: FeedRequest, net: &mut Network) {
-    if net.parent_supports(Capability::ReplayRelay) {
+    if net.interest.has_parent() {
         net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
     }
 }
@@ -205,8 +204,10 @@ fn send_request(request: FeedRequest, net: &mut Network) {
 /// Whether the path is known to relay. A broker that is too old for that just stays silent, as a dead link does.
 fn can_relay(pacer: &Pacer, net: &Network) -> bool {
     let core = core_of(net);
-    net.parent_supports(Capability::ReplayRelay)
-        && (net.supports(core, Capability::ReplayRelay) || pacer.is_paced(core) && !pacer.is_assumed(core))
+    net.interest.has_parent()
+        && (net.interest.uplink.as_ref().is_some_and(|it| it.parent() == Some(core))
+            || net.is_confirmed(core)
+            || pacer.is_paced(core) && !pacer.is_assumed(core))
 }
 
 /// Whether an event comes from a lower leaf, or from a leaf on the path.
@@ -424,7 +425,7 @@ impl Replays {
         let Some(relay) = self.relay(key) else { return };
         relay.active_at = net.cx.now;
         let request = Request::Relay(net.cx.own_position(relay.number));
-        if net.parent_supports(Capability::Signals) {
+        if net.interest.has_parent() {
             let query = StreamMessage::Signal(Signal::Query(request));
             pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &query, net);
         }
@@ -456,7 +457,7 @@ impl Replays {
         let Some(replay) = self.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
         let silence = net.cx.now.since(relay.active_at);
-        let is_unanswered = silence >= request_timeout(net) || !net.parent_supports(Capability::ReplayRelay);
+        let is_unanswered = silence >= request_timeout(net) || !net.interest.has_parent();
         match relay.state {
             RelayState::Overdue if has_path && !can_relay(base.pacer, net) => {
                 // A dead link would have ended the path by then.
@@ -471,11 +472,11 @@ impl Replays {
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             RelayState::Running if !replay.window.has_room() => {}
             _ if !has_path && !expects_path => {
-                let state = if net.interest.has_old_parent() { RelayState::Unsupported } else { RelayState::Overdue };
+                let state = RelayState::Overdue;
                 self.on_relay_unavailable(key, state, base, net)
             }
             RelayState::Requested if has_path && is_unanswered => {
-                let may_relay = net.parent_supports(Capability::ReplayRelay);
+                let may_relay = net.interest.has_parent();
                 let state = if may_relay { RelayState::Overdue } else { RelayState::Unsupported };
                 self.on_relay_unavailable(key, state, base, net);
                 self.query_relay(key, base.pacer, net)
@@ -495,7 +496,7 @@ impl Replays {
         let mut missing: BTreeSet<BrokerId> =
             base.readers.durable_sources(base.sources, base.journal, &net.cx).filter(|it| *it != own).collect();
         missing.insert(stand_in);
-        let has_parent = net.interest.has_path_to_core() || net.interest.has_old_parent();
+        let has_parent = net.interest.has_path_to_core();
         let Some(relay) = self.relay(key) else { return };
         relay.state = state;
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.

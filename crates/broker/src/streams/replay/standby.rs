@@ -5,7 +5,6 @@
 //! has offered its stream or has answered that it still has none.
 
 use super::Replays;
-use crate::capabilities::Capability;
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;
@@ -70,7 +69,7 @@ impl Replays {
         self.standby.silent_since.remove(&leaf);
         if question.is_none() {
             self.standby.answered.insert(leaf, self.standby.last_question);
-            if net.supports(leaf, Capability::Lineage) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
+            if net.is_confirmed(leaf) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
                 request_prompt(leaf, base.pacer, net);
             }
         } else if let Some((question, answered)) = question.zip(self.standby.answered.get_mut(&leaf)) {

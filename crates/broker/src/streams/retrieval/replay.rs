@@ -1,7 +1,6 @@
 //! The replay of a retrieval: its requests, its messages, and the sources that it fails to reach.
 
 use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retrievable, key, local_time, retrievable};
-use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
 use crate::envelope::{PositionKind, Stream};
@@ -69,7 +68,6 @@ impl Retrieval {
             {
                 self.request(false, clients, replays, base, net)
             }
-            (Phase::Due, _) if net.interest.has_old_parent() => self.end(clients, replays, base, net),
             (Phase::Idle | Phase::Due, _) => return false,
             (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
@@ -178,7 +176,7 @@ impl Retrieval {
         net: &mut Network,
     ) {
         let oldest = clients.retrieving().map(|(_, since, _)| since).min();
-        let Some(oldest) = oldest.filter(|_| net.parent_supports(Capability::ReplayRelay)) else {
+        let Some(oldest) = oldest.filter(|_| net.interest.has_parent()) else {
             return self.end(clients, replays, base, net);
         };
         let wanted = cover(clients.retrieving().flat_map(|(.., filter)| filter.conjunctions()), MAX_COVER_BYTES);

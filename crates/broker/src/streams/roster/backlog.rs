@@ -1,12 +1,10 @@
 //! A leaf reports to its hub how many events it has yet to send. Without a backlog, it reports nothing.
 
 use super::send_to_hub;
-use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::RosterMessage;
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::core_of;
 use crate::streams::sources::Sources;
 use std::time::Duration;
 
@@ -21,10 +19,6 @@ pub(crate) struct BacklogReport {
     events: u64,
 }
 
-fn is_heard(net: &Network) -> bool {
-    net.interest.has_path_to_core() && net.cx.config.leaf && net.supports(core_of(net), Capability::Profiles)
-}
-
 impl BacklogReport {
     /// Reports the backlog after a hello, which the hub takes to mean that there is none.
     pub(crate) fn on_hello(&mut self, sources: &Sources, pacer: &mut Pacer, net: &mut Network) {
@@ -35,7 +29,7 @@ impl BacklogReport {
     /// Reports the end of a backlog immediately, and schedules the report of any other change.
     pub(crate) fn review(&mut self, sources: &Sources, pacer: &mut Pacer, net: &mut Network) {
         let interval = if self.events == 0 { CHECK_INTERVAL } else { REPORT_INTERVAL };
-        match is_heard(net).then(|| sources.unsent(pacer, net).events) {
+        match net.has_confirmed_path().then(|| sources.unsent(pacer, net).events) {
             Some(0) => self.send(0, pacer, net),
             Some(_) => _ = net.cx.timers.start(Timer::ReportBacklog, net.cx.now + interval),
             None => {}
@@ -45,7 +39,7 @@ impl BacklogReport {
     /// Reports a backlog, unless its events are only briefly queued.
     pub(crate) fn on_due(&mut self, sources: &Sources, pacer: &mut Pacer, net: &mut Network) {
         let unsent = sources.unsent(pacer, net);
-        if is_heard(net) && (unsent.is_late || self.events > 0) {
+        if net.has_confirmed_path() && (unsent.is_late || self.events > 0) {
             self.send(unsent.events, pacer, net);
         }
         self.review(sources, pacer, net);
@@ -53,7 +47,7 @@ impl BacklogReport {
 
     /// Reports the events that a clean stop leaves behind.
     pub(crate) fn on_stopping(&mut self, sources: &Sources, pacer: &mut Pacer, net: &mut Network) {
-        if is_heard(net) {
+        if net.has_confirmed_path() {
             self.send(sources.unsent(pacer, net).events, pacer, net);
         }
     }

@@ -4,7 +4,6 @@
 //! intersection before each gap, so that it can spare its other readers, and learns nothing beyond its own rights.
 
 use super::signal;
-use crate::capabilities::Capability;
 use crate::envelope::{PublishBound, RosterMessage, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{GapFilter, Journal};
@@ -33,7 +32,7 @@ pub(crate) fn concerns(gap: Gap, leaf: Option<BrokerId>, reader: &Filter, journa
 /// Sends an attached leaf the bound of a source, or withdraws it. The gap follows in the lane of the same stream.
 pub(crate) fn state_bound(leaf: BrokerId, (source, stream): (BrokerId, Stream), journal: &Journal, net: &mut Network) {
     let leaves = &net.interest.leaves;
-    let Some(link) = leaves.link_to(leaf).filter(|it| leaves.stated(*it).supports(Capability::Profiles)) else {
+    let Some(link) = leaves.link_to(leaf).filter(|it| leaves.is_confirmed(*it)) else {
         return;
     };
     let narrow = |it: &PublishBound| PublishBound { filter: readable_part(&it.filter, link, net), ..it.clone() };

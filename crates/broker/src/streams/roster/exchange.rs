@@ -9,7 +9,6 @@
 
 use super::forest::{is_member, quiet_neighbours};
 use super::{is_kept, send, signal};
-use crate::capabilities::{Capabilities, Capability};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{PositionKind, Profile, RosterEntry, RosterMessage, Stream};
@@ -139,8 +138,8 @@ impl Exchange {
         }
     }
 
-    pub(crate) fn on_statement(&mut self, from: BrokerId, stated: Capabilities, pacer: &mut Pacer, net: &mut Network) {
-        if is_kept(&net.cx) && stated.supports(Capability::Roster) && net.router.neighbours().any(|it| it == from) {
+    pub(crate) fn on_statement(&mut self, from: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        if is_kept(&net.cx) && net.router.neighbours().any(|it| it == from) {
             send(from, RosterMessage::Ack { batch: UNNUMBERED }, pacer, net);
             self.on_ack(from, UNNUMBERED, &mut net.cx);
         }
@@ -181,9 +180,8 @@ impl Exchange {
     /// Sends the unsent entries, and this broker's last one. The readers of its streams get that directly, because the
     /// neighbours may have no roster.
     pub(super) fn send_last(&self, own: RosterEntry, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        let has_roster = |it: &BrokerId| {
-            self.neighbours.get(it).is_some_and(|it| it.has_roster) || net.supports(*it, Capability::Roster)
-        };
+        let has_roster =
+            |it: &BrokerId| self.neighbours.get(it).is_some_and(|it| it.has_roster) || net.is_confirmed(*it);
         for to in net.router.topology().reachable().filter(has_roster).collect::<Vec<_>>() {
             let unsent: Vec<_> = self.neighbours.get(&to).into_iter().flat_map(|it| &it.unsent).copied().collect();
             for brokers in unsent.chunks(BATCH_SIZE) {

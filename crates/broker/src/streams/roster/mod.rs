@@ -28,7 +28,6 @@ use super::archive::is_archiving;
 use super::journal::Journal;
 use super::pacing::Pacer;
 use super::shared::core_of;
-use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{
     Goodbye, PositionKind, Profile, PublishBound, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream,
@@ -68,7 +67,7 @@ pub(crate) struct Roster {
 
 /// Whether this broker keeps a roster.
 fn is_kept(cx: &Context) -> bool {
-    !cx.config.leaf && cx.capabilities().supports(Capability::Roster)
+    !cx.config.leaf
 }
 
 fn signal(message: RosterMessage) -> StreamMessage {
@@ -80,7 +79,7 @@ fn send(to: BrokerId, message: RosterMessage, pacer: &mut Pacer, net: &mut Netwo
 }
 
 fn send_to_hub(message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
-    if net.interest.has_path_to_core() && net.supports(core_of(net), Capability::Roster) {
+    if net.has_confirmed_path() {
         send(core_of(net), message, pacer, net);
     }
 }
@@ -88,7 +87,7 @@ fn send_to_hub(message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
 /// Sends a core broker's goodbye to all leaves, behind its reliable events.
 pub(super) fn send_goodbye_down(id: crate::EventId, goodbye: Goodbye, net: &mut Network) {
     let leaves = &net.interest.leaves;
-    for link in leaves.links().into_iter().filter(|link| leaves.stated(*link).supports(Capability::Clearances)) {
+    for link in leaves.links().into_iter().filter(|link| leaves.is_confirmed(*link)) {
         let body = signal(RosterMessage::Goodbye(goodbye)).to_bytes(Stream::Reliable, None);
         leaves.send_to_child(link, id, body, &mut net.cx);
     }
@@ -97,8 +96,9 @@ pub(super) fn send_goodbye_down(id: crate::EventId, goodbye: Goodbye, net: &mut 
 /// Sends a message to a leaf at or below a link.
 fn send_down(link: LinkId, leaf: BrokerId, message: RosterMessage, net: &mut Network) {
     let leaves = &net.interest.leaves;
-    let stated = if leaves.link_to(leaf) == Some(link) { leaves.stated(link) } else { net.capabilities(leaf) };
-    if stated.supports(Capability::Roster) {
+    let is_child = leaves.link_to(leaf) == Some(link);
+    let is_confirmed = if is_child { leaves.is_confirmed(link) } else { net.is_confirmed(leaf) };
+    if is_confirmed {
         let body = signal(message).to_bytes(Stream::Durable, Some(leaf));
         leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
@@ -265,7 +265,7 @@ impl Roster {
         net: &mut Network,
     ) {
         match incarnation {
-            _ if !is_kept(&net.cx) || net.supports(hub, Capability::Roster) => {}
+            _ if !is_kept(&net.cx) || net.is_confirmed(hub) => {}
             Some(incarnation) => self.connect(leaf, incarnation, hub, journal, net),
             None => self.disconnect(leaf, hub, journal, net),
         }
@@ -335,7 +335,7 @@ impl Roster {
                 if is_first || (&entry.name, entry.is_transient) != (&name, is_transient) {
                     self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
                 }
-                if net.supports(leaf, Capability::Profiles) && journal.profile(leaf).is_some() {
+                if net.is_confirmed(leaf) && journal.profile(leaf).is_some() {
                     self.set_backlog(leaf, 0, journal, net);
                 }
             }

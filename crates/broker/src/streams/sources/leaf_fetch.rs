@@ -11,7 +11,6 @@ use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
-use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, PositionKind, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -260,7 +259,7 @@ impl Sources {
         let (leaf, stream) = origin;
         let mut requests = Vec::new();
         let leaves = &net.interest.leaves;
-        let child = leaves.link_to_source(leaf).and_then(|link| leaves.control_capable_leaf(link));
+        let child = leaves.link_to_source(leaf).and_then(|link| leaves.leaf_on(link));
         for (&Key { number, .. }, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
             let State::Unsent(since) = fetch.state else { continue };
             if let Selection::Interest(version) = fetch.selection
@@ -353,7 +352,7 @@ impl Sources {
             return;
         }
         // A leaf before 0.1.4 drops the events that a lower one may not publish, so a hole at the start would recur.
-        let may_lack_start = fetch.items.is_empty() && !net.supports(origin.0, Capability::Inquiries);
+        let may_lack_start = fetch.items.is_empty() && !net.is_confirmed(origin.0);
         if part.previous > fetch.position() && !may_lack_start {
             // A message was lost on the way. The requesters learn from their next query that they must fetch again.
             return self.end_leaf_fetch(key, outlets.pacer, net);

@@ -55,8 +55,8 @@ impl Sources {
 
     fn has_fetching_reader(&self, stream: Stream, pacer: &Pacer, net: &Network) -> bool {
         let own = net.cx.own_stream(stream);
-        let others = net.router.topology().reachable().filter(|broker| *broker != own.0);
-        others.filter(|broker| net.router.reads_streams(*broker, &net.cx)).any(|broker| {
+        let mut others = net.router.topology().reachable().filter(|broker| *broker != own.0);
+        others.any(|broker| {
             self.streams[own].readers.get(&broker).is_none_or(|reader| reader.state != ReaderState::Live)
                 || pacer.outbox((broker, stream)).is_some_and(|outbox| outbox.has_queued(Flow::Stream(own.0)))
         })

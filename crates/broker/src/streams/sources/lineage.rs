@@ -17,7 +17,6 @@
 use super::Sources;
 use super::outlets::Outlets;
 use super::source::Moment;
-use crate::capabilities::Capability;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict, Witness};
 use crate::interest::Network;
 use crate::streams::journal::{Branch, Journal};
@@ -45,7 +44,7 @@ impl Sources {
             self.answer_stale_witness(from, origin, verdict, pacer, journal, net);
             return None;
         } else if origin.0 != net.cx.identity.id {
-            match net.supports(origin.0, Capability::Lineage) {
+            match net.is_confirmed(origin.0) {
                 true => pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Witness(witness)), net),
                 false => send_verdict(from, origin, verdict, pacer, net),
             }

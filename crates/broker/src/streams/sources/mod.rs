@@ -278,7 +278,7 @@ impl Sources {
         let (mut plain, mut live) = (SmallVec::new(), Predecessors::new());
         for &broker in &wanted {
             let Some(reader) = self.streams[origin].readers.get_mut(&broker) else {
-                if !net.router.reads_streams(broker, &net.cx) {
+                if broker != net.cx.identity.id && !net.router.knows(broker) {
                     plain.push(broker);
                 }
                 continue;
@@ -323,8 +323,9 @@ impl Sources {
 
     fn prompt_for(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let has_begun = self.serves(origin);
-        let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
-        if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
+        let is_known = broker == net.cx.identity.id
+            || net.router.knows(broker) && net.interest.knows_interest_of(broker, &net.router);
+        if !has_begun || !is_known {
             return;
         }
         if origin.1 == Stream::Reliable
@@ -414,7 +415,7 @@ impl Sources {
         let message = match reader.state {
             ReaderState::Prompted => StreamMessage::Prompt {
                 prompt: reader.prompt,
-                stated: net.cx.stated_capabilities(),
+                stated: net.cx.statement(),
                 scope: self.run_scopes.get(origin),
             },
             ReaderState::Behind => part(FetchStatus::HasMore),

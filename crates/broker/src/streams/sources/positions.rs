@@ -11,7 +11,6 @@
 use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
-use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{Age, FetchStatus, LostRange, PositionKind, Stream};
 use crate::interest::Network;
@@ -46,7 +45,7 @@ impl Sources {
             if at.incarnation > current || at.incarnation == current && is_foreign {
                 self.respond_with_gap(response, net.cx.own_position(0), Age::default(), outlets, net);
             }
-            return self.skip_runs_without_events(response, net);
+            return self.skip_runs_without_events(response);
         }
         if at.incarnation > current || self.is_unknown_position(at, outlets.journal, &net.cx) {
             self.leave_branch(response, outlets, net);
@@ -71,8 +70,7 @@ impl Sources {
         // This process began below the position, so the reader has none of its events.
         let own_start = Position::start_of(net.cx.first_incarnation);
         let likely = || positions.likely_fork(at).or((own_start < at).then_some(own_start));
-        let can_go_back = net.cx.capabilities().supports(Capability::Lineage)
-            && (response.to == net.cx.identity.id || outlets.pacer.is_paced(response.to));
+        let can_go_back = response.to == net.cx.identity.id || outlets.pacer.is_paced(response.to);
         let fork = known.or_else(likely).filter(|fork| can_go_back && positions.has_entries_between(*fork, at));
         let next = positions.next_start(at).unwrap_or(net.cx.own_position(0));
         if let Some(fork) = fork {

@@ -10,7 +10,6 @@ use super::outlets::Outlets;
 use super::positions::Probe;
 use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
-use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, ReaderId, is_expired};
 use crate::context::Context;
 use crate::envelope::{
@@ -253,7 +252,7 @@ impl Sources {
         net: &mut Network,
     ) {
         let ends_run = at.incarnation != response.at.incarnation && response.origin.1 == Stream::Durable;
-        if ends_run && net.supports(response.to, Capability::Lineage) {
+        if ends_run && net.is_confirmed(response.to) {
             self.send_progress(response, outlets, net);
         }
         response.at = at;
@@ -357,7 +356,7 @@ impl Sources {
     ) {
         self.announce_downtime(response, age.downtime, outlets, net);
         let gap = FetchResponse::empty(response.fetch_id, response.previous, at, FetchStatus::Gap);
-        let lost = lost.filter(|_| net.supports(response.to, Capability::Lineage));
+        let lost = lost.filter(|_| net.is_confirmed(response.to));
         self.send_response_message(response, FetchResponse { age: age.running, lost, ..gap }, outlets, net);
         (response.previous, response.at) = (at, at);
     }

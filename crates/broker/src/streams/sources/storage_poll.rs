@@ -10,7 +10,6 @@
 
 use super::Sources;
 use super::source::Reader;
-use crate::capabilities::Capability;
 use crate::envelope::{AskStored, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
@@ -113,7 +112,7 @@ impl Sources {
         if net.router.is_starting() {
             return Answer { position: None, broker: own };
         }
-        let reachable = net.router.topology().reachable().filter(|it| net.router.reads_streams(*it, &net.cx));
+        let reachable = net.router.topology().reachable();
         let homes = journal.absent_homes(net).into_iter().filter(|it| refuses || readers.contains_key(it));
         let recent = readers.keys().copied().filter(|it| refuses && !journal.is_retired(*it));
         let own_answer = answer_of(own);
@@ -131,7 +130,7 @@ impl Sources {
 
 /// A reader of an earlier release cannot be asked, so its acknowledgement has to do.
 fn stored_by(broker: BrokerId, reader: &Reader, net: &Network) -> Option<Position> {
-    match net.supports(broker, Capability::StoredPositions) {
+    match net.is_confirmed(broker) {
         true => reader.stored,
         false => Some(reader.acked).filter(Position::is_set),
     }
@@ -145,7 +144,7 @@ fn ask_reader(
     pacer: &mut Pacer,
     net: &mut Network,
 ) {
-    if reader.fetch_id.is_set() && net.supports(broker, Capability::StoredPositions) {
+    if reader.fetch_id.is_set() && net.is_confirmed(broker) {
         let question = Signal::AskStored(AskStored { offer: reader.prompt, ..question });
         pacer.send_message(broker, origin, &StreamMessage::Signal(question), net);
     }

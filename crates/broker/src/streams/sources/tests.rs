@@ -1,6 +1,5 @@
 use super::leaf_fetch::LEGACY_TIMEOUT;
 use super::*;
-use crate::capabilities::{Capabilities, Capability};
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::fixtures::{PEER, at, event, network};
 use enroute_filter::Filter;
@@ -104,7 +103,7 @@ fn a_retried_fetch_waits_for_the_pending_response_of_an_old_leaf() {
 fn a_response_of_a_leaf_that_lacks_its_first_message_is_not_passed_on() {
     let passed_on = [7, 8].map(|previous| {
         let (mut sources, mut around, net) = (Sources::default(), Surroundings::default(), &mut network());
-        net.cx.statements.set(PEER, Capabilities::NONE.with(Capability::Inquiries));
+        net.cx.confirmed.insert(PEER);
         let origin = (PEER, Stream::Durable);
         sources.start_proxy(origin, at(1), at(20), &mut around.outlets(), net);
         let response = Response::new(net.cx.identity.id, origin, at(1), Some(Filter::always().into()), at(7));

@@ -8,7 +8,6 @@
 use super::Sources;
 use super::response::Response;
 use super::source::{Moment, ReaderState, Source};
-use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
@@ -40,8 +39,7 @@ struct Marker {
 impl Sources {
     /// Begins the reliable stream with a gap, if the recovered log has the marker.
     pub(crate) fn report_lost_reliable_events(&mut self, journal: &Journal, net: &mut Network) {
-        let marker = journal.positions(&net.cx).lineage.unconfirmed_reliable;
-        let Some(incarnation) = marker.filter(|_| net.cx.capabilities().supports(Capability::Lineage)) else { return };
+        let Some(incarnation) = journal.positions(&net.cx).lineage.unconfirmed_reliable else { return };
         let end = Position::from(net.cx.next_event_id());
         self.unconfirmed.found = Some(Marker { incarnation, end_of_gap: end });
         let scope = journal.run_scope(end).filter(|_| net.cx.config_ext.run.is_some_and(|run| !run.is_restored));
@@ -51,12 +49,9 @@ impl Sources {
 
     /// Moves a response to the start of this run's reliable stream, if its reader has accounted for all earlier runs
     /// that had events.
-    pub(super) fn skip_runs_without_events(&self, response: &mut Response, net: &Network) {
+    pub(super) fn skip_runs_without_events(&self, response: &mut Response) {
         let found = self.unconfirmed.found;
-        if net.cx.capabilities().supports(Capability::Lineage)
-            && !response.at.is_entry()
-            && found.map_or(0, |it| it.incarnation) < response.at.incarnation
-        {
+        if !response.at.is_entry() && found.map_or(0, |it| it.incarnation) < response.at.incarnation {
             response.at = response.at.max(found.map_or(self.unconfirmed.start, |it| it.end_of_gap));
         }
     }
@@ -86,8 +81,7 @@ impl Sources {
             // A broker becomes a reader only when it has answered the scope.
             let reader = source.readers.get(&broker).filter(|it| it.state != ReaderState::Prompted);
             let has_fetched = reader.is_some_and(|it| is_settled || it.acked >= source.head());
-            departed.get(&broker) == Some(&source.head())
-                || topology.route(broker).is_some() && (has_fetched || !net.router.supports_streams(broker))
+            departed.get(&broker) == Some(&source.head()) || topology.route(broker).is_some() && has_fetched
         };
         let others = topology.link_states().map(|(it, _)| it.origin).chain(departed.keys().copied());
         // Without any reader, this broker may have been cut off from its first start on.
@@ -103,7 +97,6 @@ impl Sources {
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
         let lacks = move |broker: &BrokerId, last: Position| {
             *broker != net.cx.identity.id
-                && net.router.reads_streams(*broker, &net.cx)
                 // A broker becomes a reader only when its filters have arrived.
                 && source.readers.get(broker).is_none_or(|reader| reader.is_due() && reader.acked < last)
         };

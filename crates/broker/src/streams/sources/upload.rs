@@ -17,7 +17,6 @@
 use super::Sources;
 use super::compat::Backlogs;
 use super::upload_calls::UploadCalls;
-use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{AskStored, Awaited, Origin, Signal, Stored, Stream, StreamMessage};
 use crate::interest::Network;
@@ -125,7 +124,7 @@ impl Wait {
 
 /// Whether the path of this leaf ends at a proxy that answers its questions.
 fn can_ask(net: &Network) -> bool {
-    net.supports(core_of(net), Capability::StoredPositions)
+    net.has_confirmed_path()
 }
 
 fn refuses(cx: &Context) -> bool {

@@ -13,12 +13,9 @@ use super::lower_readers::LowerReaders;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::{AnnouncedDelay, Moment, Retained};
-use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
-use crate::envelope::{
-    FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, PositionKind, Pushes, Request, Stream, StreamMessage,
-};
+use crate::envelope::{FeedRequest, FetchResponse, FetchStatus, PositionKind, Pushes, Request, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::journal::{Journal, hidden_from_maps};
@@ -96,7 +93,7 @@ pub(super) fn is_unwanted(event: &Event, below: &LowerReaders, net: &mut Network
 
 /// Whether this leaf counts a retained message as unwanted if only the maps of other brokers want it.
 pub(super) fn withholds_retained(net: &Network) -> bool {
-    net.cx.withholds_retained() && net.parent_supports(Capability::RetainedMessages)
+    net.cx.withholds_retained() && net.interest.has_parent()
 }
 
 /// The events that wait for a leaf's uplink.
@@ -218,7 +215,7 @@ impl Sources {
         let scope = net.interest.scope();
         let needs_no_lease =
             stream == Stream::Reliable && scope.is_nobody() && !scope.is_pending() && net.interest.has_path_to_core();
-        if !self.serves(own) || !(net.interest.has_old_parent() || is_interest_known(net) || needs_no_lease) {
+        if !self.serves(own) || !(is_interest_known(net) || needs_no_lease) {
             return 0;
         }
         if !self.upstreams[stream as usize].is_offered() {
@@ -240,8 +237,7 @@ impl Sources {
         let upstream = &mut self.upstreams[stream as usize];
         (upstream.offered, upstream.pushed) = (Some(head), Moment { at: head, time: net.cx.now });
         upstream.offered_at = net.cx.now;
-        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
-        if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
+        if is_first && net.interest.has_path_to_core() {
             pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
         }
         self.extend_hold(stream, net);
@@ -259,10 +255,10 @@ impl Sources {
 
     /// Pushes or skips the next event of a stream. Returns false if there is none, or it has to wait.
     pub(super) fn push_one(&mut self, (core, stream): Destination, pacer: &mut Pacer, net: &mut Network) -> bool {
-        let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
+        let own = net.cx.own_stream(stream);
         if self.streams[own].sent_up >= self.streams[own].head()
             || !self.upstreams[stream as usize].is_offered()
-            || !(is_old || is_interest_known(net))
+            || !is_interest_known(net)
             || pacer.outbox((core, stream)).is_some_and(|outbox| !outbox.has_room())
             // An older proxy would not fetch the skipped events.
             || is_partial(stream, net) && pacer.is_assumed(core)
@@ -288,9 +284,7 @@ impl Sources {
             return false;
         };
         source.sent_up = at;
-        if is_old {
-            net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
-        } else if net.interest.is_local(&event)
+        if net.interest.is_local(&event)
             || is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net)
         {
             net.cx.counters.quenched += 1;
@@ -421,7 +415,7 @@ impl Sources {
     /// Tells the core broker at the end of a new path that this leaf may have durable events.
     pub(crate) fn announce_standby(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let is_offered = self.upstreams[Stream::Durable as usize].is_offered();
-        if journal.has_log() && !is_offered && net.parent_supports(Capability::Signals) {
+        if journal.has_log() && !is_offered && net.interest.has_parent() {
             send_standby(core_of(net), None, pacer, net);
         }
     }
@@ -437,7 +431,7 @@ impl Sources {
 fn send_pushed(stream: Stream, id: EventId, message: &StreamMessage, pacer: &mut Pacer, net: &mut Network) {
     let core = core_of(net);
     pacer.measure_base((core, stream), net);
-    let body = message.encode(stream, None, pacer.is_paced(core) && net.parent_supports(Capability::Signals));
+    let body = message.encode(stream, None, pacer.is_paced(core));
     let bytes = body.len();
     net.interest.send_stream_frame_up(id, body, &mut net.cx);
     pacer.count_sent((core, stream), bytes, net);

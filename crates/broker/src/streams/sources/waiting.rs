@@ -10,20 +10,10 @@ use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Deferral, Journal, OnCommit, ReadOwner, ReadResult};
 use crate::streams::pacing::{Destination, Dropped, Flow, Outbox, Pacer, resume_soon};
-use crate::{After, BrokerId, EventId};
+use crate::{After, BrokerId};
 use std::sync::Arc;
 
 impl Sources {
-    /// Learns from the id of a control frame whether its sender echoes probes.
-    pub(crate) fn note_release_of_sender(&mut self, id: EventId, outlets: &mut Outlets, net: &mut Network) {
-        if net.interest.uplink.is_some() {
-            self.upload.backlogs.note_frame_of_proxy(id);
-        }
-        if outlets.pacer.note_sender(id) {
-            self.stop_pacing(id.origin, outlets, net);
-        }
-    }
-
     fn stop_pacing(&mut self, broker: BrokerId, outlets: &mut Outlets, net: &mut Network) {
         self.forget_peer(broker, outlets.pacer);
         if net.interest.uplink.is_some() {

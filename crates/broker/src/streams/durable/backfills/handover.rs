@@ -11,7 +11,6 @@
 
 use super::retired::store_position;
 use super::{Backfill, Backfills, Stage};
-use crate::capabilities::Capability;
 use crate::context::{Context, Waiter};
 use crate::envelope::{PositionKind, Stream, is_bookmark};
 use crate::interest::Network;
@@ -21,7 +20,7 @@ use crate::streams::durable::schedule::{Schedule, Task};
 use crate::streams::durable::stores::Stores;
 use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, expected_time, is_table};
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
-use crate::streams::shared::{core_of, event_id};
+use crate::streams::shared::event_id;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,9 +116,7 @@ impl Backfills {
         match (&mut backfill.stage, lower.replays.relay_of(key).map(Relay::state)) {
             (Stage::Fetching, _) => return false,
             // Only the feed can bring any events, and the sources have been reported as unreachable.
-            (_, Some(RelayState::Unsupported))
-                if lower.leaf_streams.has_feed_begun() && !net.supports(core_of(net), Capability::ReplayRelay) =>
-            {
+            (_, Some(RelayState::Unsupported)) if lower.leaf_streams.has_feed_begun() && !net.has_confirmed_path() => {
                 self.end(name, lower, net)
             }
             (Stage::CaughtUp, None) => self.begin_handover(key, stores, lower, net),
@@ -249,7 +246,7 @@ fn range_of(name: &str, journal: &Journal) -> Option<BackfillRange> {
 
 /// Whether a table waits for a source. Only an open backfill reports that again after a restart.
 fn is_delayed_table(name: &Arc<str>, net: &Network) -> bool {
-    let can_recover = !net.cx.config.leaf || net.supports(core_of(net), Capability::Inquiries);
+    let can_recover = !net.cx.config.leaf || net.has_confirmed_path();
     is_table(name) && can_recover && net.cx.delays.open.contains_key(&Waiter::Subscription(name.clone()))
 }
 

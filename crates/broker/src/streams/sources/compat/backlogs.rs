@@ -7,13 +7,12 @@
 //! 2. Readers fetch a **backlog** without acknowledging it. An echo confirms it only when the leaf has had a path for
 //!    [`BACKLOG_TIMEOUT`] after the offer, the last request or its last read.
 
-use crate::capabilities::{Capabilities, Capability};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::core_of;
 use crate::streams::sources::Sources;
-use crate::{BrokerId, EventId, Position, Time};
+use crate::{Position, Time};
 use std::time::Duration;
 
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,8 +34,6 @@ pub(crate) struct Backlogs {
     /// A proxy has received all that was pushed up to here.
     received: Position,
     offered_at: Time,
-    /// The proxy whose last message was of a release that echoes nothing.
-    echoless_proxy: Option<BrokerId>,
 }
 
 /// A reader needs the events after a position.
@@ -88,20 +85,10 @@ impl Backlogs {
         self.backlogs.first().map_or(retry, |first| first.expires_at.max(retry.min(now + MIN_BACKLOG_TIME)))
     }
 
-    /// Learns the release of this leaf's proxy from the id of its frame.
-    pub(crate) fn note_frame_of_proxy(&mut self, id: EventId) {
-        if let Some(capabilities) = Capabilities::of_control_frame(id) {
-            self.echoless_proxy = (!capabilities.supports(Capability::Signals)).then_some(id.origin);
-        }
-    }
-
     /// Whether a proxy that the pacer has given up is too old to echo. It may also be slow, or behind a dead link.
     fn echoes_nothing(&self, net: &Network) -> bool {
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
-        if net.interest.has_old_parent() || parent == Some(core_of(net)) {
-            return !net.parent_supports(Capability::Signals);
-        }
-        self.echoless_proxy == Some(core_of(net)) || net.cx.now >= self.offered_at + MAX_SILENCE
+        parent != Some(core_of(net)) && net.cx.now >= self.offered_at + MAX_SILENCE
     }
 
     /// Returns the position that an echo confirms, if it answers a question.

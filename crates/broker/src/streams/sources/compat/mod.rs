@@ -7,7 +7,6 @@ pub(super) use backlogs::Backlogs;
 use super::Sources;
 use super::response::Response;
 use crate::Position;
-use crate::capabilities::Capability;
 use crate::envelope::Stream;
 use crate::interest::Network;
 
@@ -19,7 +18,7 @@ impl Sources {
             && response.origin.1 == Stream::Reliable
             && response.at.number == 0
             && response.at != Position::default()
-            && !net.supports(response.origin.0, Capability::Lineage)
+            && !net.is_confirmed(response.origin.0)
         {
             response.at = response.at.max(Position { incarnation, number: 0 });
         }
