@@ -166,7 +166,13 @@ impl Broker {
             Timer::RenewLease => net.interest.request_lease(&mut net.cx),
             Timer::LeaseEnd => net.interest.end_lease(&mut net.cx),
             Timer::AnnounceUp => net.interest.announce_up(&mut net.cx),
+            Timer::AwaitStatement(leaf) => {
+                if let Some((link, reason)) = streams.on_statement_overdue(leaf, net) {
+                    self.close(link, reason);
+                }
+            }
             Timer::EvictEvents(..)
+            | Timer::RepeatStatement
             | Timer::StreamBufferDeadline
             | Timer::RetryFetch(..)
             | Timer::Probe(..)

@@ -139,15 +139,6 @@ impl Context {
         Statement::own(self.identity.start_nonce)
     }
 
-    /// Records the latest statement of a peer.
-    pub(crate) fn note_statement(&mut self, peer: BrokerId, stated: Statement) {
-        if stated.is_supported() {
-            self.confirmed.insert(peer);
-        } else {
-            self.confirmed.remove(&peer);
-        }
-    }
-
     /// Lets the window for duplicates outlast a leaf's outage. An event that it has passed up can wait in another leaf's
     /// buffer for that long, and then come down a new path.
     pub(crate) fn note_path(&mut self, has_path: bool) {

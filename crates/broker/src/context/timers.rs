@@ -91,6 +91,10 @@ pub(crate) enum Timer {
     ReviewForest,
     /// This leaf reports its backlog to its hub.
     ReportBacklog,
+    /// This leaf's statement has no answer.
+    RepeatStatement,
+    /// The statement of this leaf has not arrived.
+    AwaitStatement(BrokerId),
     /// This leaf asks again how far its durable events are stored.
     AskStored,
     /// A client has waited long enough for this leaf's durable events to be stored.

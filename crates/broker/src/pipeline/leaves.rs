@@ -21,7 +21,12 @@ impl Broker {
         }
         match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
-            Envelope::Stream(message) => streams.on_message_from_leaf(link, frame, message, local, net),
+            Envelope::Stream(envelope) => {
+                match streams.check_release_below(link, frame.id.origin, &envelope.message, net) {
+                    Ok(()) => streams.on_message_from_leaf(link, frame, envelope, local, net),
+                    Err(reason) => self.close(link, reason),
+                }
+            }
             Envelope::Group(message) => {
                 local.groups.on_group_message_from_leaf(link, message, &mut local.requests, net)
             }
@@ -77,8 +82,11 @@ impl Broker {
         }
         match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => {}
-            Envelope::Stream(message) => {
-                return streams.on_message_from_parent(frame, message, local, net);
+            Envelope::Stream(envelope) => {
+                return match streams.check_release_above(frame.id.origin, &envelope, net) {
+                    Ok(()) => streams.on_message_from_parent(frame, envelope, local, net),
+                    Err(reason) => self.close(link, reason),
+                };
             }
             Envelope::Group(message) => {
                 return local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net);

@@ -43,6 +43,7 @@
 //! | --- | --- |
 //! | [`Journal`] | the log: its ledger, its unstored entries, its pending reads and its free space |
 //! | [`Pacer`](pacing::Pacer) | the outboxes and their windows |
+//! | [`Statements`](statements::Statements) | the statements that are repeated or awaited, and the unsupported brokers |
 //! | [`Sources`](sources::Sources) | the streams that this broker serves, and the responses from them |
 //! | [`Readers`](readers::Readers) | the cursors in the streams of other brokers |
 //! | [`Archive`](archive::Archive) | the copy of the leaves' streams, which the replays hold, and its exchange between hubs |

@@ -1,92 +1,229 @@
-//! The exchange of [statements](Statement) along the path between a leaf broker and its core broker, and
-//! between core brokers that need them before a prompt or a fetch has stated them.
+//! The exchange of [statements](Statement), by which brokers that are not neighbours confirm each other's release.
 //!
-//! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
-//! handled it, and counts as empty unless that is the neighbour from which it came.
+//! 1. Between core brokers, the statement ends each prompt and each fetch. It is also a signal of its own, for a peer
+//!    that needs it earlier.
+//! 2. A leaf sends its statement up each new path, ahead of all other durable messages, and its core broker answers.
+//!    Each leaf in between adds its own part and its name, so a statement that was passed on unchanged counts as empty.
+//! 3. A full queue may drop either message. The leaf repeats its statement until it has the answer. It then repeats its
+//!    offers and requests too, because they have passed through the same queue.
+//! 4. A core broker drops the durable messages of a leaf whose statement it lacks, and asks that leaf to renew its path.
+//! 5. A path with an unsupported broker is closed, and so is one that never brings a statement. Silence would not do,
+//!    because an unsupported leaf takes it for an upload, and deletes its events.
 
 use super::pacing::Pacer;
 use super::shared::core_of;
+use crate::context::Timer;
 use crate::envelope::{Signal, Statement, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::{BrokerId, EventFrame, LinkId};
+use crate::output::Output;
+use crate::{BrokerId, CloseReason, EventFrame, LinkId, Problem, Time};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// The statement that a broker passes on for a path.
-fn statement(path: Statement, net: &Network) -> StreamMessage {
-    statement_with_time(path, None, net)
+/// The least delay before a leaf repeats its statement. It doubles with each repetition, up to [`MAX_DOUBLINGS`] times.
+const REPETITION_DELAY: Duration = Duration::from_secs(2);
+/// The least delay before a core broker asks for a renewal. It doubles likewise, and the link is closed after the last.
+const RENEWAL_DELAY: Duration = Duration::from_secs(1);
+const MAX_DOUBLINGS: u32 = 5;
+/// An unsupported broker that is no longer reachable is reported for this long after its last sign.
+const REPORT_TIME: Duration = Duration::from_secs(600);
+/// The most unsupported brokers that are remembered.
+const MAX_REPORTED: usize = 64;
+
+const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later; it keeps its events until then";
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Statements {
+    /// The number of times that this leaf has repeated its statement since it last sent its offers and requests.
+    repetitions: u32,
+    /// The leaves whose statements this core broker lacks, each with the number of renewals that it has asked for.
+    awaited: BTreeMap<BrokerId, u32>,
+    /// The latest sign of each unsupported broker.
+    unsupported: BTreeMap<BrokerId, (Time, Sign)>,
 }
 
-fn statement_with_time(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
+/// The evidence that a broker is unsupported.
+#[derive(Clone, Copy, Debug)]
+enum Sign {
+    StatementOfLeaf,
+    SilenceOfLeaf,
+    StatementOfCore,
+}
+
+impl Sign {
+    fn describe(self, broker: BrokerId) -> String {
+        let finding = match self {
+            Sign::StatementOfLeaf => format!("leaf {broker}, or a leaf on its path, runs a release before 0.1.7"),
+            Sign::SilenceOfLeaf => format!("leaf {broker} states no release, so it may run one before 0.1.3"),
+            Sign::StatementOfCore => format!("core broker {broker} runs a release before 0.1.7"),
+        };
+        format!("{finding}, which release {} does not support", env!("CARGO_PKG_VERSION"))
+    }
+}
+
+impl Statements {
+    /// States this leaf's protocols on a new or renewed path.
+    pub(super) fn begin_path(&mut self, net: &mut Network) {
+        net.cx.confirmed.clear();
+        self.repetitions = 0;
+        self.state_upwards(net);
+    }
+
+    pub(super) fn on_repetition_due(&mut self, net: &mut Network) {
+        if net.interest.has_path_to_core() {
+            self.repetitions += 1;
+            self.state_upwards(net);
+        }
+    }
+
+    fn state_upwards(&self, net: &mut Network) {
+        let own = message(net.cx.statement(), None, net);
+        net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
+        let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(MAX_DOUBLINGS));
+        net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
+    }
+
+    /// Handles the core broker's answer. Returns whether the leaf has to repeat its offers and requests.
+    pub(super) fn on_answer(&mut self, core: BrokerId, net: &mut Network) -> bool {
+        if core != core_of(net) {
+            return false;
+        }
+        net.cx.confirmed.insert(core);
+        net.interest.on_path_statement(true, &mut net.cx);
+        net.cx.timers.set(Timer::RepeatStatement, None);
+        std::mem::take(&mut self.repetitions) > 0
+    }
+
+    /// Applies rule 5 to the statement of a leaf, as it has arrived on a link.
+    pub(super) fn check_leaf(
+        &mut self,
+        leaf: BrokerId,
+        link: LinkId,
+        hop: BrokerId,
+        path: Statement,
+        net: &mut Network,
+    ) -> Result<(), CloseReason> {
+        if !path.is_supported() || net.interest.leaves.leaf_on(link) != Some(hop) {
+            return Err(self.refuse(leaf, Sign::StatementOfLeaf, net));
+        }
+        self.unsupported.remove(&leaf);
+        self.stop_awaiting(leaf, net);
+        Ok(())
+    }
+
+    /// Applies rule 5 to a core broker's answer.
+    pub(super) fn check_answer(
+        &mut self,
+        core: BrokerId,
+        path: Statement,
+        net: &mut Network,
+    ) -> Result<(), CloseReason> {
+        if !path.is_supported() {
+            return Err(self.refuse(core, Sign::StatementOfCore, net));
+        }
+        self.unsupported.remove(&core);
+        Ok(())
+    }
+
+    /// Handles a durable message of a leaf whose statement is missing. It may still be on its way.
+    pub(super) fn await_leaf(&mut self, leaf: BrokerId, net: &mut Network) {
+        self.awaited.entry(leaf).or_default();
+        let delay = net.retry_delay(leaf, RENEWAL_DELAY);
+        net.cx.timers.start(Timer::AwaitStatement(leaf), net.cx.now + delay);
+    }
+
+    pub(super) fn stop_awaiting(&mut self, leaf: BrokerId, net: &mut Network) {
+        self.awaited.remove(&leaf);
+        net.cx.timers.set(Timer::AwaitStatement(leaf), None);
+    }
+
+    /// Asks a leaf for a renewal, or returns the link to close.
+    pub(super) fn on_statement_overdue(&mut self, leaf: BrokerId, net: &mut Network) -> Option<(LinkId, CloseReason)> {
+        let renewals = self.awaited.remove(&leaf)?;
+        let link = net.interest.leaves.link_to_source(leaf)?;
+        if renewals == MAX_DOUBLINGS {
+            return Some((link, self.refuse(leaf, Sign::SilenceOfLeaf, net)));
+        }
+        renew_path(leaf, link, net);
+        self.awaited.insert(leaf, renewals + 1);
+        let delay = net.retry_delay(leaf, RENEWAL_DELAY) * (2 << renewals);
+        net.cx.timers.set(Timer::AwaitStatement(leaf), Some(net.cx.now + delay));
+        None
+    }
+
+    /// Records the statement of another core broker. One that is unsupported stays unconfirmed.
+    pub(super) fn note_peer(&mut self, peer: BrokerId, stated: Statement, net: &mut Network) {
+        if stated.is_supported() {
+            net.cx.confirmed.insert(peer);
+            self.unsupported.remove(&peer);
+        } else {
+            net.cx.confirmed.remove(&peer);
+            self.report(peer, Sign::StatementOfCore, net);
+        }
+    }
+
+    fn refuse(&mut self, broker: BrokerId, sign: Sign, net: &mut Network) -> CloseReason {
+        self.report(broker, sign, net);
+        CloseReason::Violation(format!("{}; {UPGRADE_STEP}", sign.describe(broker)))
+    }
+
+    fn report(&mut self, broker: BrokerId, sign: Sign, net: &mut Network) {
+        self.unsupported.retain(|broker, (at, _)| is_current(*broker, *at, net));
+        if self.unsupported.len() >= MAX_REPORTED && !self.unsupported.contains_key(&broker) {
+            return;
+        }
+        if self.unsupported.insert(broker, (net.cx.now, sign)).is_none() {
+            net.cx.out.push(Output::Warning(format!("{}; {UPGRADE_STEP}", sign.describe(broker))));
+        }
+    }
+
+    pub(super) fn problem(&self, net: &Network) -> Option<Problem> {
+        let (broker, (_, sign)) = self.unsupported.iter().find(|(broker, (at, _))| is_current(**broker, *at, net))?;
+        Some(Problem::new("broker_too_old", sign.describe(*broker), UPGRADE_STEP))
+    }
+}
+
+/// Whether a sign of an unsupported broker still counts.
+fn is_current(broker: BrokerId, at: Time, net: &Network) -> bool {
+    net.cx.now.since(at) < REPORT_TIME || net.router.topology().route(broker).is_some()
+}
+
+/// The message in which this broker passes on the statement of a path.
+fn message(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
     let stated = path.through(net.cx.statement());
     StreamMessage::Signal(Signal::Statement { hop: net.cx.identity.id, stated, time })
 }
 
-fn if_from(neighbour: Option<BrokerId>, hop: BrokerId, capabilities: Statement) -> Statement {
-    if neighbour == Some(hop) { capabilities } else { Statement::NONE }
-}
-
-/// States this leaf's capabilities on a new path. It precedes the offer of the durable stream in the same lane.
-pub(super) fn state_capabilities(net: &mut Network) {
-    net.cx.confirmed.clear();
-    let own = statement(net.cx.statement(), net);
-    net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
-}
-
-/// States this core broker's capabilities to another one if their filters depend on it. The statement may be lost,
-/// so it is repeated after each step and each new route.
-pub(super) fn state_if_needed(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-    if net.interest.needs_statements(to) {
-        state_to_peer(to, pacer, net);
+/// Passes the checked statement of a leaf upstream, or records and answers it at the core broker.
+pub(super) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Statement, net: &mut Network) {
+    let leaf = frame.id.origin;
+    net.interest.leaves.on_statement(link, leaf, true, &mut net.cx);
+    if net.interest.uplink.is_none() {
+        net.cx.confirmed.insert(leaf);
+        // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
+        let time = net.cx.wall_clock.seconds(net.cx.now);
+        let body = message(path, time, net).to_bytes(Stream::Durable, Some(leaf));
+        let id = net.cx.next_control_id();
+        net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
+    } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
+        let event = message(path, None, net).to_bytes(Stream::Durable, None);
+        let frame = EventFrame { hop_limit, destinations: SmallVec::new(), id: frame.id, event };
+        net.interest.forward_up(frame, &mut net.cx);
     }
 }
 
-/// Records the statement of another core broker, and answers its first.
-pub(super) fn on_statement_from_peer(from: BrokerId, stated: Statement, pacer: &mut Pacer, net: &mut Network) {
-    if net.router.topology().route(from).is_none() {
-        return;
-    }
-    net.cx.note_statement(from, stated);
-    if net.interest.on_statement(from, &mut net.router, &mut net.cx) {
-        state_to_peer(from, pacer, net);
-    }
+/// Makes a leaf at or below a link repeat its statement, its offers and its requests.
+pub(super) fn renew_path(leaf: BrokerId, link: LinkId, net: &mut Network) {
+    let body = StreamMessage::ProxyEnded { prompt: None }.to_bytes(Stream::Durable, Some(leaf));
+    let id = net.cx.next_control_id();
+    net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
 }
 
 pub(super) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-    let own = net.cx.statement();
     if to != net.cx.identity.id && net.router.knows(to) {
-        pacer.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);
-    }
-}
-
-/// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
-pub(super) fn on_statement_from_leaf(
-    link: LinkId,
-    frame: &EventFrame,
-    hop: BrokerId,
-    capabilities: Statement,
-    net: &mut Network,
-) {
-    let (leaf, path) = (frame.id.origin, if_from(net.interest.leaves.leaf_on(link), hop, capabilities));
-    net.interest.leaves.on_statement(link, leaf, path.is_supported(), &mut net.cx);
-    if net.interest.uplink.is_none() {
-        net.cx.note_statement(leaf, path);
-        if path != Statement::NONE {
-            // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
-            let time = net.cx.wall_clock.seconds(net.cx.now);
-            let body = statement_with_time(path, time, net).to_bytes(Stream::Durable, Some(leaf));
-            let id = net.cx.next_control_id();
-            net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
-        }
-    } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-        let (id, event) = (frame.id, statement(path, net).to_bytes(Stream::Durable, None));
-        net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
-    }
-}
-
-/// Records the core broker's answer, which has the capabilities that the whole path showed on the way up.
-pub(super) fn on_statement_from_core(core: BrokerId, path: Statement, net: &mut Network) {
-    if core == core_of(net) {
-        net.cx.note_statement(core, path);
-        net.interest.on_path_statement(path.is_supported(), &mut net.cx);
+        let own = message(net.cx.statement(), None, net);
+        pacer.send_message(to, net.cx.own_stream(Stream::Durable), &own, net);
     }
 }

@@ -10,7 +10,6 @@ use crate::streams::base::base;
 use crate::streams::durable::is_catching_up;
 use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Namespace, ReplayRequest};
-use crate::streams::statements::state_if_needed;
 use crate::{
     BrokerId, ClientId, CommandExt, ConsumerLimits, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
     RequestId, StatusExt, Time,
@@ -300,9 +299,5 @@ impl Streams {
     pub(crate) fn on_log_gap(&mut self, after: Position, until: Position, net: &mut Network) {
         self.sources.run_scopes.set(net.cx.own_stream(crate::envelope::Stream::Reliable), None, &net.cx);
         self.durables.on_log_gap(after, until, lower!(self), net);
-    }
-
-    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
-        state_if_needed(to, &mut self.pacer, net);
     }
 }

@@ -39,6 +39,7 @@ impl Streams {
         status.problems.extend(net.cx.delays.problem(net.cx.now));
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
+        status.problems.extend(self.statements.problem(net));
         status.problems.extend(self.listing(net).expiry_problem());
         status.problems.extend(self.readers.lags.problem(self.replays.lags(), net.cx.now));
         self.listing(net).add_absent_regions(status);

@@ -16,7 +16,7 @@ use crate::streams::replay::{Namespace, Relayed};
 use crate::streams::roster::send_goodbye_down;
 use crate::streams::shared::{core_of, event_id};
 use crate::streams::sources::Response;
-use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
+use crate::streams::statements::{on_statement_from_leaf, renew_path};
 use crate::{BrokerId, EventFrame, EventId, LinkId, Position};
 use enroute_filter::Event;
 
@@ -26,14 +26,30 @@ impl Streams {
         self.leaf_streams.widened_in_feed(net).map_or(0, |widened| widened + self.durables.outlined())
     }
 
-    /// Offers the streams and requests the feed and the relays on a new path to the core.
+    /// Handles a new path to the core. Lower leaves learn of it too, and repeat their requests.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
-        self.sources.forget_path(&mut self.pacer, &mut self.journal, &mut net.cx);
-        self.leaf_streams.drop_feed_requests(net);
-        self.leaf_streams.inquiries = Default::default();
+        self.sources.forget_lower_readers();
+        self.leaf_streams.drop_held_requests();
+        self.begin_path(net);
+    }
+
+    /// Introduces this leaf to a core broker that has no state for it.
+    fn begin_path(&mut self, net: &mut Network) {
+        self.forget_own_requests(net);
         self.journal.forget_bounds_from_parent();
         self.journal.announce_lost_scope(net);
-        state_capabilities(net);
+        self.statements.begin_path(net);
+        self.send_own_requests(net);
+    }
+
+    pub(super) fn forget_own_requests(&mut self, net: &mut Network) {
+        self.sources.forget_path(&mut self.pacer, &mut self.journal, &mut net.cx);
+        self.leaf_streams.drop_feed_request(net);
+        self.leaf_streams.inquiries = Default::default();
+    }
+
+    /// Offers the streams, and requests the feed and the relays.
+    pub(super) fn send_own_requests(&mut self, net: &mut Network) {
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);
         self.durables.restart_feed(lower!(self), net);
@@ -109,7 +125,7 @@ impl Streams {
                 self.replays.on_relayed(feed, number, Relayed::Status { is_caught_up }, base!(self), net);
             }
             StreamMessage::ProxyEnded { prompt: None } if net.interest.has_path_to_core() => {
-                self.on_new_path(net);
+                self.begin_path(net);
                 self.request_audits(local, net);
             }
             StreamMessage::Fetch { .. } if stream == Stream::Durable => {
@@ -268,7 +284,11 @@ impl Streams {
                 self.stop_proxy(leaf, net)
             }
             (StreamMessage::ProxyEnded { .. }, Some(leaf)) => {
-                return renew_path(leaf, net.interest.leaves.sources.end_displaced(leaf, link), net);
+                // The messages of the old path have undone the leaf's offers and requests.
+                if let Some(link) = net.interest.leaves.sources.end_displaced(leaf, link) {
+                    renew_path(leaf, link, net);
+                }
+                return;
             }
             (StreamMessage::ProxyEnded { .. }, None) => return,
             // The answer of a second process with the same key must not take the path from the first.
@@ -282,12 +302,16 @@ impl Streams {
                 }
             }
         }
-        if let StreamMessage::Signal(Signal::Statement { hop, stated, .. }) = message {
-            on_statement_from_leaf(link, &frame, hop, stated, net);
+        if let StreamMessage::Signal(Signal::Statement { stated, .. }) = message {
+            on_statement_from_leaf(link, &frame, stated, net);
             return self.auditor.repeat_partition(leaf, &mut self.pacer, net);
         }
         if net.interest.uplink.is_some() {
             return self.forward_upstream(link, frame, stream, &message, local, net);
+        }
+        if stream == Stream::Durable && !net.is_confirmed(leaf) && !matches!(message, StreamMessage::ProxyEnded { .. })
+        {
+            return self.statements.await_leaf(leaf, net);
         }
         if matches!(message, StreamMessage::Offer { .. } | StreamMessage::Signal(_)) {
             self.replays.end_earlier_relays(leaf, frame.id.incarnation, base!(self), net);
@@ -387,7 +411,10 @@ impl Streams {
     }
 
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
-        renew_path(leaf, net.interest.leaves.sources.remove(leaf), net);
+        if let Some(link) = net.interest.leaves.sources.remove(leaf) {
+            renew_path(leaf, link, net);
+        }
+        self.statements.stop_awaiting(leaf, net);
         self.roster.on_leaf_gone(leaf, &mut self.journal, net);
         self.leaf_streams.forget_leaf(leaf);
         net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
@@ -399,14 +426,5 @@ impl Streams {
             self.auditor.end_audit(leaf, stream, base!(self), net);
             self.sources.stop_serving((leaf, stream), outlets!(self), net);
         }
-    }
-}
-
-/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone.
-fn renew_path(leaf: BrokerId, link: Option<LinkId>, net: &mut Network) {
-    let leaves = &net.interest.leaves;
-    if let Some(link) = link {
-        let body = StreamMessage::ProxyEnded { prompt: None }.to_bytes(Stream::Durable, Some(leaf));
-        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
 }

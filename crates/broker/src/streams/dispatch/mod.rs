@@ -10,6 +10,7 @@ mod publish;
 mod reading;
 mod recovery;
 mod stand_in;
+mod statements;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -24,10 +25,10 @@ use super::pacing::Pacer;
 use super::readers::{Readers, Supply};
 use super::replay::Replays;
 use super::retrieval::Retrieval;
-use super::roster::{Roster, say_hello};
+use super::roster::Roster;
 use super::signals::send_verdict;
 use super::sources::{Response, Sources};
-use super::statements::{on_statement_from_core, on_statement_from_peer};
+use super::statements::Statements;
 use crate::context::Timer;
 use crate::envelope::{
     FetchResponse, Missed, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
@@ -42,6 +43,7 @@ use crate::{BrokerId, EventId};
 pub(crate) struct Streams {
     pub(crate) journal: Journal,
     pacer: Pacer,
+    statements: Statements,
     sources: Sources,
     readers: Readers,
     roster: Roster,
@@ -143,6 +145,7 @@ impl Streams {
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::ReviewForest => self.roster.exchange.review_forest(&self.journal, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
+            Timer::RepeatStatement => self.statements.on_repetition_due(net),
             Timer::AskStored => self.sources.on_question_due(&mut self.pacer, &mut self.journal, net),
             Timer::UploadDeadline => self.sources.on_calls_due(&self.pacer, &self.journal, net),
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
@@ -186,7 +189,7 @@ impl Streams {
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
             self.pacer.note_sender(id);
             if let StreamMessage::Prompt { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
-                net.cx.note_statement(from, stated);
+                self.statements.note_peer(from, stated, net);
             }
         } else if let StreamMessage::Prompt { stated, .. } = message
             && (self.readers.knows_stream_of(from, &self.journal, &net.cx)
@@ -194,7 +197,7 @@ impl Streams {
                 || net.router.topology().link_state(from).is_some())
         {
             // A prompt can overtake its route, and decides whether this broker presents its trail or skips unread runs.
-            net.cx.note_statement(from, stated);
+            self.statements.note_peer(from, stated, net);
         }
         let theirs = (named.unwrap_or(from), stream);
         let requested = (named.unwrap_or(net.cx.identity.id), stream);
@@ -383,21 +386,8 @@ impl Streams {
             Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
                 self.journal.mark_unknown_ages(range, &mut net.cx)
             }
-            Signal::Statement { stated, time, .. } if is_leaf => {
-                if let Some(time) = time {
-                    net.cx.wall_clock.compare_with_core(time, net.cx.now);
-                    self.journal.review_downtime(&mut net.cx);
-                }
-                on_statement_from_core(from, stated, net);
-                self.leaf_streams.on_path_statement(net);
-                say_hello(&mut self.pacer, &self.journal, net);
-                self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
-                self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
-            }
-            Signal::Statement { stated, .. } => {
-                on_statement_from_peer(from, stated, &mut self.pacer, net);
-                self.roster.exchange.on_statement(from, &mut self.pacer, net);
-            }
+            Signal::Statement { time, .. } if is_leaf => self.on_path_confirmed(from, time, local, net),
+            Signal::Statement { stated, .. } => self.on_statement_from_peer(from, stated, net),
             Signal::Roster(message) if is_leaf => {
                 self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)
             }

@@ -56,11 +56,11 @@ pub(super) struct Audits {
     /// The start of the partition that the core broker has announced on this path.
     partition: Option<Time>,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
-    held: BTreeMap<Origin, HeldAudit>,
+    pub(super) held: BTreeMap<Origin, HeldAudit>,
 }
 
 #[derive(Debug)]
-struct HeldAudit {
+pub(super) struct HeldAudit {
     frame: EventFrame,
     request: FeedRequest,
     interest_version: u64,
@@ -175,8 +175,6 @@ impl LeafStreams {
 
     /// Lets the audits wait for the interest on a new path. Events can be missed until the sources have it.
     pub(crate) fn schedule_audits(&mut self, net: &Network) {
-        // Lower leaves learn of the new path too, and repeat their requests.
-        self.audits.held.clear();
         self.audits.reported.clear();
         self.audits.begin_path();
         for outage in self.audits.outages.iter_mut().flatten().filter(|outage| outage.is_open()) {

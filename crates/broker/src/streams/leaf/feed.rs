@@ -302,10 +302,10 @@ impl LeafStreams {
         time <= self.settled_at
     }
 
-    /// Discards the held requests on a new path. Lower leaves learn of that path too, and repeat them.
-    pub(crate) fn drop_feed_requests(&mut self, net: &Network) {
+    /// Discards this leaf's own request, if it is held.
+    pub(crate) fn drop_feed_request(&mut self, net: &Network) {
         self.statement_due = net.cx.now + net.retry_delay(core_of(net), STATEMENT_TIMEOUT);
-        self.held_feed_requests.clear();
+        self.held_feed_requests.remove(&net.cx.identity.id);
     }
 
     /// Counts a message if it is the next one of the current feed.

@@ -95,6 +95,12 @@ impl LeafStreams {
         is_new
     }
 
+    /// Discards the held requests of all leaves.
+    pub(super) fn drop_held_requests(&mut self) {
+        self.held_feed_requests.clear();
+        self.audits.held.clear();
+    }
+
     /// Discards the held requests of a lower leaf that has left.
     pub(super) fn forget_leaf(&mut self, leaf: BrokerId) {
         self.held_feed_requests.remove(&leaf);

@@ -118,13 +118,16 @@ impl Sources {
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, journal: &mut Journal, cx: &mut Context) {
         self.on_path_lost(journal, cx);
         self.note_backlog(journal, cx);
-        self.lower_readers = Default::default();
         // Readers that were behind still are. New events would take the start of a brief connection from them.
         let held_until = std::mem::take(&mut self.upstreams)[Stream::Durable as usize].held_until;
         self.upstreams[Stream::Durable as usize].held_until = held_until;
         pacer.forget_all();
         self.paused.clear();
         self.reads.retain(|_, response| response.to == cx.identity.id);
+    }
+
+    pub(crate) fn forget_lower_readers(&mut self) {
+        self.lower_readers = Default::default();
     }
 
     /// Notes the request for a feed or relay that a lower leaf sends to the core.
