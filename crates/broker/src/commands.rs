@@ -153,7 +153,7 @@ impl Broker {
         status.starting = self.net.router.is_starting();
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         status.scanned_filters = self.net.interest.local().scanned as u64;
-        status.widened_filters = (self.net.interest.widened_count() + self.streams.widened_count(&self.net)) as u64;
+        status.widened_filters = self.net.interest.widened_count() as u64;
         status.remote_filter_bytes = self.net.interest.remote().bytes as u64;
         status.summarised_brokers = self.net.interest.remote().summarised.len() as u64;
         status.unmerged_filters = self.net.interest.local().unmerged(&self.net.cx) as u64;

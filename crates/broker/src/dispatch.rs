@@ -388,11 +388,6 @@ impl Broker {
             if changes.remote.iter().any(|change| !change.added.is_empty()) {
                 self.retained.send_wanted(streams, net);
             }
-            if changes.needs_statements {
-                for broker in Vec::from_iter(net.router.topology().reachable()) {
-                    streams.state_if_needed(broker, net);
-                }
-            }
             for broker in changes.unconfirmed {
                 net.interest.on_unconfirmed(broker, &mut net.router, &mut net.cx);
                 streams.resync_streams(broker, net);

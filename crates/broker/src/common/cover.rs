@@ -17,15 +17,6 @@ const MAX_PREFIX_BYTES: usize = 128;
 
 /// Returns a filter of at most `max_bytes` that matches every event of these conjunctions.
 pub(crate) fn cover<'a>(conjunctions: impl IntoIterator<Item = &'a Conjunction>, max_bytes: usize) -> Filter {
-    counted_cover(conjunctions, max_bytes, &mut 0)
-}
-
-/// Like [`cover`]. Unless the result is their exact union, it adds the number of distinct conjunctions to `widened`.
-pub(crate) fn counted_cover<'a>(
-    conjunctions: impl IntoIterator<Item = &'a Conjunction>,
-    max_bytes: usize,
-    widened: &mut usize,
-) -> Filter {
     let join = |all: &BTreeSet<Conjunction>, most: usize| {
         let union = (all.len() <= most).then(|| Filter::any_of(all.iter().cloned(), &Limits::default()));
         union?.ok().filter(|filter| filter.to_bytes().len() <= max_bytes)
@@ -34,7 +25,6 @@ pub(crate) fn counted_cover<'a>(
     if let Some(filter) = join(&all, MAX_JOINED) {
         return filter;
     }
-    *widened += all.len();
     for most in TESTS_PER_ROUND {
         all = widen(&all, most);
         // Widening merges similar conjunctions, so joining cannot reduce their number much further.

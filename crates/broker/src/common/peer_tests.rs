@@ -223,7 +223,7 @@ impl Contents {
         let (searches, searched) = searches(&tests);
         let those = |kind: Searched| tests.iter().zip(&searched).filter(move |it| *it.1 == kind).map(|it| it.0.clone());
         if !(searches.is_empty() && memberships.is_empty() && quantifiers.is_empty()) && plain.has_patterns() {
-            // The patterns that were announced for older brokers would repeat the searches.
+            // The patterns that the tests imply would repeat the searches.
             plain = without_implied(
                 &plain,
                 those(Searched::Partly)
@@ -425,8 +425,7 @@ impl PeerFilter {
             if !has_tests(conjunction) {
                 (conjunction.clone(), Vec::new())
             } else if conjunction.encoding() < 3 {
-                // Release 0.1.1 does not match the response again, so the tests that it can send must be exact. The
-                // limits of a filter bound their cost.
+                // These tests travel without marks, and are evaluated exactly. The limits of a filter bound their cost.
                 let exact = and_tests(plain_part(conjunction), conjunction.formulas().iter().cloned());
                 (exact, take_within(marked_tests(conjunction), &mut room))
             } else {

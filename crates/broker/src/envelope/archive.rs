@@ -56,13 +56,13 @@ pub(crate) struct Page {
     pub(crate) entries: Vec<(ArchiveEntry, Bytes)>,
     pub(crate) until: Position,
     pub(crate) is_end: bool,
-    /// It follows the page, where releases before 0.1.7 ignore it. Those send none.
+    /// It is encoded after the page.
     #[serde(skip)]
-    pub(crate) progress: Option<Progress>,
+    pub(crate) progress: Progress,
 }
 
 /// How far the sender of a page has copied the other archives.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// The positions that its archive has passed at the end of the page, unless the follower knows them.
     pub(crate) positions: Vec<(BrokerId, Position)>,
@@ -73,13 +73,13 @@ pub(crate) struct Progress {
 impl Page {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = content::encode(self);
-        bytes.extend(self.progress.iter().flat_map(content::encode));
+        bytes.extend(content::encode(&self.progress));
         bytes
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Option<Page> {
         let (page, rest) = content::decode_first(bytes)?;
-        Some(Page { progress: content::decode(rest), ..page })
+        Some(Page { progress: content::decode(rest)?, ..page })
     }
 }
 
@@ -89,8 +89,8 @@ pub(crate) enum ArchiveMessage {
     /// A hub asks for its follower's position.
     Prompt {
         round: Position,
-        /// From a hub outside the tree: it sends a page only if the answer precedes this position. It follows the
-        /// message, where releases before 0.1.7 ignore it.
+        /// From a hub outside the tree: it sends a page only if the answer precedes this position. It is encoded
+        /// after the message.
         #[serde(skip)]
         due: Option<Position>,
     },

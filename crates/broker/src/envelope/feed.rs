@@ -1,7 +1,7 @@
 //! The meaning of the numbered messages of feeds and relays, and of their ids.
 //!
-//! The wire has only a [feed event](StreamMessage::FeedEvent) and a [feed gap](StreamMessage::FeedGap), so that leaves of
-//! release 0.1.1 can pass every item on. The other items are those two without an event, at position 0.0, or with the age
+//! The wire has only a [feed event](StreamMessage::FeedEvent) and a [feed gap](StreamMessage::FeedGap).
+//! The other items are those two without an event, at position 0.0, or with the age
 //! [`DISPENSABLE`].
 
 use super::reserved::{BRIEF_FEED_BIT, DISPENSABLE, FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};

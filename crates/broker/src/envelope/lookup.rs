@@ -19,7 +19,7 @@ pub(crate) fn asks_for_sessions(name: &str) -> bool {
 const HASH_BITS: u64 = DELETED_BIT - 1;
 
 /// A lookup with which a broker states whether it has a subscription. Its number has one of the two top bits set, and the
-/// name's hash in the rest. Release 0.1.1 answers it like any other lookup.
+/// name's hash in the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub(crate) name_hash: u64,

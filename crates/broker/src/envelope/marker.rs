@@ -1,7 +1,7 @@
 //! Brokers announce their group members in the same filter sets as all other interest.
 //!
-//! A group's filter has an extra constraint, the **marker**, on an attribute that no event has. Brokers without group
-//! support therefore store the filter, and nothing matches it. The attribute's name encodes the group, the broker, and
+//! A group's filter has an extra constraint, the **marker**, on an attribute that no event has. No event
+//! therefore matches the filter as a subscription. The attribute's name encodes the group, the broker, and
 //! the number of members that have this filter.
 
 use super::is_mark;
@@ -22,16 +22,14 @@ pub(crate) struct GroupMarker {
     pub(crate) members: u32,
     /// The group's ordering key.
     pub(crate) ordering_key: Option<Arc<str>>,
-    /// Whether the broker confirms [keyed](crate::groups) assignments. It is written as a leading zero of `members`,
-    /// which brokers of release 0.1.1 read as the same number.
-    pub(crate) confirms: bool,
 }
 
 impl GroupMarker {
     /// Adds this marker to a member's filter, for announcing it.
     pub(crate) fn attach(&self, conjunction: &Conjunction) -> Option<Conjunction> {
-        let GroupMarker { group, broker, members, ordering_key, confirms } = self;
-        let flag = if *confirms { "0" } else { "" };
+        let GroupMarker { group, broker, members, ordering_key } = self;
+        // Without the leading zero, release 0.1.7 does not wait for the confirmations of keyed assignments.
+        let flag = if ordering_key.is_some() { "0" } else { "" };
         let ordering_key = ordering_key.as_deref().unwrap_or_default();
         let name = format!("{GROUP_PREFIX}{broker}\u{1}{flag}{members}\u{1}{ordering_key}\u{1}{group}");
         let marker = Constraint::new(name, Test::Present);
@@ -47,16 +45,9 @@ impl GroupMarker {
         let (first, rest) = conjunction.constraints().split_first()?;
         let mut parts = first.attribute().strip_prefix(GROUP_PREFIX)?.splitn(4, '\u{1}');
         let broker = BrokerId(u64::from_str_radix(parts.next()?, 16).ok()?);
-        let count = parts.next()?;
-        let members = count.parse().ok()?;
+        let members = parts.next()?.parse().ok()?;
         let ordering_key = parts.next().filter(|ordering_key| !ordering_key.is_empty()).map(Into::into);
-        let marker = GroupMarker {
-            group: parts.next()?.into(),
-            broker,
-            members,
-            ordering_key,
-            confirms: count.starts_with('0'),
-        };
+        let marker = GroupMarker { group: parts.next()?.into(), broker, members, ordering_key };
         Some((marker, Conjunction::new(rest.iter().cloned())?))
     }
 }
@@ -99,14 +90,8 @@ mod tests {
     fn a_marker_round_trips() {
         let filter = Filter::parse("kind = 'image' and size > 5").unwrap();
         for ordering_key in [None, Some("customer".into())] {
-            let confirms = ordering_key.is_some();
-            let marker = GroupMarker {
-                group: "resize / small".into(),
-                broker: BrokerId(0xe5),
-                members: 12,
-                ordering_key,
-                confirms,
-            };
+            let marker =
+                GroupMarker { group: "resize / small".into(), broker: BrokerId(0xe5), members: 12, ordering_key };
             let marked = marker.attach(&filter.conjunctions()[0]).unwrap();
             assert!(uses_reserved_attribute(&marked.clone().into()) && !uses_reserved_attribute(&filter));
             let announced = AnnouncedFilter::of(&marked);

@@ -70,8 +70,8 @@ pub(crate) use stream::{
 pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping};
 pub use test_marks::restore_tests;
 pub(crate) use test_marks::{
-    and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, may_have_marks, plain_part,
-    widen, with_marks, without_implied, without_tests,
+    and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, plain_part, with_marks,
+    without_implied, without_tests,
 };
 pub use traffic::TrafficKind;
 pub(crate) use trail::{BASE_SHIFT, LostRange, Trail, Verdict, Witness, is_same_run, random_base};

@@ -10,8 +10,8 @@ use crate::{BrokerId, ClientId, Position};
 /// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
 /// transit or wait for a lease.
 ///
-/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
-/// events. The number keeps a barrier from sharing the response to an earlier one.
+/// No stream has this position, so the fetch is forwarded to the leaf.
+/// The number keeps a barrier from sharing the response to an earlier one.
 pub(crate) fn barrier(number: u64) -> Position {
     Position { incarnation: BARRIER_INCARNATION, number }
 }

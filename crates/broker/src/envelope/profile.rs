@@ -1,6 +1,6 @@
 //! The profile of a leaf: the facts that its hubs have learned from admitting or refusing it.
 //!
-//! Profiles follow the entries of the roster in a message, where releases before 0.1.4 ignore them. Each part is merged
+//! Profiles follow the entries of the roster in a message. Each part is merged
 //! by itself, so two hubs that know different facts about a leaf keep both. The log stores profiles too, so their
 //! encoding never changes.
 

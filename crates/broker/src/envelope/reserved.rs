@@ -1,6 +1,6 @@
 //! Every reserved byte, name, number and bit of the core.
 //!
-//! These values let new kinds of data pass through older brokers, which forward them without decoding them. They are on
+//! These values let one kind of message carry further kinds of data, which transit brokers need not decode. They are on
 //! the wire or in the log, so none of them may change or be reused. Those that are private to `envelope` reach the
 //! rest of the core only as named values.
 //!
@@ -13,7 +13,7 @@
 //! | 0 to 15; also with 16, 32 or 48 added | [streams](stream_kind) |
 //! | 64 to 72 | [groups](group_kind) |
 //! | 80, 81 | [lookups](lookup_kind) |
-//! | 192 to 200 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later; from 197 only where a summary allows it |
+//! | 192 to 200 | [retained messages](retained_kind) |
 //! | 190, 191 | [stored sessions](session_kind) |
 //! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
 //! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kinds 70, 71 and 79 have only this form |
@@ -46,7 +46,7 @@
 //!
 //! # Defined by `enroute-protocol`
 //!
-//! Clients and drivers need these too: the capability bits in the [start nonce](crate::start_nonce), the
+//! Clients and drivers need these too: the bits of the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
 
 use crate::{BrokerId, ClientId};
@@ -83,7 +83,7 @@ pub(super) mod stream_kind {
     pub(crate) const RELAY_ACK: u8 = 76;
     pub(crate) const RELAY_STATUS: u8 = 77;
     pub(crate) const SHARED_FEED_EVENT: u8 = 78;
-    /// Always packed, so that older brokers forward it in the lane of its stream.
+    /// Always packed, which gives it the lane of its stream.
     pub(crate) const SHARED_RESPONSE: u8 = 79;
     /// Precedes the kind of a message of the reliable stream whose numbers are packed.
     pub(crate) const PACKED_RELIABLE: u8 = 128;
@@ -94,8 +94,8 @@ pub(super) mod stream_kind {
     pub(crate) const NAMED_FLAG: u8 = 32;
 }
 
-/// The ranges of kinds that decide a frame's [lane](crate::Lane). They include unused kinds, so that older brokers
-/// forward a later kind of the same protocol in the right lane.
+/// The ranges of kinds that decide a frame's [lane](crate::Lane). They include unused kinds, so that a kind of a later
+/// release is forwarded in the right lane.
 pub(super) mod kind_range {
     use std::ops::RangeInclusive;
 
@@ -137,7 +137,7 @@ pub(super) mod signal_kind {
     pub(crate) const OUTCOME: u64 = 41;
     pub(crate) const PARTITION: u64 = 42;
     pub(crate) const LAG: u64 = 43;
-    /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
+    /// No probe has this number. Its echo is a statement.
     pub(crate) const NO_PROBE: u64 = 0;
     /// The number of an announcement of standby that answers no question.
     pub(crate) const UNASKED: u64 = 0;
@@ -198,7 +198,7 @@ pub(super) const BOOKMARK_BIT: u64 = 1 << 49;
 pub(super) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.
 pub(super) const LIVE_RELAY_BIT: u64 = 1 << 62;
-/// The number of a replay's fetch may have the logarithm of a size from this bit on. Releases before 0.1.6 ignore it.
+/// The number of a replay's fetch may have the logarithm of a size from this bit on.
 pub(super) const RESPONSE_LIMIT_SHIFT: u32 = 56;
 /// Marks a feed whose request omits the dispensable positions.
 pub(super) const BRIEF_FEED_BIT: u64 = 1 << 62;
@@ -233,7 +233,7 @@ pub(crate) mod attribute {
     /// Starts the attribute that carries an [expression test](super::super::test_marks). It sorts after a group's
     /// marker.
     pub(crate) const TEST_PREFIX: &str = "\u{1}test\u{1}";
-    /// The mark that replaces the tests of a filter for a broker that is not known to index them.
+    /// The mark with which release 0.1.7 replaces the tests of a filter, for a broker whose statement it lacks.
     pub(crate) const WIDENED_MARK: &str = "\u{1}test\u{1}!";
     /// The maps of retained messages require its absence, which tells their interest from that of any client.
     pub(crate) const NOT_FOR_MAPS: &str = "enroute.not_for_maps";

@@ -25,10 +25,9 @@ pub(crate) struct MapSummary {
     pub(crate) head: ChangeCursor,
     /// The sum of the fingerprints of its entries.
     pub(crate) digest: u64,
-    /// From a leaf: it wants to look topics up instead of pulling. From its parent: agreed. Release 0.1.2 ignores it.
+    /// From a leaf: it wants to look topics up instead of pulling. From its parent: agreed.
     pub(crate) is_on_demand: bool,
-    /// `None` from releases before 0.1.4, which know no checks.
-    pub(crate) horizon: Option<HorizonSummary>,
+    pub(crate) horizon: HorizonSummary,
 }
 
 /// The deletions of which a map has no tombstones any more. The default means none.
@@ -40,7 +39,7 @@ pub(crate) struct Forgotten {
     pub(crate) at: Position,
 }
 
-/// The part of a summary that 0.1.4 has added. Most of it lets maps forget deletions.
+/// The part of a summary that lets maps forget deletions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HorizonSummary {
     /// Whether a crash would take back none of the entries.
@@ -224,7 +223,7 @@ impl HorizonSummary {
 
 impl MapSummary {
     fn numbers(self) -> Vec<u64> {
-        let horizon = self.horizon.map(HorizonSummary::numbers).unwrap_or_default();
+        let horizon = self.horizon.numbers();
         let optional = [&[u64::from(self.is_on_demand)][..], &horizon].concat();
         [&self.head.numbers()[..], &[self.digest], trimmed(&optional)].concat()
     }
@@ -235,7 +234,7 @@ impl MapSummary {
             head: ChangeCursor::of(*head),
             digest: *rest.first()?,
             is_on_demand: rest.get(1) == Some(&1),
-            horizon: HorizonSummary::of(padded(rest.get(2..).unwrap_or_default())),
+            horizon: HorizonSummary::of(padded(rest.get(2..).unwrap_or_default()))?,
         })
     }
 }
@@ -353,8 +352,13 @@ mod tests {
     #[test]
     fn messages_round_trip_and_truncated_ones_do_not_panic() {
         let head = ChangeCursor::of([1, 2, 3]);
-        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false, horizon: None };
-        let horizon = HorizonSummary::of([15, 10, 11, 12, 13, 14, 15, 16]);
+        let summary = MapSummary {
+            head: ChangeCursor::of([4, 5, 6]),
+            digest: 7,
+            is_on_demand: false,
+            horizon: HorizonSummary::default(),
+        };
+        let horizon = HorizonSummary::of([15, 10, 11, 12, 13, 14, 15, 16]).expect("a horizon");
         for message in [
             RetainedMessage::Announce(summary),
             RetainedMessage::Announce(MapSummary { is_on_demand: true, ..summary }),
@@ -366,7 +370,6 @@ mod tests {
                 pattern: "plant/+/state".into(),
             },
             RetainedMessage::Announce(MapSummary { horizon, ..summary }),
-            RetainedMessage::Announce(MapSummary { horizon: Some(HorizonSummary::default()), ..summary }),
             RetainedMessage::Found { request: 8, sent: 9, next: Some(10), head, forgotten: Forgotten::default() },
             RetainedMessage::Found { request: 8, sent: 9, next: None, head, forgotten: Forgotten::of([10, 11, 12]) },
             RetainedMessage::Check { request: 8, fingerprints: vec![9, 10] },

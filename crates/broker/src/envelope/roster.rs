@@ -120,7 +120,7 @@ pub(crate) enum RosterMessage {
     Entries {
         batch: u64,
         entries: Vec<RosterEntry>,
-        /// They follow the message, where releases before 0.1.4 ignore them.
+        /// They are encoded after the message.
         #[serde(skip)]
         profiles: Vec<(BrokerId, Profile)>,
     },

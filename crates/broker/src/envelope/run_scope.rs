@@ -1,6 +1,6 @@
 //! The scope of a source's reliable events, which limits the audience of their gap.
 //!
-//! It follows a prompt, an offer or a report of missed events, where releases before 0.1.4 ignore it.
+//! It follows a prompt, an offer or a report of missed events.
 
 use super::content;
 use crate::{Gap, Position};

@@ -187,25 +187,13 @@ pub(crate) enum SessionMessage {
     HangUp(CircuitId),
     /// The target, or a broker on its side, ends the circuit.
     Close(CircuitId, Box<Refusal>),
-    /// As `Synced`, with the sender's capabilities. They follow that message's bytes, where release 0.1.2 ignores them.
-    #[serde(skip)]
-    SyncedWith(u64),
 }
 
-/// The capability to accept and forward [`Target::Merge`] and [`Request::Merge`].
-pub(crate) const MERGES_SESSIONS: u64 = 1 << 7;
-/// The capability to read filters in encoding 4, with words or large regular expressions.
-pub(crate) const READS_WORDS: u64 = 1 << 18;
-/// The capability to read filters in encoding 5, with nested filters or `CAST`.
-pub(crate) const READS_NESTED: u64 = 1 << 24;
-/// The number in the confirmations of a transfer, if the winner drops the second copy of an event even after it has
-/// delivered the first. Release 0.1.3 sends 0, and ignores the number.
+/// The bits that follow [`SessionMessage::Synced`]. Without them, release 0.1.7 refuses merges and some filters.
+const SYNCED_BITS: u64 = 1 << 7 | 1 << 18 | 1 << 24;
+/// The number in the confirmations of a transfer. It says that the winner drops the second copy of an event, without
+/// which release 0.1.7 passes fewer events on.
 pub(crate) const DROPS_SECOND_COPIES: u64 = 1;
-
-/// Whether the number in a confirmation states [`DROPS_SECOND_COPIES`].
-pub(crate) fn drops_second_copies(number: u64) -> bool {
-    number == DROPS_SECOND_COPIES
-}
 
 /// The far end of a circuit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,7 +201,7 @@ pub(crate) enum Target {
     /// The lock on a name, which is held until the circuit ends.
     Lock(Arc<str>),
     Session(Box<Opening>),
-    /// The session that inherits from a superseded one. Only for a peer with [`MERGES_SESSIONS`].
+    /// The session that inherits from a superseded one.
     Merge(Box<Offer>),
 }
 
@@ -351,7 +339,7 @@ impl SessionMessage {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; 4];
         match self {
-            SessionMessage::SyncedWith(capabilities) => encode(&(SessionMessage::Synced, capabilities), &mut bytes),
+            SessionMessage::Synced => encode(&(self, SYNCED_BITS), &mut bytes),
             message => encode(message, &mut bytes),
         }
         let length = (bytes.len() - 4) as u32;
@@ -361,12 +349,7 @@ impl SessionMessage {
 
     /// Decodes a message without its length. Returns `None` if this release does not know it.
     pub(crate) fn read(bytes: &[u8]) -> Option<SessionMessage> {
-        match bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()? {
-            (SessionMessage::Synced, used) if used < bytes.len() => Some(SessionMessage::SyncedWith(
-                bincode::serde::decode_from_slice(&bytes[used..], CONFIGURATION).ok()?.0,
-            )),
-            (message, _) => Some(message),
-        }
+        bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok().map(|(message, _)| message)
     }
 }
 
@@ -375,13 +358,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn capabilities_follow_the_released_bytes_of_synced() {
-        let cases: [(_, &[u8]); 2] =
-            [(SessionMessage::Synced, &[1]), (SessionMessage::SyncedWith(MERGES_SESSIONS), &[1, 128])];
-        for (message, bytes) in cases {
-            assert_eq!(&message.to_bytes()[4..], bytes);
-            assert_eq!(SessionMessage::read(bytes), Some(message));
-        }
+    fn synced_has_the_bits_that_release_0_1_7_needs() {
+        let bytes = [1, 252, 0x80, 0, 4, 1];
+        assert_eq!(SessionMessage::Synced.to_bytes()[4..], bytes);
+        assert_eq!(SessionMessage::read(&bytes), Some(SessionMessage::Synced));
     }
 
     #[test]

@@ -1,7 +1,6 @@
-//! Signals: the stream messages that pace events and ask about requests. They are new in release 0.1.2.
+//! Signals: the stream messages that pace events and ask about requests.
 //!
-//! A signal is encoded as the prompt 0.0, so leaf brokers of release 0.1.1 forward it and proxies of that release
-//! ignore it. Its [kind](super::reserved::signal_kind) and further numbers follow:
+//! A signal is encoded as the prompt 0.0. Its [kind](super::reserved::signal_kind) and further numbers follow:
 //!
 //! | kind | numbers |
 //! | --- | --- |
@@ -15,7 +14,7 @@
 //! | outcome | source, feed, number, 1 for a loss |
 //! | partition | its age in microseconds; no number once the partition has ended |
 //! | lag | head; the microseconds for which the next event has waited, if it is live |
-//! | audited | id; since 0.1.4, the microseconds since the request |
+//! | audited | id, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | cleared | source |

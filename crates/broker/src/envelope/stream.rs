@@ -28,21 +28,20 @@
 //! the number of its id minus that of the member before it, and the number of its predecessor or its message XOR that
 //! of the member before it.
 //!
-//! A prompt and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
-//! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that. Likewise, a feed
+//! A prompt and a fetch end with the sender's [`Statement`]. A gap in a response,
+//! a feed or a relay may end with a [`LostRange`]. Likewise, a feed
 //! request may have [starts](FeedStart) before its filter, each with microseconds, a length and a filter.
 //!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
 //! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
 //!
-//! Between brokers that know [signals](super::signal), messages are **packed**. Another byte then precedes the kind,
-//! all numbers except the broker id are LEB128 varints, and `at` is given as its distance from `previous`. A leaf
-//! broker unpacks a message that it forwards to a neighbour of an older release.
+//! Messages to a paced broker are **packed**. Another byte then precedes the kind,
+//! all numbers except the broker id are LEB128 varints, and `at` is given as its distance from `previous`.
 //!
 //! A response message that a leaf sends upstream unasked says how long its next events, up to that message's position,
 //! have waited at the leaf.
 //!
-//! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores: a response
+//! Position 0.0 names no event. Messages at that position carry other information: a response
 //! [announces downtime](FetchResponse::downtime), and a feed has its [further items](super::FeedItem).
 
 mod fields;
@@ -75,9 +74,8 @@ pub(crate) fn max_event_bytes() -> usize {
     parts.iter().map(|part| part.default_maximum()).sum::<usize>() - MAX_HEADER_BYTES
 }
 
-/// The body of a frame that carries an event of a stream down to a leaf broker. Only leaves of release 0.1.2 or later
-/// accept a reliable event in this form, so it can be packed. Its chain takes the place of the previous position,
-/// which leaves before 0.1.4 ignore.
+/// The body of a frame that carries an event of a stream down to a leaf broker. Its chain takes the place of the
+/// previous position.
 pub(crate) fn encode_copy_for_leaf(event: &Event, stream: Stream, chain: Option<Position>) -> Bytes {
     let message = StreamMessage::Live { previous: chain.unwrap_or_default(), event: event.as_bytes().clone() };
     message.encode(stream, None, stream == Stream::Reliable)
@@ -103,7 +101,7 @@ fn is_packed(body: &[u8]) -> bool {
     matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
-/// Whether a body is a statement of capabilities or a message of the roster. A network without events has those too, so
+/// Whether a body is a statement or a message of the roster. A network without events has those too, so
 /// they are not counted as events.
 #[doc(hidden)]
 #[inline]

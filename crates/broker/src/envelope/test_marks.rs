@@ -1,7 +1,7 @@
-//! Marks, which carry expression tests to the publisher's broker through brokers that cannot read them.
+//! Marks, which carry expression tests to the publisher's broker through covering and merging.
 //!
 //! A mark is the constraint `NAME IS NULL`, where the name contains the encoded test. No event has such an attribute,
-//! so an older broker finds the constraint true and applies the rest of the conjunction, which is wider.
+//! so code that ignores marks finds the constraint true and applies the rest of the conjunction, which is wider.
 //!
 //! | test | names after [`TEST_PREFIX`] |
 //! | --- | --- |
@@ -45,8 +45,8 @@ pub(crate) fn without_tests(conjunction: &Conjunction) -> Conjunction {
     Conjunction::new(conjunction.constraints().iter().cloned()).unwrap_or_else(Conjunction::always)
 }
 
-/// Returns the filter of a replay or feed as it is sent. Tests that release 0.1.1 evaluates correctly stay as they are,
-/// and the others become marks.
+/// Returns the filter of a replay or feed as it is sent. The tests of filter encoding 2 stay as they are, apart
+/// from differences, and the others become marks.
 pub(crate) fn for_request(filter: &Filter) -> Filter {
     let readable = filter.without_new_tests_or_differences();
     if readable == *filter {
@@ -108,21 +108,7 @@ pub(crate) fn plain_part(conjunction: &Conjunction) -> Conjunction {
     Conjunction::new(constraints).unwrap_or_else(Conjunction::always)
 }
 
-/// Replaces the marks of a filter with [`WIDENED_MARK`], which carries no test.
-pub(crate) fn widen(filter: &AnnouncedFilter) -> AnnouncedFilter {
-    let widened = filter.conjunction().ok().filter(has_tests).and_then(|marked| {
-        let plain = marked.constraints().iter().filter(|it| !is_mark(it.attribute())).cloned();
-        Conjunction::new(plain.chain([Constraint::new(WIDENED_MARK, Test::Absent)]))
-    });
-    widened.as_ref().map_or_else(|| filter.clone(), AnnouncedFilter::of)
-}
-
-/// Whether a filter has marks. It is not decoded, so a literal that looks like a mark counts too.
-pub(crate) fn may_have_marks(filter: &AnnouncedFilter) -> bool {
-    filter.0.windows(TEST_PREFIX.len()).any(|bytes| bytes == TEST_PREFIX.as_bytes())
-}
-
-/// Like [`may_have_marks`], for the results of [`widen`].
+/// Whether a filter has the [`WIDENED_MARK`]. It is not decoded, so a literal that looks like the mark counts too.
 pub(crate) fn may_be_widened(filter: &AnnouncedFilter) -> bool {
     filter.0.windows(WIDENED_MARK.len()).any(|bytes| bytes == WIDENED_MARK.as_bytes())
 }

@@ -191,14 +191,12 @@ impl Groups {
             let ordering_key = group.ordering_key_of(target).cloned();
             candidates.entry(name).or_default().add(net.cx.identity.id, group.size_of(target), ordering_key);
         }
-        for (GroupMarker { group, broker, members, ordering_key, confirms }, _) in
-            self.remote_members.index.matches(event)
-        {
+        for (GroupMarker { group, broker, members, ordering_key }, _) in self.remote_members.index.matches(event) {
             let may_get = net.interest.bounds().may_get(broker, event);
             if may_get && net.router.topology().route(broker).is_some() {
                 let candidates = candidates.entry(group).or_default();
+                candidates.confirming.extend(ordering_key.is_some().then_some(broker));
                 candidates.add(broker, members, ordering_key);
-                candidates.confirming.extend(confirms.then_some(broker));
             }
         }
         candidates

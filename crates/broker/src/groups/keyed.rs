@@ -11,8 +11,6 @@
 //! 4. A sender stops waiting for a holder that is unreachable or confirms nothing for [`DRAIN_TIMEOUT`].
 //! 5. An assignment or its confirmation can be lost although the holder stays reachable. So while a key is held up, the
 //!    chooser [probes](Probe) the holder, and stops waiting for the assignments that the holder does not have.
-//!
-//! Brokers of release 0.1.1 confirm nothing. They get ordinary assignments, and never hold a key.
 
 use super::chooser::MAX_ATTEMPTS;
 use super::members::{MAX_QUEUE_TIME, TICK_INTERVAL, count_lost, discard};

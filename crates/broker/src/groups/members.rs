@@ -498,11 +498,16 @@ impl Groups {
         for (filter, id) in filters {
             let consumer = Consumer::Leaf(link);
             match GroupMarker::detach(filter) {
-                Some((GroupMarker { group, members, ordering_key, confirms, .. }, conjunction)) if is_added => {
+                Some((GroupMarker { group, members, ordering_key, .. }, conjunction)) if is_added => {
                     let requested = Filter::from(conjunction);
                     let filter = self.readable_part(link, &requested);
-                    let member_filter =
-                        MemberFilter { filter, requested, confirms, members: members as usize, ordering_key };
+                    let member_filter = MemberFilter {
+                        filter,
+                        requested,
+                        confirms: ordering_key.is_some(),
+                        members: members as usize,
+                        ordering_key,
+                    };
                     self.add_filter(&group, consumer, id.0, member_filter, usize::MAX, net);
                     changed.insert(group);
                 }

@@ -7,11 +7,9 @@
 use super::Interests;
 use super::local::LocalInterest;
 use super::sync::difference::Difference;
-use super::sync::mark_limit::MAX_MARKED;
 use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
 use crate::context::Context;
-use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, ScopeRecord, Version};
 use enroute_covering::RootChange;
@@ -31,10 +29,8 @@ pub(crate) struct Announcements {
     pub(super) version: u64,
     /// The marked filters of group members. All other announced filters are in the forests.
     marked: BTreeMap<AnnouncedFilter, Arc<Conjunction>>,
-    /// The number of announced filters that have expression tests.
-    with_tests: usize,
-    /// The statements that core brokers have signalled in their current incarnations.
-    pub(super) stated: std::collections::BTreeSet<BrokerId>,
+    /// The core brokers that have signalled their statements in their current incarnations.
+    pub(super) stated: BTreeSet<BrokerId>,
     senders: BTreeMap<BrokerId, InterestSender>,
     /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
@@ -120,14 +116,10 @@ impl Interests {
         self.local.announced().any(|conjunction| part.overlaps(conjunction))
     }
 
-    /// The number of conjunctions that a limit has cost their tests: at all publishers, at the one that is sent the
-    /// fewest, or here.
+    /// The number of conjunctions that a limit has cost their tests: at all publishers, or here.
     pub(crate) fn widened_count(&self) -> usize {
-        let senders = self.announcements.senders.values().chain(self.leaves.senders());
-        let senders = senders.chain(self.uplink.as_ref().map(|uplink| &uplink.sender));
-        let for_one = senders.map(|sender| sender.marks.widened()).max().unwrap_or(0);
         let received = self.remote.filters.widened() + self.leaves.matcher.widened();
-        self.local.marked.widened + self.marked_members.widened() + for_one + received
+        self.local.marked.widened + self.marked_members.widened() + received
     }
 
     /// See [`RemoteFilters::untested`](crate::RemoteFilters::untested).
@@ -135,19 +127,9 @@ impl Interests {
         self.remote.filters.untested() + self.leaves.matcher.untested()
     }
 
-    /// Whether filters are or will be widened between this and another core broker, for lack of a statement.
-    pub(crate) fn needs_statements(&self, with: BrokerId) -> bool {
-        let Announcements { with_tests, stated, .. } = &self.announcements;
-        self.remote.is_widened_by(with) || (*with_tests >= MAX_MARKED.into() && !stated.contains(&with))
-    }
-
-    /// Applies a core broker's statement to the announcements for it. Returns whether it is that broker's first.
-    pub(crate) fn on_statement(&mut self, of: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
-        let is_first = self.announcements.stated.insert(of);
-        if self.announcements.senders.get_mut(&of).is_some_and(|sender| sender.on_capabilities(true)) {
-            self.announce_next(of, router, cx);
-        }
-        is_first
+    /// Records the signal with a core broker's statement. Returns whether it is that broker's first.
+    pub(crate) fn note_statement(&mut self, of: BrokerId) -> bool {
+        self.announcements.stated.insert(of)
     }
 }
 
@@ -188,11 +170,6 @@ impl Interests {
         let version = self.announcements.version;
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
-            if has_tests(conjunction) {
-                let count = &mut self.announcements.with_tests;
-                *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
-                self.changes.needs_statements |= is_added && *count == usize::from(MAX_MARKED);
-            }
             let filter = LazyCell::new(|| AnnouncedFilter::of(conjunction));
             for (&broker, senders) in &mut self.announcements.senders {
                 if router.topology().scope(broker).overlaps(conjunction) {
@@ -218,7 +195,6 @@ impl Interests {
         }
         let scope_version = router.topology().scope_version(to).sequence;
         let sender = self.announcements.senders.entry(to).or_default();
-        sender.on_capabilities(self.announcements.stated.contains(&to));
         sender.request_full_sync(scope_version);
         self.announce_next(to, router, cx);
     }
@@ -231,8 +207,7 @@ impl Interests {
     /// Sends the next step to a broker. Returns whether another step may follow immediately.
     fn announce_step(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
         let Interests { local, announcements, .. } = self;
-        let Announcements { version, marked, with_tests, senders, last, full_sync_version, snapshots, .. } =
-            announcements;
+        let Announcements { version, marked, senders, last, full_sync_version, snapshots, .. } = announcements;
         let Some(senders) = senders.get_mut(&to) else { return false };
         let scope = router.topology().scope(to);
         let wants_all = *scope == ScopeView::Anything;
@@ -243,16 +218,8 @@ impl Interests {
             match known.or_else(|| encode_if_small(overlapping(local, marked, scope))) {
                 Some(all) => whole = all,
                 None => {
-                    let all = || overlapping(local, marked, scope);
-                    let is_limited = !senders.marks.is_lifted && *with_tests > 0;
-                    let tested = all().take_while(|_| is_limited).filter(|it| has_tests(it)).map(AnnouncedFilter::of);
-                    let tested = senders.marks.replace(tested.collect());
-                    let is_exact = senders.marks.widened() == 0;
-                    let of = (*version, (!wants_all || !is_exact).then_some(to));
-                    snapshots.begin(of, || {
-                        let forms = tested.iter().filter(|_| !is_exact).map(AnnouncedFilter::or_always);
-                        all().filter(|it| is_exact || !has_tests(it)).cloned().chain(forms).collect()
-                    });
+                    let of = (*version, (!wants_all).then_some(to));
+                    snapshots.begin(of, || overlapping(local, marked, scope).cloned().collect());
                     senders.begin_snapshot(of);
                 }
             }
@@ -263,7 +230,7 @@ impl Interests {
         }
         let Some(step) = senders.next_step(*version, false, || whole) else { return false };
         let scope_version = senders.scope_version;
-        *full_sync_version = (wants_all && step.parts[0].whole && senders.marks.widened() == 0).then_some(*version);
+        *full_sync_version = (wants_all && step.parts[0].whole).then_some(*version);
         let mut last_sequence = 0;
         for part in self.announcements.share(step.parts) {
             last_sequence = router.send_reliably(to, Payload::Interest(Interest { scope_version, part }), cx);

@@ -39,14 +39,7 @@ impl Interests {
         let mut marked = RootChange::default();
         let mut plain = RootChange::default();
         let broker = cx.identity.id;
-        let confirms = ordering_key.is_some();
-        let mark = |members| GroupMarker {
-            group: group.clone(),
-            broker,
-            members,
-            ordering_key: ordering_key.clone(),
-            confirms,
-        };
+        let mark = |members| GroupMarker { group: group.clone(), broker, members, ordering_key: ordering_key.clone() };
         for conjunction in filter.conjunctions() {
             let conjunction = self.marked_members.update(conjunction, is_added);
             let wish = self.members.entry((group.clone(), ordering_key.clone(), conjunction.clone())).or_default();

@@ -87,8 +87,6 @@ pub(crate) struct InterestChanges {
     pub(crate) unconfirmed: Vec<BrokerId>,
     /// The leaves at or below which a lease has been cancelled.
     pub(crate) cancelled_leases: Vec<BrokerId>,
-    /// Whether there are now so many expression tests that the capabilities of other brokers matter.
-    pub(crate) needs_statements: bool,
 }
 
 impl InterestChanges {
@@ -97,7 +95,6 @@ impl InterestChanges {
             && self.remote.is_empty()
             && self.unconfirmed.is_empty()
             && self.cancelled_leases.is_empty()
-            && !self.needs_statements
     }
 }
 

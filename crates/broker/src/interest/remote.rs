@@ -112,7 +112,7 @@ impl RemoteInterest {
             .is_some_and(|peer| peer.interest.is_verified && peer.interest.scope_version >= scope_version)
     }
 
-    /// Whether a broker widens its filters, as it does until it knows this broker's capabilities.
+    /// Whether a broker widens its filters, as release 0.1.7 does until it has this broker's statement.
     pub(crate) fn is_widened_by(&self, broker: BrokerId) -> bool {
         self.peers.get(&broker).is_some_and(|peer| peer.has_widened)
     }

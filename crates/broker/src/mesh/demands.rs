@@ -1,5 +1,4 @@
-//! Finds the diallers that cannot choose another link: those behind a firewall, and those of an earlier release with
-//! `mesh = false`.
+//! Finds the diallers that cannot choose another link, such as those behind a firewall.
 //!
 //! Such a dialler demands a link that this broker has closed, although it has another path. It must do so twice in a
 //! row, because a single demand can come from a view that does not show that path yet.

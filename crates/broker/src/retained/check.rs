@@ -106,7 +106,7 @@ impl Check {
 
     /// Handles a summary of the parent, before the comparison does.
     pub(super) fn on_summary(&mut self, parent: &Peer, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
-        let Some(horizon) = summary.horizon else { return };
+        let horizon = summary.horizon;
         let head = summary.head.at;
         let parent_map = ParentMap { broker: parent.id, began: horizon.began };
         let is_first = self.stated.replace(Statement { map: parent_map, head, forgotten: horizon.forgotten }).is_none();

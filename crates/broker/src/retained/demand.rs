@@ -309,7 +309,7 @@ pub(super) fn serve(
         }
         bytes < PAGE_BYTES
     });
-    let forgotten = peer.horizon.map(|_| map.horizon.forgotten).unwrap_or_default();
+    let forgotten = map.horizon.forgotten;
     peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next, head, forgotten }, net);
 }
 

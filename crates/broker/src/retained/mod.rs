@@ -33,7 +33,7 @@ use intake::Intake;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sweep::Sweep;
-use sync::{Path, Peer, knows_checks, upstream_peers};
+use sync::{Path, Peer, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
 
@@ -382,7 +382,7 @@ impl Retained {
         streams: &mut Streams,
         net: &mut Network,
     ) -> Option<RetainedMessage> {
-        let Some(parent) = parent_of(&mut self.peers, net).filter(|_| knows_checks(&net.cx)) else {
+        let Some(parent) = parent_of(&mut self.peers, net) else {
             return Some(message);
         };
         match message {

@@ -10,7 +10,7 @@
 //!
 //! Rules 2 to 4 are the **horizon**. Nothing here is logged or announced. The next checkpoint stores the result, and a crash only makes the sweep repeat it.
 
-use super::sync::{Path, Peer, knows_checks};
+use super::sync::{Path, Peer};
 use crate::context::Timer;
 use crate::envelope::PositionKind;
 use crate::interest::Network;
@@ -120,7 +120,7 @@ impl Sweep {
     pub(super) fn step(&mut self, peers: &mut BTreeMap<BrokerId, Peer>, streams: &mut Streams, net: &mut Network) {
         let has_more = match is_alone(streams, net) {
             true => self.drop_alone(streams, net),
-            false => knows_checks(&net.cx) && self.drop_in_network(peers, streams, net),
+            false => self.drop_in_network(peers, streams, net),
         };
         let map = streams.journal.retained_mut();
         let cx = &mut net.cx;

@@ -148,7 +148,7 @@ impl Peer {
         self.is_on_demand && self.path != Path::Parent
     }
 
-    /// Whether it is a leaf that may hold back messages. An earlier release does not say so.
+    /// Whether it is a leaf that may hold back messages.
     pub(super) fn may_withhold(&self) -> bool {
         self.is_on_demand_leaf() && self.horizon.is_none_or(|it| it.withholds)
     }
@@ -187,7 +187,7 @@ impl Peer {
         let map = streams.journal.retained();
         let is_noted =
             map.progress.cursors.contains_key(&self.id) && map.horizon.dependents.get(&self.id) == dependent.as_ref();
-        if !is_noted && self.has_map() && map.has_changed() && knows_checks(cx) {
+        if !is_noted && self.has_map() && map.has_changed() {
             streams.durables.retained.note(&Note::Peer(self.id, dependent), &mut streams.journal, cx);
         }
     }
@@ -215,12 +215,7 @@ impl Peer {
             horizon.forgotten = self.told;
         }
         let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
-        MapSummary {
-            head: self.head(map),
-            digest: map.digest(),
-            is_on_demand,
-            horizon: knows_checks(cx).then_some(horizon),
-        }
+        MapSummary { head: self.head(map), digest: map.digest(), is_on_demand, horizon }
     }
 
     pub(super) fn first_retry_delay(&self, net: &Network) -> Duration {
@@ -295,16 +290,14 @@ impl Peer {
     fn note_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let cx = &mut net.cx;
         self.has_map = Some(true);
-        self.horizon = summary.horizon.filter(|_| knows_checks(cx));
-        if let Some(horizon) = self.horizon.filter(|_| self.path == Path::Parent) {
-            cx.wall_clock.set_parent(horizon.time, cx.now);
+        self.horizon = Some(summary.horizon);
+        if self.path == Path::Parent {
+            cx.wall_clock.set_parent(summary.horizon.time, cx.now);
         }
         self.note_dependence(streams, cx);
         // A restricted broker may not decide what the leaves of other brokers remove.
-        if let Some(horizon) =
-            self.horizon.filter(|_| self.path == Path::Core && net.interest.bounds().of(self.id).is_none())
-        {
-            streams.durables.retained.inherit_forgotten(horizon.forgotten, &mut streams.journal, cx);
+        if self.path == Path::Core && net.interest.bounds().of(self.id).is_none() {
+            streams.durables.retained.inherit_forgotten(summary.horizon.forgotten, &mut streams.journal, cx);
         }
         self.is_on_demand = summary.is_on_demand
             && match self.path {
@@ -487,11 +480,6 @@ impl Peer {
             self.send_pull(Some(offer.upto), wanted, self.first_retry_delay(net).max(2 * took), streams, net);
         }
     }
-}
-
-/// Whether this broker takes part in [checks](super::check). A driver of an earlier release does not configure it so.
-pub(super) fn knows_checks(cx: &Context) -> bool {
-    cx.config_ext.run.is_some()
 }
 
 /// Whether this broker may lose a message of its leaves before any core broker has it.

@@ -16,7 +16,6 @@ const PAUSE: Duration = Duration::from_secs(600);
 pub(super) struct Aftermath {
     /// The winner gets the events that are published from this time on.
     accepted: Time,
-    winner_drops_copies: bool,
     stage: Stage,
 }
 
@@ -29,9 +28,9 @@ enum Stage {
 }
 
 impl Aftermath {
-    pub(super) fn begin(accepted: Time, winner_drops_copies: bool, net: &mut Network) -> Aftermath {
+    pub(super) fn begin(accepted: Time, net: &mut Network) -> Aftermath {
         Streams::await_network(net);
-        Aftermath { accepted, winner_drops_copies, stage: Stage::FirstRound }
+        Aftermath { accepted, stage: Stage::FirstRound }
     }
 
     /// Takes the next step. All transfers share their rounds, and `is_supplied` says whether the last one has ended.
@@ -56,9 +55,6 @@ impl Aftermath {
     pub(super) fn owes(&self, event: &SessionDelivery, net: &Network) -> bool {
         let source = event.id.origin;
         let elapsed = net.cx.now.since(self.accepted);
-        if !self.winner_drops_copies {
-            return elapsed < event.age;
-        }
         // An event that has crossed no uplink cannot have been in transit for long.
         let may_have_waited = source != net.cx.identity.id && net.router.topology().link_state(source).is_none();
         may_have_waited || elapsed < event.age.saturating_add(PAUSE)

@@ -6,12 +6,9 @@
 
 use super::site::stays_at_site;
 use super::{Layers, PeerKind, Sessions};
-use crate::envelope::session::{
-    CircuitId, MERGES_SESSIONS, READS_NESTED, READS_WORDS, Request, Response, SessionMessage, SessionValue, Target,
-};
+use crate::envelope::session::{CircuitId, Request, Response, SessionMessage, Target};
 use crate::interest::Network;
 use crate::{BrokerId, Refusal, RejectionKind};
-use std::sync::Arc;
 
 /// The most circuits through one broker.
 const MAX_CIRCUITS: usize = 2_000_000;
@@ -64,23 +61,8 @@ impl Sessions {
         let Some(next) = next.filter(|_| !self.circuits.contains_key(&id) && self.circuits.len() < MAX_CIRCUITS) else {
             return self.pass_close(from, id, home_unreachable(), lower);
         };
-        if matches!(target, Target::Merge(_)) && next != own {
-            let unsupported =
-                || RejectionKind::Unsupported.refusal(format_args!("broker {next} cannot merge sessions"));
-            match self.peers.supports(next, MERGES_SESSIONS) {
-                Some(true) => {}
-                Some(false) => return self.pass_close(from, id, unsupported(), lower),
-                None => return self.pass_close(from, id, home_unreachable(), lower),
-            }
-        }
-        let refusal = match &target {
-            Target::Lock(_) => None,
-            Target::Session(opening) => self.check_filters(next, &opening.edit.change.put).err(),
-            // The transfer keeps its queue, and tries again until that broker is upgraded.
-            Target::Merge(offer) => self.check_filters(next, &offer.subscriptions).err().map(|_| home_unreachable()),
-        };
-        if let Some(refusal) = refusal {
-            return self.pass_close(from, id, refusal, lower);
+        if matches!(target, Target::Merge(_)) && next != own && !self.peers.is_synced(next) {
+            return self.pass_close(from, id, home_unreachable(), lower);
         }
         self.circuits.insert(id, Circuit { towards_opener: from, towards_target: next });
         match target {
@@ -91,29 +73,8 @@ impl Sessions {
         }
     }
 
-    /// Refuses subscriptions that a peer cannot decode, because it would drop their message without an answer.
-    fn check_filters(&self, peer: BrokerId, values: &[(Arc<str>, SessionValue)]) -> Result<(), Refusal> {
-        for (capability, encoding, what) in [
-            (READS_NESTED, 5, "CAST, or this many exceptions or alternatives in a filter"),
-            (READS_WORDS, 4, "CONTAINS WORD or large regular expressions"),
-        ] {
-            let mut filters = values.iter().filter_map(|(_, value)| value.filter.as_ref());
-            if self.peers.supports(peer, capability) == Some(false) && filters.any(|it| it.encoding() >= encoding) {
-                return Err(RejectionKind::Unsupported
-                    .refusal(format_args!("broker {peer} needs an upgrade for sessions with {what}")));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn on_request(&mut self, from: BrokerId, id: CircuitId, request: Request, lower: &mut Layers) {
         let Some(circuit) = self.circuits.get(&id).filter(|it| it.towards_opener == from) else { return };
-        if let Request::Edit { edit, .. } = &request
-            && let Err(refusal) = self.check_filters(circuit.towards_target, &edit.change.put)
-        {
-            self.on_hang_up(from, id, lower);
-            return self.pass_close(from, id, refusal, lower);
-        }
         match circuit.towards_target {
             next if next == lower.net.cx.identity.id => self.on_holder_request(id, request, lower),
             next => self.peers.send(next, &SessionMessage::Request(id, request)),

@@ -21,7 +21,7 @@
 //!    failover, it and its peers count each other as silent, so that neither creates a second session.
 //! 8. The client ids of a [site] are neither announced nor locked beyond it.
 //!
-//! A broker sends nothing until a client or a leaf uses sessions. Restricted brokers and old releases take no part.
+//! A broker sends nothing until a client or a leaf uses sessions. Restricted brokers take no part.
 
 mod aftermath;
 mod channel;
@@ -267,8 +267,7 @@ impl Sessions {
     fn on_message(&mut self, from: BrokerId, message: SessionMessage, lower: &mut Layers) {
         match message {
             SessionMessage::Listing { home, sessions } => self.on_listing(from, home, sessions, lower),
-            SessionMessage::Synced => self.on_synced(from, 0, lower),
-            SessionMessage::SyncedWith(capabilities) => self.on_synced(from, capabilities, lower),
+            SessionMessage::Synced => self.on_synced(from, lower),
             SessionMessage::Announce { home, name, standing } => self.on_announce(from, home, &name, standing, lower),
             SessionMessage::HomeGone { home } => self.on_home_gone(from, home, lower),
             SessionMessage::Supersede { name, .. } if self.crosses_site_border(&name, from, lower.net) => {}

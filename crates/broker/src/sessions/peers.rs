@@ -4,7 +4,7 @@ use super::channel::{Agreement, Channel};
 use super::site::stays_at_site;
 use super::{Layers, SessionTimer, Sessions};
 use crate::context::Context;
-use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, READS_NESTED, READS_WORDS, SessionMessage};
+use crate::envelope::session::{Epoch, Packet, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_replicated};
@@ -17,7 +17,7 @@ const PROBE_DELAY: Duration = Duration::from_millis(400);
 const MAX_PROBE_DOUBLINGS: u32 = 6;
 /// Claims stop waiting for a peer that has not answered when this many probes are due.
 const PROBES_UNTIL_SILENT: u32 = 3;
-/// A broker that has not answered the first contact by this probe is taken for an older release.
+/// A broker that has not answered the first contact by this probe is no longer waited for.
 const PROBES_UNTIL_ABSENT: u32 = 6;
 /// The delays of the extra probes after a route change. The later ones allow for brokers that learn of it later.
 const REROUTE_PROBE_DELAYS: [Duration; 3] = [Duration::from_millis(50), PROBE_DELAY, Duration::from_millis(1_600)];
@@ -41,8 +41,6 @@ struct Peer {
     channel: Option<Channel>,
     /// Whether its listings have arrived.
     is_synced: bool,
-    /// The capabilities that it has stated with them.
-    capabilities: u64,
 }
 
 #[derive(Debug, Default)]
@@ -143,9 +141,9 @@ impl Peers {
         self.all.get(&peer).is_some_and(Peer::is_leaf)
     }
 
-    /// Whether a peer has a capability. `None` until it has stated them.
-    pub(super) fn supports(&self, peer: BrokerId, capability: u64) -> Option<bool> {
-        self.all.get(&peer).filter(|peer| peer.is_synced).map(|peer| peer.capabilities & capability != 0)
+    /// Whether a peer has announced all its sessions.
+    pub(super) fn is_synced(&self, peer: BrokerId) -> bool {
+        self.all.get(&peer).is_some_and(|peer| peer.is_synced)
     }
 
     /// The core peers, or the parent, that can be asked now.
@@ -193,10 +191,7 @@ impl Peers {
             PeerKind::Leaf(_) => self.upper.remove(&id),
             PeerKind::Core | PeerKind::Parent => self.upper.insert(id),
         };
-        self.all.insert(
-            id,
-            Peer { kind, incarnations: incarnations_with(id, net), channel, is_synced: false, capabilities: 0 },
-        );
+        self.all.insert(id, Peer { kind, incarnations: incarnations_with(id, net), channel, is_synced: false });
         self.unflushed.insert(id);
     }
 }
@@ -392,7 +387,7 @@ impl Sessions {
             if !self.peers.is_leaf(from) {
                 self.send_listings(from, lower);
             }
-            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS | READS_WORDS | READS_NESTED));
+            self.peers.send(from, &SessionMessage::Synced);
         }
         let Some(channel) = self.peers.channel(from) else { return };
         if channel.on_segment(&header, &data) || !was_up {
@@ -420,10 +415,9 @@ impl Sessions {
     }
 
     /// A peer has announced all its sessions.
-    pub(super) fn on_synced(&mut self, from: BrokerId, capabilities: u64, lower: &mut Layers) {
+    pub(super) fn on_synced(&mut self, from: BrokerId, lower: &mut Layers) {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
         peer.is_synced = true;
-        peer.capabilities = capabilities;
         let kind = peer.kind;
         if !peer.is_leaf() {
             self.absences.on_routes_changed();

@@ -12,10 +12,9 @@ use super::aftermath::Aftermath;
 use super::{Layers, SessionTimer, Sessions};
 use crate::context::Waiter;
 use crate::envelope::session::{
-    Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target, drops_second_copies,
+    Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
 };
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::Step;
 use crate::{BrokerId, Refusal, RejectionKind, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +57,6 @@ struct Transfer {
     aftermath: Option<Aftermath>,
     /// Whether this broker has known the winner itself, rather than only been told to give way.
     has_known_winner: bool,
-    has_warned: bool,
 }
 
 #[derive(Debug, Default)]
@@ -287,14 +285,13 @@ impl Sessions {
             (State::Locating(_), Response::Granted(findings)) => {
                 return self.on_located(&name, circuit, findings, lower);
             }
-            (State::Offering(_), Response::Edited { refusal: None, number }) => {
+            (State::Offering(_), Response::Edited { refusal: None, .. }) => {
                 if matches!(transfer.progress, Progress::Unoffered) {
                     let accepted = lower.net.cx.now + 2 * lower.net.longest_round_trip();
                     transfer.progress = Progress::Accepted(accepted);
                     let session = lower.streams.journal.session(&name);
                     let waits = session.is_some_and(|it| it.subscriptions > 0 && !it.standing.is_unclaimed());
-                    transfer.aftermath =
-                        waits.then(|| Aftermath::begin(accepted, drops_second_copies(number), lower.net));
+                    transfer.aftermath = waits.then(|| Aftermath::begin(accepted, lower.net));
                     self.check_transfers_soon(lower.net);
                 }
             }
@@ -340,21 +337,8 @@ impl Sessions {
 
     pub(super) fn on_transfer_closed(&mut self, circuit: CircuitId, reason: &Refusal, lower: &mut Layers) {
         let Some(name) = self.transfers.names.get(&circuit).cloned() else { return };
-        let is_imported = lower.streams.journal.session(&name).is_some_and(|it| it.standing.is_unclaimed());
         match reason.rejection().map(|rejection| rejection.kind) {
             Some(RejectionKind::NotOwner) => self.abandon_transfer(&name, lower),
-            // Release 0.1.2 does not record clean starts, so only a session that is being converted waits for its upgrade.
-            Some(RejectionKind::Unsupported) if !is_imported => self.abandon_transfer(&name, lower),
-            Some(RejectionKind::Unsupported) => {
-                let has_warned = self.transfers.by_name.values().any(|transfer| transfer.has_warned);
-                if let Some(transfer) = self.transfers.by_name.get_mut(&name).filter(|_| !has_warned) {
-                    transfer.has_warned = true;
-                    let warning = "converted sessions keep their messages until the brokers at which their clients have \
-                                   newer sessions are upgraded to release 0.1.3";
-                    lower.net.cx.out.push(Output::Warning(warning.to_owned()));
-                }
-                self.pause_transfer(&name, lower);
-            }
             _ => self.pause_transfer(&name, lower),
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! 1. A timeout does not show that a response is lost, since it may only be slow. The requester therefore sends a
 //!    query. If no response is in progress, the source says so after all messages that it has sent for the
-//!    fetch. Only then does the requester know that something was lost. A source before 0.1.2 cannot be queried, so
-//!    its fetch is repeated.
+//!    fetch. Only then does the requester know that something was lost. A fetch from a source that has sent nothing
+//!    yet is repeated instead.
 //! 2. A response may be [a limited size](MAX_RESPONSE_SIZE) ahead of the requester's credit, so it continues without a
 //!    pause for as long as the requester keeps up.
 //! 3. A requester cancels a response that it no longer needs.

@@ -91,7 +91,6 @@ impl Statements {
             return false;
         }
         net.cx.confirmed.insert(core);
-        net.interest.on_path_statement(true, &mut net.cx);
         net.cx.timers.set(Timer::RepeatStatement, None);
         std::mem::take(&mut self.repetitions) > 0
     }
@@ -199,7 +198,7 @@ fn message(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
 /// Passes the checked statement of a leaf upstream, or records and answers it at the core broker.
 pub(super) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Statement, net: &mut Network) {
     let leaf = frame.id.origin;
-    net.interest.leaves.on_statement(link, leaf, true, &mut net.cx);
+    net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
         net.cx.confirmed.insert(leaf);
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.

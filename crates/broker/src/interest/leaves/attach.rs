@@ -67,6 +67,13 @@ impl Leaves {
         self.by_link.get(&link).map(|leaf| (leaf.id, leaf.incarnation))
     }
 
+    /// Records a statement that came over a link, if it is that of the leaf at its end.
+    pub(crate) fn note_statement(&mut self, link: LinkId, of: BrokerId) {
+        if let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.id == of) {
+            leaf.is_confirmed = true;
+        }
+    }
+
     /// Whether the statement of the leaf on a link has arrived.
     pub(crate) fn is_confirmed(&self, link: LinkId) -> bool {
         self.by_link.get(&link).is_some_and(|leaf| leaf.is_confirmed)

@@ -130,20 +130,6 @@ impl Leaves {
         self.by_link.values().filter_map(|leaf| Some(leaf.quenched.as_ref()?.requested)).max().unwrap_or_default()
     }
 
-    /// Applies a statement that came over a link, if it is that of the leaf at its end.
-    pub(crate) fn on_statement(&mut self, link: LinkId, of: BrokerId, is_confirmed: bool, cx: &mut Context) {
-        let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.id == of) else { return };
-        leaf.is_confirmed = is_confirmed;
-        if leaf.quenched.as_mut().is_some_and(|quenched| quenched.sender.on_capabilities(is_confirmed)) {
-            self.send_steps(link, cx);
-        }
-    }
-
-    /// The senders for the quenched leaves.
-    pub(crate) fn senders(&self) -> impl Iterator<Item = &InterestSender> {
-        self.by_link.values().filter_map(|leaf| Some(&leaf.quenched.as_ref()?.sender))
-    }
-
     /// Whether all quenched leaves accept a match-all filter.
     pub(crate) fn accept_match_all(&self) -> bool {
         self.by_link.values().all(|leaf| leaf.quenched.is_none() || leaf.budget.is_some())
@@ -238,7 +224,6 @@ impl Interests {
             difference.queue(sender, leaf.scope_version, version);
         } else {
             let quenched = leaf.quenched.get_or_insert_default();
-            quenched.sender.on_capabilities(leaf.is_confirmed);
             quenched.sender.request_full_sync(leaf.scope_version);
             self.prepare_full_sync(link);
         }

@@ -1,7 +1,6 @@
 //! Keeps a copy of a filter set at another broker up to date: a full sync first, then incremental steps with a digest.
 
 pub(super) mod difference;
-pub(super) mod mark_limit;
 pub(crate) mod receiver;
 pub(crate) mod sender;
 pub(super) mod snapshot;

@@ -5,7 +5,6 @@
 //! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`]. All queued changes belong to the answer to a new scope. If that
 //! takes several steps, the receiver sees them as parts of one, because it relies on the set after a complete step.
 
-use super::mark_limit::MarkLimit;
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use std::collections::{BTreeSet, VecDeque};
@@ -33,7 +32,6 @@ pub(crate) struct InterestSender {
     filters: u64,
     /// The number of steps so far.
     steps: u64,
-    pub(crate) marks: MarkLimit,
     /// `None` while the sender is idle.
     pending: Option<Box<Pending>>,
 }
@@ -166,15 +164,13 @@ impl InterestSender {
         if pending.full_sync_due.is_some() {
             return;
         }
-        let form = if is_added { self.marks.add(filter.clone()) } else { self.marks.remove(filter.clone()) };
-        let Some(filter) = form else { return self.release_if_idle() };
         if pending.has_no_changes() {
             pending.oldest_queued_version = version;
         }
         let Pending { added, removed, .. } = &mut **pending;
         let (same, opposite) = if is_added { (added, removed) } else { (removed, added) };
-        if !opposite.remove(&filter) {
-            same.insert(filter);
+        if !opposite.remove(filter) {
+            same.insert(filter.clone());
         }
         self.release_if_idle();
     }
@@ -186,17 +182,6 @@ impl InterestSender {
         pending.added.clear();
         pending.removed.clear();
         pending.next_scope = None;
-    }
-
-    /// Lifts the limit on marks if the receiver's capabilities allow it. Returns whether that needs a full sync, which
-    /// is then due.
-    pub(crate) fn on_capabilities(&mut self, is_confirmed: bool) -> bool {
-        let needs_sync =
-            is_confirmed && !std::mem::replace(&mut self.marks.is_lifted, true) && self.marks.widened() > 0;
-        if needs_sync {
-            self.resync();
-        }
-        needs_sync
     }
 
     /// The number of the next step, counted from 1.
@@ -222,7 +207,7 @@ impl InterestSender {
                 self.scope_version = scope_version;
                 self.digest = Digest::default();
                 self.filters = 0;
-                (0, self.marks.replace(whole()), Vec::new())
+                (0, whole(), Vec::new())
             }
             None => {
                 let mut budget = if is_urgent { usize::MAX } else { STEP_BYTES };

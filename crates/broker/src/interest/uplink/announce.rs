@@ -33,13 +33,6 @@ impl Interests {
         self.announce_up(cx);
     }
 
-    /// Applies the capabilities of the path to the core to the announcements for the parent.
-    pub(crate) fn on_path_statement(&mut self, is_confirmed: bool, cx: &mut Context) {
-        if self.uplink.as_mut().is_some_and(|uplink| uplink.sender.on_capabilities(is_confirmed)) {
-            self.announce_up(cx);
-        }
-    }
-
     /// Handles the acknowledgement of a step, which has reached the parent and all relevant brokers beyond it.
     pub(crate) fn on_parent_ack(
         &mut self,

@@ -37,9 +37,8 @@ pub(super) struct Following {
     pub(super) has_more: bool,
     /// The position that its last comparison has named.
     pub(super) due: Position,
-    /// Whether its last page has said that it is catching up, and whether that page had no progress at all.
+    /// Whether its last page has said that it is catching up.
     pub(super) is_catching_up: bool,
-    pub(super) is_earlier_release: bool,
     /// Whether the page that ended with its archive has arrived slowly, until that is answered.
     pub(super) had_slow_page: bool,
     pub(super) turn: Turn,
@@ -141,7 +140,7 @@ impl Archive {
             ArchiveMessage::Fetch { round, after, .. } => {
                 return self.on_fetch(from, round, after, pacer, journal, net);
             }
-            ArchiveMessage::Prompt { round, due } => self.on_prompt(from, round, due, journal, net),
+            ArchiveMessage::Prompt { round, due } => self.on_prompt(from, round, due, journal),
             ArchiveMessage::Chunk { round, offset, is_last, bytes } => {
                 let following = &mut self.hubs.entry(from).or_default().following;
                 if !following.add_chunk(round, offset, &bytes, net.cx.now) {
@@ -158,29 +157,18 @@ impl Archive {
         self.wake_followers(pacer, journal, net);
     }
 
-    fn on_prompt(
-        &mut self,
-        hub: BrokerId,
-        round: Position,
-        due: Option<Position>,
-        journal: &Journal,
-        net: &mut Network,
-    ) {
+    fn on_prompt(&mut self, hub: BrokerId, round: Position, due: Option<Position>, journal: &Journal) {
         let following = &mut self.hubs.entry(hub).or_default().following;
         following.turn = Turn::Unanswered { round, is_comparison: due.is_some() };
         let Some(due) = due else { return };
-        // A hub outside the tree sends no page that would correct these, as after its upgrade.
+        // A hub outside the tree sends no page that would correct this.
         following.is_catching_up = false;
-        let was_earlier_release = std::mem::take(&mut following.is_earlier_release);
         following.due = due;
         let known = position_in(hub, journal);
         following.has_more = known < due;
         // A higher position in another run may be one that a restore has abandoned.
         if due.is_set() && due <= known && is_same_run(due, known) {
             self.note_end(hub, due, journal);
-        }
-        if was_earlier_release {
-            self.update_tree(net);
         }
     }
 
@@ -194,29 +182,24 @@ impl Archive {
         if !continues || !is_same_run(page.run, net.cx.own_position(net.cx.ids.base)) {
             return;
         }
-        let was_earlier_release = following.is_earlier_release;
         if page.is_rewound {
             *following = Following { partial: std::mem::take(&mut following.partial), ..Following::default() };
             journal.append(&LogRecord::Followed { hub, at: None }, None, OnCommit::Nothing, &mut net.cx);
         }
-        let progress = page.progress.take();
+        let progress = std::mem::take(&mut page.progress);
         following.turn = Turn::Unanswered { round, is_comparison: false };
         following.had_slow_page = page.is_end && following.is_slow(net.cx.now) && self.unsettled_since.is_none();
         following.has_more = !page.is_end;
-        following.is_earlier_release = progress.is_none();
-        following.is_catching_up = progress.as_ref().is_some_and(|it| it.is_catching_up);
+        following.is_catching_up = progress.is_catching_up;
         if let Some(since) = self.unsettled_since.as_mut().filter(|_| following.has_more || following.is_catching_up) {
             *since = net.cx.now;
-        }
-        if following.is_earlier_release != was_earlier_release {
-            self.update_tree(net);
         }
 
         let end = Some(page.until).filter(|_| page.is_end);
         self.copy_entries(hub, page, journal, &mut net.cx);
         if let Some(end) = end {
             self.note_end(hub, end, journal);
-            self.adopt_positions(hub, progress.map(|it| it.positions).unwrap_or_default(), journal, net);
+            self.adopt_positions(hub, progress.positions, journal, net);
         }
     }
 

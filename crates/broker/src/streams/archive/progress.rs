@@ -46,7 +46,7 @@ impl Archive {
     pub(super) fn has_progress_for(&self, to: BrokerId, journal: &Journal, net: &Network) -> bool {
         let hub = &self.hubs[&to];
         let has_other_state = || hub.follower.told.is_catching_up != Some(self.is_catching_up_for(to, net));
-        !hub.following.is_earlier_release && (has_other_state() || !self.untold_positions(to, journal, net).is_empty())
+        has_other_state() || !self.untold_positions(to, journal, net).is_empty()
     }
 
     /// The progress for a page that is being sent.

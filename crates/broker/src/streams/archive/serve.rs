@@ -135,7 +135,7 @@ impl Archive {
         if follower.read.is_none()
             && !pacer.outbox((id, Stream::Durable)).is_some_and(|it| it.has_queued(Flow::Archive))
         {
-            // A page may need marks, and hubs without connected leaves have not exchanged their capabilities. The
+            // A page may need marks, and hubs without connected leaves have not exchanged their statements. The
             // follower's answer precedes its fetch.
             if !net.cx.unknown_ages.is_empty() && !net.is_confirmed(id) {
                 state_to_peer(id, pacer, net);
@@ -287,7 +287,7 @@ impl Archive {
         net: &mut Network,
     ) {
         page.is_end = page.until == self.last();
-        page.progress = Some(self.tell_progress(id, page.is_end, journal, net));
+        page.progress = self.tell_progress(id, page.is_end, journal, net);
         self.rounds = self.rounds % (1 << 30) + 1;
         let follower = &mut self.hubs.entry(id).or_default().follower;
         follower.round = self.rounds;

@@ -38,12 +38,8 @@ impl Archive {
         let own = net.cx.identity.id;
         let mut reachable = BTreeSet::new();
         reachable.extend(self.hubs.keys().filter(|id| net.router.topology().route(**id).is_some()));
-        // A hub of an earlier release passes no positions on, and sends its entries to all others anyway.
-        let (earlier, current): (Vec<BrokerId>, Vec<BrokerId>) =
-            reachable.iter().partition(|id| self.hubs[id].following.is_earlier_release);
         let member = |id| (id, net.router.placement(id, &net.cx).region.as_deref());
-        let mut neighbours = neighbours_of(own, &Vec::from_iter(current.into_iter().chain([own]).map(member)));
-        neighbours.extend(earlier);
+        let neighbours = neighbours_of(own, &Vec::from_iter(reachable.iter().copied().chain([own]).map(member)));
 
         let has_other_members = reachable != self.reachable;
         if has_other_members {

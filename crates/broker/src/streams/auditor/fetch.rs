@@ -314,7 +314,6 @@ impl Auditor {
     fn report_nothing(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
         if let Some(AuditFetch { audit, origin: (source, _), .. }) =
             self.fetches.get(&number).filter(|it| it.is_clearance())
-            && net.is_confirmed(audit.leaf)
         {
             pacer.send_signal(audit.leaf, (audit.leaf, Stream::Reliable), Signal::Cleared(*source), net);
         }

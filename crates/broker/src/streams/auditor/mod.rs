@@ -197,7 +197,7 @@ impl Auditor {
                 .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
                 .collect(),
             core_sources,
-            reports_delays: stream == Stream::Durable && net.is_confirmed(leaf),
+            reports_delays: stream == Stream::Durable,
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
             earlier_outage,

@@ -145,9 +145,9 @@ impl Auditor {
         known.chain(named.iter().chain(self.partition.absent.keys()).copied()).any(is_unmet)
     }
 
-    /// Repeats the notice for a leaf that has stated its capabilities on a new path.
+    /// Repeats the notice for a leaf that has sent its statement on a new path.
     pub(crate) fn repeat_partition(&self, leaf: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-        if let Some(start) = self.partition.announced.filter(|_| net.is_confirmed(leaf)) {
+        if let Some(start) = self.partition.announced {
             let notice = StreamMessage::Signal(Signal::Partition(Some(net.cx.now.since(start))));
             pacer.send_message(leaf, (leaf, Stream::Durable), &notice, net);
         }

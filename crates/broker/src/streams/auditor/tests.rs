@@ -28,7 +28,7 @@ fn audit(filter: &str) -> Vec<Signal> {
     let (mut auditor, net) = (Auditor::default(), &mut network());
     let mut lower = OwnedBase::with_events(5, &mut auditor, net);
     let leaf = connect_leaf(net);
-    lower.pacer.assume(leaf, Time(u64::MAX));
+    lower.pacer.pace(leaf);
     let (after, filter) = (vec![(net.cx.identity.id, at(2))], Filter::parse(filter).unwrap());
     let request = FeedRequest { feed: at(1), since: Duration::ZERO, after, filter, starts: Vec::new() };
     auditor.audit_for_leaf(leaf, Stream::Durable, &request, None, base!(lower), net);

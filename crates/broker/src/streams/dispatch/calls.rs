@@ -47,8 +47,7 @@ impl Streams {
     /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.
     pub(crate) fn unread_sources(&self, net: &Network) -> Option<BTreeSet<BrokerId>> {
         if net.interest.uplink.is_some() {
-            return (net.interest.has_path_to_core() && !self.leaf_streams.is_feed_behind(&self.pacer, net))
-                .then(Default::default);
+            return (net.interest.has_path_to_core() && !self.leaf_streams.is_feed_behind(net)).then(Default::default);
         }
         self.readers.incomplete_sources(&self.sources, &self.journal, net)
     }
@@ -67,8 +66,7 @@ impl Streams {
     }
 
     pub(crate) fn add_storage_status(&self, status: &mut StatusExt, net: &Network) {
-        let is_catching_up =
-            is_catching_up(&self.leaf_streams, &self.replays, &self.readers, &self.sources, &self.pacer, net);
+        let is_catching_up = is_catching_up(&self.leaf_streams, &self.replays, &self.readers, &self.sources, net);
         self.durables.add_storage_status(status, is_catching_up, &self.journal, net);
     }
 

@@ -21,11 +21,6 @@ use crate::{BrokerId, EventFrame, EventId, LinkId, Position};
 use enroute_filter::Event;
 
 impl Streams {
-    /// The number of conjunctions for which this leaf's feed brings further events.
-    pub(crate) fn widened_count(&self, net: &Network) -> usize {
-        self.leaf_streams.widened_in_feed(net).map_or(0, |widened| widened + self.durables.outlined())
-    }
-
     /// Handles a new path to the core. Lower leaves learn of it too, and repeat their requests.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.sources.forget_lower_readers();
@@ -191,10 +186,6 @@ impl Streams {
     ) {
         let Some((mut gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
         else {
-            // This path cannot continue an audit after an event that has arrived, so only a replay finds the later ones.
-            if stream == Stream::Durable && !net.has_confirmed_path() {
-                self.retrieval.on_missed(missed.source, None, false, &mut net.cx);
-            }
             return;
         };
         // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
@@ -224,9 +215,8 @@ impl Streams {
             gap.after = self.leaf_streams.start_of_gap(gap.after, net);
             self.leaf_streams.note_reported(stream, missed, net);
         }
-        // An earlier core broker does not audit such a source when it returns.
-        let is_delay = gap.is_unreachable() && net.has_confirmed_path();
-        report(gap, if is_delay { Cause::Outage(stream) } else { Cause::Loss }, Audience::of(others), &mut net.cx);
+        let cause = if gap.is_unreachable() { Cause::Outage(stream) } else { Cause::Loss };
+        report(gap, cause, Audience::of(others), &mut net.cx);
         if gap.is_unreachable() {
             report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);
         }

@@ -119,7 +119,7 @@ impl Streams {
         self.roster.check_invariants(&net.cx)?;
         self.replays.check_invariants(&net.cx)?;
         self.auditor.check_invariants()?;
-        self.leaf_streams.check_invariants(net)?;
+        self.leaf_streams.check_invariants()?;
         self.retrieval.check_invariants(&self.replays)?;
         self.durables.check_invariants(&self.journal, &self.replays)
     }
@@ -274,7 +274,6 @@ impl Streams {
                 if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
                     self.store_for_leaves([theirs], &mut net.cx);
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
-                    self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);
                     self.check_stand_in(theirs.0, net);
                 }
@@ -314,9 +313,6 @@ impl Streams {
                 if self.pacer.on_echo((from, stream), number, net) {
                     self.sources.release((from, stream), outlets!(self), net);
                 }
-                if is_leaf && stream == Stream::Durable {
-                    self.sources.on_durable_echo(number, &self.pacer, &mut self.journal, net);
-                }
                 if is_leaf {
                     self.publish_queued(local, net);
                     self.roster.backlog.review(&self.sources, &mut self.pacer, net);
@@ -342,7 +338,7 @@ impl Streams {
                 }
                 self.replays.on_replay_fetch_ended(id, base!(self), net);
             }
-            Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(from, feed, net),
+            Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
             Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
             Signal::Recheck(request) if is_from_leaf => {

@@ -79,7 +79,6 @@ impl Streams {
             if !is_same_offer(known, prompt) {
                 self.replays.note_new_offer(origin.0, net.cx.now);
             }
-            self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);
         } else if self.readers.is_source_reachable(origin, &self.sources, net) {
             self.roster.on_core_returned(origin.0, prompt.incarnation, &mut self.journal, net);

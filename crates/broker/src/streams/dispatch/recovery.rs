@@ -88,7 +88,7 @@ impl Streams {
                 self.durables.record_gap(&name, gap, &mut self.journal, cx);
                 self.end_delay_of_subscription(name, origin, cx);
             }
-            // A client before release 0.1.5 continues a lost delay on every connection, which must not count each time.
+            // A client may continue a lost delay on every connection, which must not count each time.
             Waiter::Client(client) if is_continued => report(gap, Cause::Absence, Audience::of([client]), cx),
             Waiter::Client(client) => report(gap, Cause::Loss, Audience::of([client]), cx),
             Waiter::Leaf(leaf, feed) => self.answer_inquiry(leaf, feed, origin, Supply::Lost, net),
@@ -133,7 +133,6 @@ impl Streams {
             let own_feed = self.leaf_streams.feed_progress(&net.cx);
             self.leaf_streams.inquiries.supply(Inquiry::NETWORK, Some(own_feed), &mut self.pacer, net)
                 != Supply::Delayed
-                || self.unread_sources(net).is_some() && !net.has_confirmed_path()
         } else {
             !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
                 && self.unread_sources(net).is_some_and(|unread| unread.is_empty())

@@ -68,7 +68,7 @@ impl Streams {
     pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Statement, net: &mut Network) {
         if net.router.topology().route(from).is_some() {
             self.statements.note_peer(from, stated, net);
-            if net.interest.on_statement(from, &mut net.router, &mut net.cx) {
+            if net.interest.note_statement(from) {
                 state_to_peer(from, &mut self.pacer, net);
             }
         }
@@ -78,7 +78,7 @@ impl Streams {
     /// States this core broker's protocols to one that widens its filters until it knows them. The statement may be
     /// lost, so it is repeated after each step and each new route.
     pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
-        if net.interest.needs_statements(to) {
+        if net.interest.remote().is_widened_by(to) {
             state_to_peer(to, &mut self.pacer, net);
         }
     }

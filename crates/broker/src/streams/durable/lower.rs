@@ -23,7 +23,7 @@ pub(crate) struct Lower<'a> {
 
 impl Lower<'_> {
     pub(super) fn is_catching_up(&self, net: &Network) -> bool {
-        is_catching_up(self.leaf_streams, self.replays, self.readers, self.sources, self.pacer, net)
+        is_catching_up(self.leaf_streams, self.replays, self.readers, self.sources, net)
     }
 
     /// This broker's offset in the durable stream of each source.
@@ -49,10 +49,9 @@ pub(crate) fn is_catching_up(
     replays: &Replays,
     readers: &Readers,
     sources: &Sources,
-    pacer: &Pacer,
     net: &Network,
 ) -> bool {
-    leaf_streams.is_catching_up(readers, sources, pacer, net) || replays.archive.is_catching_up()
+    leaf_streams.is_catching_up(readers, sources, net) || replays.archive.is_catching_up()
 }
 
 /// The log and the messages use position 0.0 for no position.

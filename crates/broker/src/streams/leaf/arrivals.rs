@@ -152,7 +152,7 @@ impl Arrivals {
         self.spans.insert(first, span);
     }
 
-    /// Reduces a span to its last copy, because it has turned out to lack one. A parent before 0.1.4 names no chains.
+    /// Reduces a span to its last copy, because it has turned out to lack one.
     pub(super) fn dissolve_span(&mut self, at: Position) {
         if let Some((&first, &span)) = self.spans.range(..=at).next_back() {
             self.spans.remove(&first);

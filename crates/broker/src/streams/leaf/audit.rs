@@ -102,18 +102,14 @@ impl LeafStreams {
     /// events after a crash, long after the window for duplicates has forgotten them.
     pub(crate) fn has_passed(&mut self, id: EventId, stream: Stream, net: &Network) -> bool {
         let Some(arrivals) = self.audits.arrivals.get_mut(&(id.origin, stream)) else { return false };
-        let Some((first, last)) = arrivals.start_of_span(id.into()).zip(arrivals.end_of_span(id.into())) else {
-            return false;
-        };
-        let has_one_route = net.interest.uplink.as_ref().is_some_and(|it| it.path().len() == 1);
-        let knows_routes = has_one_route || net.has_confirmed_path();
+        let Some(first) = arrivals.start_of_span(id.into()) else { return false };
         // The window is exact for a span whose first copy it still has.
         let has_seen = |at| net.cx.has_seen_event(event_id(id.origin, at));
-        let is_new = has_seen(if knows_routes { first } else { last }) && !has_seen(id.into());
+        let is_new = has_seen(first) && !has_seen(id.into());
         if is_new {
             arrivals.dissolve_span(id.into());
         }
-        knows_routes && !is_new
+        !is_new
     }
 
     /// Records a copy from the parent or from a lower leaf. Returns whether it begins to overtake earlier events.
@@ -301,13 +297,11 @@ impl LeafStreams {
             |it: &&mut Outage| it.phase == Phase::Requested(id.number) && id == net.cx.own_position(id.number);
         let Some(outage) = self.audits.outages[stream as usize].as_mut().filter(is_answered) else { return };
         outage.phase = Phase::Audited;
-        // A path that cannot continue an audit would stop at the first event after a seam.
-        let can_continue = net.has_confirmed_path();
-        if can_continue && stream == Stream::Durable {
+        if stream == Stream::Durable {
             outage.await_discovery(stream, net);
         }
         if !outage.is_provisional(net.cx.now) {
-            let crossed = if can_continue { self.audits.requested_at[stream as usize] } else { net.cx.now };
+            let crossed = self.audits.requested_at[stream as usize];
             for (_, arrivals) in self.audits.arrivals.iter_mut().filter(|(origin, _)| origin.1 == stream) {
                 arrivals.close_seams(crossed);
             }

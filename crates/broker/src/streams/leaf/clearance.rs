@@ -44,11 +44,11 @@ impl Clearance {
         self.open.clear();
     }
 
-    fn conclude_group(&mut self, outcome: Outcome, may_divide: bool) {
+    fn conclude_group(&mut self, outcome: Outcome) {
         let Some(mut group) = self.open.pop() else { return };
         match outcome {
             Outcome::Cleared => self.cleared.extend(group),
-            Outcome::Missed if may_divide && group.len() > 1 && self.divisions < MAX_DIVISIONS => {
+            Outcome::Missed if group.len() > 1 && self.divisions < MAX_DIVISIONS => {
                 self.divisions += 1;
                 let half = group.split_off(group.len() / 2);
                 self.open.extend([half, group]);
@@ -92,8 +92,6 @@ impl LeafStreams {
             // The answer to the earlier question would be taken for that to the next one.
             clearance.gap.after = gap.after.min(earlier.gap.after);
             clearance.abandon();
-        } else if !net.has_confirmed_path() {
-            clearance.abandon();
         }
         self.audits.clearances.insert(source, clearance);
         self.check_next_group(source, pacer, net);
@@ -117,8 +115,7 @@ impl LeafStreams {
     /// Records the result for the group that is being checked, and continues with the next one.
     pub(crate) fn conclude_group(&mut self, source: BrokerId, outcome: Outcome, pacer: &mut Pacer, net: &mut Network) {
         if let Some(clearance) = self.audits.clearances.get_mut(&source) {
-            // An earlier core broker reports only the end of the whole audit, for which a known loss must not wait.
-            clearance.conclude_group(outcome, net.has_confirmed_path());
+            clearance.conclude_group(outcome);
             self.check_next_group(source, pacer, net);
         }
     }

@@ -31,9 +31,8 @@ use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
-use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
-use crate::streams::shared::{FOREVER, core_of, drop_starts};
+use crate::streams::shared::{FOREVER, core_of};
 use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_covering::filter_covers;
@@ -50,10 +49,6 @@ const CONJUNCTIONS_PER_INTERVAL: usize = 10_000;
 const MAX_NARROW_CONJUNCTIONS: usize = 256;
 /// The delay before a wide feed is adapted to changes that it already covers.
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
-/// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A distant core broker that has sent nothing this long after a request is taken to be of release 0.1.1.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
@@ -69,12 +64,10 @@ pub(super) struct Feed {
     is_caught_up: bool,
     /// Its filters, if it is wide.
     wide_filters: Vec<Filter>,
-    /// See [`FeedFilters::widened`].
-    widened: usize,
     requested_at: Time,
     /// The margin of its request, until its first message arrives.
     margin: Option<Margin>,
-    /// Whether its request waits until the path is known to support starts and brief requests.
+    /// Whether its request waits until the path is confirmed, because it has starts or is brief.
     awaits_statement: bool,
     /// The earliest time of the next request for changed subscriptions.
     next_request: Time,
@@ -112,13 +105,9 @@ fn advance(id: EventId, readers: &mut Readers, journal: &mut Journal, cx: &mut C
 }
 
 impl LeafStreams {
-    pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
+    pub(crate) fn check_invariants(&self) -> Checked {
         let feed = &self.feed;
         ensure!(!feed.awaits_statement || !self.has_feed_begun(), "the feed has messages before its request");
-        ensure!(
-            !feed.awaits_statement || net.cx.timers.is_running(Timer::RequestFeed),
-            "the request for the feed waits without a timeout"
-        );
         Ok(())
     }
 
@@ -132,24 +121,12 @@ impl LeafStreams {
         FlowProgress { feed: self.feed(cx), received: self.feed.messages.received() }
     }
 
-    /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
-    pub(crate) fn is_feed_behind(&self, pacer: &Pacer, net: &Network) -> bool {
-        let core = core_of(net);
-        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
-        let reports_end = is_parent || pacer.is_paced(core);
-        reports_end && !self.feed.is_caught_up
+    /// Whether the feed on the current path has yet to bring its backlog.
+    pub(crate) fn is_feed_behind(&self, net: &Network) -> bool {
+        net.interest.has_path_to_core() && !self.feed.is_caught_up
     }
 
-    /// Whether a core broker beyond another leaf has yet to report the end of the backlog. Its release is unknown at
-    /// first, so it counts as one that does.
-    pub(super) fn awaits_feed(&self, net: &Network) -> bool {
-        let is_distant = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().len() > 1);
-        let is_recent = self.feed.awaits_statement || net.cx.now < self.feed.requested_at + BEGIN_TIMEOUT;
-        let is_expected = net.has_confirmed_path() || is_recent && !self.has_feed_begun();
-        is_distant && is_expected && !self.feed.is_caught_up
-    }
-
-    pub(crate) fn has_feed_begun(&self) -> bool {
+    fn has_feed_begun(&self) -> bool {
         self.feed.messages.received() > 0
     }
 
@@ -198,11 +175,6 @@ impl LeafStreams {
         }
     }
 
-    /// The number of conjunctions that the feed's request has widened, or `None` if they cost the uplink nothing.
-    pub(crate) fn widened_in_feed(&self, net: &Network) -> Option<usize> {
-        (self.has_feed_begun() && !net.has_confirmed_path()).then_some(self.feed.widened)
-    }
-
     /// Requests a new feed, which continues after the positions that this leaf has reached.
     pub(crate) fn request_feed(&mut self, wanted: &Wanted, readers: &Readers, journal: &Journal, net: &mut Network) {
         net.cx.timers.set(Timer::RequestFeed, None);
@@ -210,21 +182,22 @@ impl LeafStreams {
             self.feed.is_caught_up = true;
             return;
         }
-        let FeedFilters { filter, starts, widened } = wanted.split(self.settled_at, &net.cx);
-        if !(starts.is_empty() && self.dispensable.is_empty()) && net.cx.now < self.statement_due {
-            self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, ..Feed::default() };
-            return net.cx.timers.set(Timer::RequestFeed, Some(self.statement_due));
+        let FeedFilters { filter, starts } = wanted.split(self.settled_at, &net.cx);
+        let next_request = net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32;
+        let needs_confirmation = !starts.is_empty() || !self.dispensable.is_empty();
+        if needs_confirmation && !net.has_confirmed_path() {
+            self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, next_request, ..Feed::default() };
+            return;
         }
         let filters = starts.iter().map(|start| &start.filter).chain([&filter]);
         let is_wide = wanted.0.len() > MAX_NARROW_CONJUNCTIONS || filters.clone().any(|it| *it == Filter::always());
         self.feed = Feed {
             number: self.feed.number + 1,
             is_caught_up: wanted.0.is_empty(),
-            is_brief: !self.dispensable.is_empty() && net.has_confirmed_path(),
+            is_brief: !self.dispensable.is_empty(),
             wide_filters: filters.filter(|_| is_wide).cloned().collect(),
-            widened,
             requested_at: net.cx.now,
-            next_request: net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32,
+            next_request,
             ..Feed::default()
         };
         let read = readers.cursors().iter().filter(|((_, stream), _)| *stream == Stream::Durable);
@@ -274,11 +247,8 @@ impl LeafStreams {
         transit_margin(self.measured_margin, core_of(net), net)
     }
 
-    /// Notes the margin of this leaf's request and adds it to the starts, or removes those if the path does not support them.
+    /// Notes the margin of this leaf's request and adds it to the starts.
     fn set_margin(&mut self, request: &mut FeedRequest, net: &Network) {
-        if !net.has_confirmed_path() {
-            drop_starts(request);
-        }
         let margin = self.transit_margin(net);
         self.feed.margin = match request.starts.is_empty() {
             true => Margin::with_implied(request.since, margin, net.cx.now),
@@ -289,9 +259,8 @@ impl LeafStreams {
         }
     }
 
-    /// Resumes a request that has waited for the capabilities of the path.
+    /// Resumes a request that has waited for the confirmation of the path.
     pub(crate) fn on_path_statement(&mut self, net: &mut Network) {
-        self.statement_due = Time::default();
         if self.feed.awaits_statement {
             net.cx.timers.set(Timer::RequestFeed, Some(net.cx.now));
         }
@@ -304,7 +273,6 @@ impl LeafStreams {
 
     /// Discards this leaf's own request, if it is held.
     pub(crate) fn drop_feed_request(&mut self, net: &Network) {
-        self.statement_due = net.cx.now + net.retry_delay(core_of(net), STATEMENT_TIMEOUT);
         self.held_feed_requests.remove(&net.cx.identity.id);
     }
 

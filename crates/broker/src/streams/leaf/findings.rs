@@ -144,7 +144,7 @@ impl LeafStreams {
         let may_predate = |created| arrivals.is_none_or(|it| it.audit_position(created).is_none());
         let is_exact = !may_repeat
             && matches!(&plain[..], [(created, only)] if audits.filter.as_ref() == Some(only) && !may_predate(*created));
-        if plain.is_empty() || is_exact || !net.has_confirmed_path() {
+        if plain.is_empty() || is_exact {
             return false;
         }
         let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
@@ -167,9 +167,6 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
-        if !net.has_confirmed_path() {
-            return true;
-        }
         let next = self.next_after(origin, [after, until]);
         if next == Next::Check {
             send(self.recheck(origin, after, concerned, net), origin.1, pacer, net);
@@ -218,9 +215,6 @@ impl LeafStreams {
 }
 
 pub(super) fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
-    let signal = match net.has_confirmed_path() {
-        true => Signal::Recheck(Box::new(request)),
-        false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after },
-    };
+    let signal = Signal::Recheck(Box::new(request));
     pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
 }

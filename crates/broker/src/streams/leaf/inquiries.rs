@@ -34,7 +34,7 @@ impl Inquiries {
         let feed = flow.map(|it| it.feed);
         let received = flow.map(|it| it.received);
         // Before the first message, the question could overtake the request.
-        if received == Some(0) || !net.interest.has_path_to_core() || !net.has_confirmed_path() {
+        if received == Some(0) || !net.has_confirmed_path() {
             return Supply::Delayed;
         }
         self.needed.insert((origin, feed));

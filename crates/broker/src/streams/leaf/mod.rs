@@ -21,7 +21,6 @@ pub(crate) use findings::Concerned;
 pub(crate) use wanted::Wanted;
 
 use super::journal::Journal;
-use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::Sources;
 use crate::context::Context;
@@ -45,8 +44,6 @@ pub(crate) struct LeafStreams {
     settled_at: Time,
     /// Twice the time that the last late feed took to begin, until a feed catches up.
     measured_margin: Duration,
-    /// The time until which the capabilities of a new path are awaited.
-    statement_due: Time,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
     held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
     audits: Audits,
@@ -64,17 +61,8 @@ impl LeafStreams {
     }
 
     /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
-    pub(super) fn accept_in_transit(
-        &mut self,
-        id: EventId,
-        stream: Stream,
-        previous: Position,
-        net: &mut Network,
-    ) -> bool {
-        let is_new = match net.interest.has_parent() {
-            true => !self.has_delivered(id, stream, &net.cx),
-            false => net.cx.is_new_stream_event(id, stream),
-        };
+    pub(super) fn accept_in_transit(&mut self, id: EventId, stream: Stream, previous: Position, net: &Network) -> bool {
+        let is_new = !self.has_delivered(id, stream, &net.cx);
         self.transit.record(id, stream, previous, 2 * net.cx.config.brokers);
         is_new
     }
@@ -113,12 +101,12 @@ impl LeafStreams {
     }
 
     /// Whether a backlog of durable events is known to be on its way from a reachable broker.
-    pub(super) fn is_catching_up(&self, readers: &Readers, sources: &Sources, pacer: &Pacer, net: &Network) -> bool {
+    pub(super) fn is_catching_up(&self, readers: &Readers, sources: &Sources, net: &Network) -> bool {
         if let Some(uplink) = &net.interest.uplink {
             // A consumer can attach without a path, and must not take an empty backlog for the end.
             let is_first_dial = uplink.last_path().is_empty() && !net.router.has_tried_peers();
             let is_joining = is_first_dial || uplink.waits_for_path();
-            return is_joining || self.awaits_feed(net) || self.is_feed_behind(pacer, net);
+            return is_joining || self.is_feed_behind(net);
         }
         readers.has_backlog(sources, net)
     }

@@ -1,7 +1,7 @@
 //! The filters of a feed request. A new subscription has a **start**, before which the feed brings it no events.
 
 use crate::Time;
-use crate::common::{MAX_COVER_BYTES, counted_cover, cover};
+use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
 use crate::envelope::{FeedStart, MAX_FEED_STARTS};
 use enroute_filter::{Conjunction, Filter};
@@ -16,8 +16,6 @@ pub(crate) struct Wanted<'a>(pub(crate) Vec<(Time, &'a Conjunction)>);
 pub(super) struct FeedFilters {
     pub(super) filter: Filter,
     pub(super) starts: Vec<FeedStart>,
-    /// The number of conjunctions that did not fit, and have been replaced by wider ones.
-    pub(super) widened: usize,
 }
 
 impl Wanted<'_> {
@@ -42,11 +40,9 @@ impl Wanted<'_> {
         }
         let max_bytes = MAX_COVER_BYTES / groups.len().max(1);
         let age = |start| cx.now.since(start) + cx.wall_clock.paused_since(start);
-        let mut widened = 0;
-        let filter = counted_cover(old, MAX_COVER_BYTES, &mut widened);
-        let to_start =
-            |(start, members)| FeedStart { age: age(start), filter: counted_cover(members, max_bytes, &mut widened) };
+        let filter = cover(old, MAX_COVER_BYTES);
+        let to_start = |(start, members)| FeedStart { age: age(start), filter: cover(members, max_bytes) };
         let starts = groups.into_values().map(to_start).collect();
-        FeedFilters { filter, starts, widened }
+        FeedFilters { filter, starts }
     }
 }

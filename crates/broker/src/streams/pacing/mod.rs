@@ -4,8 +4,8 @@
 //! each **flow** that waits for room in it. Flows take turns, and each keeps its order. Other traffic bypasses the
 //! outboxes, so it finds short queues on the links. Requests and acknowledgements bypass them too.
 //!
-//! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
-//! get their events without a window. A new event crosses each link only [once](multicast), and the readers that are
+//! A broker is paced from its first control frame on, and the proxy of a leaf from the offer on. Until then, it gets its
+//! events without a window. A new event crosses each link only [once](multicast), and the readers that are
 //! behind share a [second copy](convoy). So do the [replays] of one receiver.
 
 mod convoy;
@@ -83,24 +83,12 @@ pub(crate) struct Outgoing {
     pub(super) message: StreamMessage,
 }
 
-/// A broker that echoes probes.
+/// A broker that is paced.
 #[derive(Debug, Default)]
 struct Peer {
     outboxes: [Outbox; 2],
     /// The time of the last probe from it.
     probed_at: Option<Time>,
-    /// Set while a leaf broker only assumes that its proxy echoes probes: the time at which it gives up.
-    assumed_until: Option<Time>,
-}
-
-/// The state that the timeout of a probe has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dropped {
-    Nothing,
-    /// The receiver is unreachable, so its outbox has been emptied.
-    Outbox,
-    /// The receiver does not echo probes, so it is no longer paced.
-    Peer,
 }
 
 /// The outboxes of this broker.
@@ -114,18 +102,13 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    /// Whether a broker understands [signals](Signal), or is assumed to.
+    /// Whether a broker has outboxes here.
     pub(super) fn is_paced(&self, broker: BrokerId) -> bool {
         self.peers.contains_key(&broker)
     }
 
-    pub(super) fn is_assumed(&self, broker: BrokerId) -> bool {
-        self.peers.get(&broker).is_some_and(|peer| peer.assumed_until.is_some())
-    }
-
-    /// Paces the events to a broker that has not been heard from. That ends at `until` unless it answers.
-    pub(super) fn assume(&mut self, broker: BrokerId, until: Time) {
-        self.peers.entry(broker).or_insert_with(|| Peer { assumed_until: Some(until), ..Peer::default() });
+    pub(super) fn pace(&mut self, broker: BrokerId) {
+        self.peers.entry(broker).or_default();
     }
 
     pub(super) fn outbox(&self, (broker, stream): Destination) -> Option<&Outbox> {
@@ -173,7 +156,7 @@ impl Pacer {
         self.send_to_one(to, id, origin, message, net);
     }
 
-    /// Sends a signal, unless the receiver is too old to know it.
+    /// Sends a signal, if the receiver is paced.
     pub(super) fn send_signal(&mut self, to: BrokerId, origin: Origin, signal: Signal, net: &mut Network) {
         if self.is_paced(to) {
             self.send_message(to, origin, &StreamMessage::Signal(signal), net);
@@ -290,11 +273,10 @@ impl Pacer {
         }
     }
 
-    pub(super) fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) -> u64 {
+    fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) {
         self.last_probe += 1;
         self.await_echo((to, stream), net);
         self.send_signal(to, net.cx.own_stream(stream), Signal::Probe(self.last_probe), net);
-        self.last_probe
     }
 
     /// Sends one probe to those of some core brokers, in ascending order, whose windows need one.
@@ -344,9 +326,10 @@ impl Pacer {
         true
     }
 
-    /// Handles the timeout of a probe, which may have been lost with a link.
-    pub(super) fn check_probe(&mut self, to: BrokerId, stream: Stream, net: &mut Network) -> Dropped {
-        let Some(peer) = self.peers.get_mut(&to) else { return Dropped::Nothing };
+    /// Handles the timeout of a probe, which may have been lost with a link. Returns whether the receiver is unreachable,
+    /// so that its outbox has been emptied.
+    pub(super) fn check_probe(&mut self, to: BrokerId, stream: Stream, net: &mut Network) -> bool {
+        let Some(peer) = self.peers.get_mut(&to) else { return false };
         let outbox = &mut peer.outboxes[stream as usize];
         let is_reachable = net.interest.has_path_to_core()
             || net.router.topology().route(to).is_some()
@@ -354,21 +337,19 @@ impl Pacer {
         if !is_reachable {
             *outbox = Outbox::default();
             self.convoys.leave_all((to, stream));
-            return Dropped::Outbox;
-        } else if peer.assumed_until.is_some_and(|until| until <= net.cx.now) {
-            self.forget(to);
-            return Dropped::Peer;
-        } else if outbox.window.has_probes() {
+            return true;
+        }
+        if outbox.window.has_probes() {
             outbox.window.on_timeout();
             self.send_probe((to, stream), net);
         }
-        Dropped::Nothing
+        false
     }
 
     /// Paces the sender of a control frame from now on.
     pub(super) fn note_sender(&mut self, id: EventId) {
         if is_control_id(id) {
-            self.peers.entry(id.origin).or_default().assumed_until = None;
+            self.pace(id.origin);
         }
     }
 

@@ -13,7 +13,7 @@ fn send(pacer: &mut Pacer, flow: Flow, net: &mut Network) {
 
 fn with_waiting(flows: &[Flow], net: &mut Network) -> Pacer {
     let mut pacer = Pacer::default();
-    pacer.assume(PEER, Time(u64::MAX));
+    pacer.pace(PEER);
     send(&mut pacer, Flow::Stream(PEER), net);
     for flow in flows {
         send(&mut pacer, *flow, net);
@@ -37,7 +37,7 @@ fn the_messages_for_an_unreachable_broker_are_dropped_when_a_probe_times_out() {
     let net = &mut network();
     let mut pacer = with_waiting(&[Flow::Replay(at(1))], net);
     assert_eq!(pacer.outbox(DESTINATION).map(Outbox::queued_count), Some(1));
-    assert_eq!(pacer.check_probe(PEER, Stream::Reliable, net), Dropped::Outbox);
+    assert!(pacer.check_probe(PEER, Stream::Reliable, net));
     assert_eq!(pacer.outbox(DESTINATION).map(Outbox::queued_count), Some(0));
 }
 
@@ -51,7 +51,7 @@ fn an_announced_delay_does_not_keep_a_companion_from_sharing_an_event() {
         Waiting { outgoing: outgoing(to, message), since, companions: Some([PEER, other].into()) }
     };
     let delay = StreamMessage::FetchResponse(FetchResponse::of_delay(id.into(), Duration::from_secs(9)));
-    pacer.assume(PEER, Time(u64::MAX));
+    pacer.pace(PEER);
     let outbox = pacer.outbox_mut((PEER, Stream::Durable)).unwrap();
     outbox.push(Waiting { outgoing: outgoing(PEER, delay), since, companions: None });
     outbox.push(live(PEER));

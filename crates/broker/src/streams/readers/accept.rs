@@ -121,7 +121,7 @@ impl Readers {
         let is_lower = prompt.incarnation < cursor.prompt.incarnation || prompt < cursor.prompt && is_other_run;
         let listed = journal.roster_record(origin.0).map(|record| &record.entry);
         if is_lower && present.is_none_or(|it| it == prompt.incarnation) {
-            // No link state confirms the incarnation of a leaf broker, and a hub of an earlier release lists none.
+            // No link state confirms the incarnation of a leaf broker, and its entry in the roster may be late.
             let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
             let has_persisted = cursor.note_lower_prompt(prompt, net.cx.now) >= timeout;
             if has_persisted || listed.is_some_and(|entry| cursor.is_reset_listed(entry, proxy, prompt)) {

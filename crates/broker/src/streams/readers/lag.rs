@@ -5,7 +5,7 @@
 //! 2. A lag is **growing** from its lowest value, for as long as it reaches a new peak every minute.
 //! 3. The events of one burst also arrive later and later, although the reader makes headway. A lag is therefore a problem
 //!    only while the **backlog** grows too, which is the distance from the cursor to the reported head.
-//! 4. Feeds and older sources have no reports. Their late events must have been published over more than a minute.
+//! 4. Feeds have no reports. Their late events must have been published over more than a minute.
 //! 5. Each replay has a trend of its own. Its backlog grows while more new events match it than it receives. If
 //!    a relay only passes on the late events of its hub, that backlog stays the same, and rule 4 applies.
 

@@ -3,7 +3,7 @@
 //! 1. A broker with durable subscriptions stores all its cursors regularly.
 //! 2. A **hub**, which has had leaves, stores them for the plain subscriptions of those leaves. It stores a cursor while
 //!    that is not live, and at a clean stop. It withdraws the position of a live cursor, because a crash would otherwise
-//!    repeat the later events, which leaves before release 0.1.5 do not recognise. Their audits cover such a stream.
+//!    repeat the later events to its leaves. Their audits cover such a stream.
 //! 3. The first fetch of a hub reaches back beyond its start only for events that no earlier run can have passed on.
 
 use super::Readers;

@@ -107,7 +107,7 @@ impl Readers {
         }
     }
 
-    /// Whether only the roster shows the end of a reliable stream. A restarted leaf before 0.1.3 sends no prompt for it.
+    /// Whether only the roster shows the end of a reliable stream. A restarted source may send no prompt for it.
     fn has_ended_silently(&self, origin: Origin, journal: &Journal, net: &Network) -> bool {
         let cursor = self.cursors.get(&origin).filter(|it| origin.1 == Stream::Reliable && it.is_given_up());
         cursor.zip(journal.roster_record(origin.0)).is_some_and(|(cursor, record)| {

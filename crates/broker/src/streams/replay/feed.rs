@@ -32,9 +32,8 @@ impl Replays {
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
             // The leaf's own interest covers its subscriptions, and has arrived before the request.
-            let can_prune = net.is_confirmed(leaf);
-            let pruned_by = net.interest.leaves.narrower_link(leaf, &filter).filter(|_| can_prune);
-            let options = ReplayOptions { pruned_by, ..ReplayOptions::for_leaf(leaf, net) };
+            let pruned_by = net.interest.leaves.narrower_link(leaf, &filter);
+            let options = ReplayOptions { pruned_by, ..ReplayOptions::FOR_LEAF };
             self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
                 replay.starts = starts;

@@ -211,7 +211,7 @@ impl Replays {
         let keeps_up = replay.can_read() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
         let is_brief = replay.target.is_brief();
         let is_dispensable = part.status == FetchStatus::CaughtUp
-            && matches!(replay.target, Target::Feed(leaf, _) if net.is_confirmed(leaf))
+            && matches!(replay.target, Target::Feed(..))
             && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
         let has_bookmark = replay.has_bookmark_for(source, base.journal, &net.cx);
         let has_margin = replay.target.has_subscribers() && source != net.cx.identity.id;

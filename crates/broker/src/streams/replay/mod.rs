@@ -200,8 +200,8 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Whether an event of a response is for this replay. The source may have applied a wider filter, because it is an
-    /// older release or has reached its limit of work.
+    /// Whether an event of a response is for this replay. The source may have applied a wider filter, because it has
+    /// reached its limit of work.
     pub(super) fn accepts(&self, event: &Event) -> bool {
         self.leaf_filter.as_ref().map_or_else(|| self.filter.matches(event), |filter| filter.may_match(event))
     }
@@ -514,8 +514,6 @@ impl Replays {
                 report(gap, if is_lost { Cause::Loss } else { cause }, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
-            // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(leaf, _) if offset.is_unset() && !net.is_confirmed(leaf) => {}
             Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
         }
     }
@@ -524,7 +522,7 @@ impl Replays {
     fn report_gap(
         &mut self,
         key: &Key,
-        FeedGap { after, until, mut age, lost }: FeedGap,
+        FeedGap { after, until, age, lost }: FeedGap,
         journal: &Journal,
         net: &mut Network,
     ) {
@@ -533,13 +531,8 @@ impl Replays {
             return self.archive_gap(after, until, lost, age);
         } else if let Target::Feed(leaf, _) = replay.target {
             self.read_ahead.forget(leaf, &mut net.cx);
-            // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
-            if !net.is_confirmed(leaf) {
-                age = Duration::ZERO;
-            }
         }
         if let Some((leaf, _)) = replay.target.leaf() {
-            let lost = lost.filter(|_| net.is_confirmed(leaf));
             // The leaf has to move its position, so it selects the audience itself.
             state_bound(leaf, (until.origin, Stream::Durable), journal, net);
             return self.send_item(key, FeedItem::Gap(FeedGap { after, until, age, lost }));

@@ -2,7 +2,6 @@
 
 use crate::context::Receiver;
 use crate::envelope::Age;
-use crate::interest::Network;
 use crate::{BrokerId, EventId, LinkId, Position};
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -87,13 +86,10 @@ impl ReplayOptions {
         pruned_by: None,
     };
 
-    /// The options that the feed and the relays of a leaf share.
-    pub(super) fn for_leaf(leaf: BrokerId, net: &Network) -> ReplayOptions {
-        let reads_archive = net.is_confirmed(leaf);
-        // Such a leaf applies the window again, with the downtime if its receiver wants that.
-        let ignores_downtime = net.is_confirmed(leaf);
-        ReplayOptions { reads_archive, sends_bookmarks: true, ignores_downtime, ..ReplayOptions::MINIMAL }
-    }
+    /// The options that the feed and the relays of a leaf share. The leaf applies the window again, with the downtime if
+    /// its receiver wants that.
+    pub(super) const FOR_LEAF: ReplayOptions =
+        ReplayOptions { reads_archive: true, sends_bookmarks: true, ignores_downtime: true, ..ReplayOptions::MINIMAL };
 
     /// The part of an event's age that is compared with the window.
     pub(super) fn counted(self, age: Age) -> Duration {

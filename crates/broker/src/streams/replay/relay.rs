@@ -6,7 +6,7 @@
 //!
 //! If there is no path or no answer, the relay reports the sources as unreachable. The events of the leaf's own site
 //! are then delivered **early**, as they pass, and a later relay skips them. Those from the core wait for that relay,
-//! unless the path cannot relay at all.
+//! unless the core broker refuses it.
 
 use super::{AsksLeaves, Key, Reach, Replay, Replays};
 use crate::common::Charge;
@@ -88,8 +88,6 @@ pub(crate) enum RelayState {
     Overdue,
     /// The core broker has no room for the relay.
     Refused,
-    /// A broker on the path is too old to relay.
-    Unsupported,
 }
 
 #[derive(Debug, Default)]
@@ -176,8 +174,8 @@ impl Relay {
             let is_obsolete = is_answered && !self.reads_archive() && self.reported.is_empty();
             if is_obsolete { Reach::Reached } else { Reach::Absent(at) }
         } else if is_answered && !self.has_reported(source) {
-            // A core broker that answers inquiries also marks each named source that it has read.
-            let is_short = self.offset.contains_key(&source) && net.has_confirmed_path();
+            // The core broker also marks each named source that it has read.
+            let is_short = self.offset.contains_key(&source);
             if is_short || self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
         } else if !net.interest.has_path_to_core() || !(self.is_behind() || self.state == RelayState::CaughtUp) {
             Reach::Unknown
@@ -194,20 +192,8 @@ fn request_timeout(net: &Network) -> Duration {
     net.cx.config.publish_wait + 4 * net.uplink_round_trip()
 }
 
-/// Sends the request for a relay, unless the parent is too old for it and would log it as unreadable.
 fn send_request(request: FeedRequest, net: &mut Network) {
-    if net.interest.has_parent() {
-        net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
-    }
-}
-
-/// Whether the path is known to relay. A broker that is too old for that just stays silent, as a dead link does.
-fn can_relay(pacer: &Pacer, net: &Network) -> bool {
-    let core = core_of(net);
-    net.interest.has_parent()
-        && (net.interest.uplink.as_ref().is_some_and(|it| it.parent() == Some(core))
-            || net.is_confirmed(core)
-            || pacer.is_paced(core) && !pacer.is_assumed(core))
+    net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
 }
 
 /// Whether an event comes from a lower leaf, or from a leaf on the path.
@@ -385,8 +371,6 @@ impl Replays {
             }
             FeedItem::Position(id) => _ = relay.advance(id, false),
             FeedItem::Downtime { .. } => {}
-            // A hub of an earlier release takes a bookmark for a source.
-            FeedItem::Unreachable(source) if is_bookmark(relay.position(source)) => {}
             FeedItem::Unreachable(source) => {
                 relay.answered.remove(&source);
                 relay.reported.insert(source);
@@ -425,27 +409,24 @@ impl Replays {
         let Some(relay) = self.relay(key) else { return };
         relay.active_at = net.cx.now;
         let request = Request::Relay(net.cx.own_position(relay.number));
-        if net.interest.has_parent() {
-            let query = StreamMessage::Signal(Signal::Query(request));
-            pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &query, net);
-        }
+        let query = StreamMessage::Signal(Signal::Query(request));
+        pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &query, net);
         self.check_replay_soon(key, &mut net.cx);
     }
 
-    /// Handles the answer that there is no such relay. A parent answers in place of a broker that is too old to relay.
-    pub(crate) fn on_relay_ended(&mut self, from: BrokerId, feed: Position, net: &mut Network) {
+    /// Handles the answer that there is no such relay.
+    pub(crate) fn on_relay_ended(&mut self, feed: Position, net: &mut Network) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
         if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.messages.received() == 0) {
-            let state = if from == core_of(net) { RelayState::Refused } else { RelayState::Unsupported };
-            self.give_up_relay(&key, state, net);
+            self.give_up_relay(&key, net);
         } else if self.relay(&key).is_none_or(|it| it.state != RelayState::Paused) {
             self.request_relay(&key, net);
         }
     }
 
-    fn give_up_relay(&mut self, key: &Key, state: RelayState, net: &mut Network) {
+    fn give_up_relay(&mut self, key: &Key, net: &mut Network) {
         if let Some(relay) = self.relay(key) {
-            relay.state = state;
+            relay.state = RelayState::Refused;
             self.release_held(key, net);
         }
     }
@@ -457,28 +438,14 @@ impl Replays {
         let Some(replay) = self.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
         let silence = net.cx.now.since(relay.active_at);
-        let is_unanswered = silence >= request_timeout(net) || !net.interest.has_parent();
+        let is_unanswered = silence >= request_timeout(net);
         match relay.state {
-            RelayState::Overdue if has_path && !can_relay(base.pacer, net) => {
-                // A dead link would have ended the path by then.
-                if silence >= STALL_TIMEOUT + 3 * net.cx.config_ext.keep_alive {
-                    self.give_up_relay(key, RelayState::Unsupported, net)
-                } else {
-                    self.check_replay_soon(key, &mut net.cx)
-                }
-            }
-            RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Unsupported => {}
-            RelayState::Paused => {}
+            RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Paused => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             RelayState::Running if !replay.window.has_room() => {}
-            _ if !has_path && !expects_path => {
-                let state = RelayState::Overdue;
-                self.on_relay_unavailable(key, state, base, net)
-            }
+            _ if !has_path && !expects_path => self.on_relay_unavailable(key, base, net),
             RelayState::Requested if has_path && is_unanswered => {
-                let may_relay = net.interest.has_parent();
-                let state = if may_relay { RelayState::Overdue } else { RelayState::Unsupported };
-                self.on_relay_unavailable(key, state, base, net);
+                self.on_relay_unavailable(key, base, net);
                 self.query_relay(key, base.pacer, net)
             }
             RelayState::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, base.pacer, net),
@@ -487,7 +454,7 @@ impl Replays {
     }
 
     /// Tells the client which sources it lacks.
-    fn on_relay_unavailable(&mut self, key: &Key, state: RelayState, base: &Base, net: &mut Network) {
+    fn on_relay_unavailable(&mut self, key: &Key, base: &Base, net: &mut Network) {
         let own = net.cx.identity.id;
         let path = net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
         // The core broker stands for the sources that are not known here. A leaf that has never had a path names
@@ -496,11 +463,11 @@ impl Replays {
         let mut missing: BTreeSet<BrokerId> =
             base.readers.durable_sources(base.sources, base.journal, &net.cx).filter(|it| *it != own).collect();
         missing.insert(stand_in);
-        let has_parent = net.interest.has_path_to_core();
+        let has_path = net.interest.has_path_to_core();
         let Some(relay) = self.relay(key) else { return };
-        relay.state = state;
-        // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
-        if !std::mem::replace(&mut relay.is_done, true) || has_parent {
+        relay.state = RelayState::Overdue;
+        // An outage after the replay has caught up loses nothing, unless the next path brings no answer.
+        if !std::mem::replace(&mut relay.is_done, true) || has_path {
             missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
             let gaps: Vec<Gap> = missing.into_iter().map(|source| relay.unreachable(source)).collect();
             self.report_absences(key, gaps, &mut net.cx);
@@ -540,7 +507,7 @@ impl Replays {
             let Some(Replay { relay: Some(relay), lag, .. }) = self.replays.get_mut(key) else { continue };
             lag.note_new_event();
             match relay.state {
-                RelayState::Refused | RelayState::Unsupported => self.deliver_early(key, id, event, net),
+                RelayState::Refused => self.deliver_early(key, id, event, net),
                 RelayState::Running | RelayState::CaughtUp | RelayState::Paused => {
                     if !has_path && is_from_site(id, net) {
                         self.deliver_early(key, id, event, net);

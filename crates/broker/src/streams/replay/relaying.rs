@@ -39,7 +39,7 @@ impl Replays {
             asks_leaves: AsksLeaves::until_caught_up_if(FeedKind::of(feed) != FeedKind::LiveRelay),
             // A relay must not go live before the sources know its filter.
             adds_interest: true,
-            ..ReplayOptions::for_leaf(leaf, net)
+            ..ReplayOptions::FOR_LEAF
         };
         self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, options, base, net);
         self.send_relay_status(&key, false, net);

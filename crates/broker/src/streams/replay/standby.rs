@@ -69,7 +69,7 @@ impl Replays {
         self.standby.silent_since.remove(&leaf);
         if question.is_none() {
             self.standby.answered.insert(leaf, self.standby.last_question);
-            if net.is_confirmed(leaf) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
+            if base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
                 request_prompt(leaf, base.pacer, net);
             }
         } else if let Some((question, answered)) = question.zip(self.standby.answered.get_mut(&leaf)) {

@@ -69,7 +69,7 @@ impl Retrieval {
                 self.request(false, clients, replays, base, net)
             }
             (Phase::Idle | Phase::Due, _) => return false,
-            (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
+            (_, Some(RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
                 if let Some(request) = &mut self.path.request {
                     // A source that has left before the end may have sent its held copies without the interest.

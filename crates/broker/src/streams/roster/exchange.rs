@@ -1,13 +1,13 @@
 //! Sends the changes of the roster to the neighbouring core brokers, one acknowledged batch at a time.
 //!
-//! A new neighbour gets all entries. It first gets a statement of capabilities, which only a broker with a roster
+//! A new neighbour gets all entries. It first gets a [statement](crate::streams::statements), which it
 //! acknowledges. Nothing is sent while the roster is empty.
 //!
 //! A change about a leaf travels only on a [forest](super::forest). A quiet link holds its changes until it joins the
 //! forest, so the brokers need not agree on that at any moment. The entries about core brokers use all links, because
 //! they decide the members.
 
-use super::forest::{is_member, quiet_neighbours};
+use super::forest::quiet_neighbours;
 use super::{is_kept, send, signal};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
@@ -24,8 +24,6 @@ use std::time::Duration;
 const BATCH_SIZE: usize = 32;
 /// Changes are collected for this long.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// A neighbour that has answered none of this many statements counts as an earlier release, until it sends one itself.
-const MAX_STATEMENTS: u32 = 8;
 /// The number of a batch that is not repeated.
 pub(super) const UNNUMBERED: u64 = 0;
 
@@ -39,8 +37,8 @@ pub(crate) struct Exchange {
 
 #[derive(Debug, Default)]
 struct Neighbour {
-    has_roster: bool,
-    statements: u32,
+    /// Whether it has acknowledged a statement.
+    has_answered: bool,
     /// The brokers whose entries it may lack, apart from those in flight.
     unsent: BTreeSet<BrokerId>,
     /// Further such brokers, whose entries wait while the link is quiet.
@@ -59,8 +57,7 @@ struct Batch {
 
 impl Neighbour {
     fn has_work(&self) -> bool {
-        (self.has_roster || self.statements < MAX_STATEMENTS)
-            && !(self.unsent.is_empty() && self.in_flight.brokers.is_empty())
+        !(self.unsent.is_empty() && self.in_flight.brokers.is_empty())
     }
 
     fn schedule(&self, id: BrokerId, cx: &mut Context) {
@@ -123,9 +120,6 @@ impl Exchange {
         let quiet = self.quiet.get_or_insert_with(|| quiet_neighbours(journal, net));
         for (&id, neighbour) in self.neighbours.iter_mut().filter(|(id, _)| !quiet.contains(id)) {
             neighbour.unsent.append(&mut neighbour.held);
-            if is_member(id, journal, net) {
-                neighbour.statements = 0;
-            }
             neighbour.schedule(id, &mut net.cx);
         }
     }
@@ -148,7 +142,7 @@ impl Exchange {
     pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
         let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.number == batch) else { return };
         let Neighbour { unsent, held, .. } = std::mem::take(neighbour);
-        *neighbour = Neighbour { has_roster: true, unsent, held, ..Default::default() };
+        *neighbour = Neighbour { has_answered: true, unsent, held, ..Default::default() };
         cx.timers.set(Timer::SendRoster(from), None);
         neighbour.schedule(from, cx);
     }
@@ -159,7 +153,7 @@ impl Exchange {
             self.neighbours.remove(&to);
         }
         let Some(neighbour) = self.neighbours.get_mut(&to).filter(|it| it.has_work()) else { return };
-        if neighbour.has_roster {
+        if neighbour.has_answered {
             if neighbour.in_flight.brokers.is_empty() {
                 self.last_batch += 1;
                 let next = std::iter::from_fn(|| neighbour.unsent.pop_first()).take(BATCH_SIZE);
@@ -169,20 +163,18 @@ impl Exchange {
             let profiles = profiles_for(to, &neighbour.in_flight.brokers, journal, net);
             send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries, profiles }, pacer, net);
         } else {
-            // The forest may have no other link to a member.
-            neighbour.statements += u32::from(!is_member(to, journal, net));
             state_to_peer(to, pacer, net);
         }
         neighbour.retry_at = net.cx.now + net.retry_delay(to, neighbour.retry.advance());
         neighbour.schedule(to, &mut net.cx);
     }
 
-    /// Sends the unsent entries, and this broker's last one. The readers of its streams get that directly, because the
-    /// neighbours may have no roster.
+    /// Sends the unsent entries, and this broker's last one. The readers of its streams get that directly, so that it
+    /// precedes the end of their routes.
     pub(super) fn send_last(&self, own: RosterEntry, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        let has_roster =
-            |it: &BrokerId| self.neighbours.get(it).is_some_and(|it| it.has_roster) || net.is_confirmed(*it);
-        for to in net.router.topology().reachable().filter(has_roster).collect::<Vec<_>>() {
+        let has_answered =
+            |it: &BrokerId| self.neighbours.get(it).is_some_and(|it| it.has_answered) || net.is_confirmed(*it);
+        for to in net.router.topology().reachable().filter(has_answered).collect::<Vec<_>>() {
             let unsent: Vec<_> = self.neighbours.get(&to).into_iter().flat_map(|it| &it.unsent).copied().collect();
             for brokers in unsent.chunks(BATCH_SIZE) {
                 let (entries, profiles) =
@@ -200,7 +192,7 @@ impl Exchange {
 
     /// Sends a profile ahead of its batch, which repeats it.
     pub(super) fn send_profile(&self, leaf: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        for (&to, _) in self.neighbours.iter().filter(|(_, it)| it.has_roster) {
+        for (&to, _) in self.neighbours.iter().filter(|(_, it)| it.has_answered) {
             let profiles = profiles_for(to, &[leaf], journal, net);
             send(to, RosterMessage::Entries { batch: UNNUMBERED, entries: Vec::new(), profiles }, pacer, net);
         }

@@ -255,22 +255,6 @@ impl Roster {
         }
     }
 
-    /// Writes the entry that a hub of an earlier release cannot: it has begun to serve an incarnation of a leaf, or has
-    /// ended that.
-    pub(super) fn on_proxy_changed(
-        &mut self,
-        (leaf, hub): (BrokerId, BrokerId),
-        incarnation: Option<u64>,
-        journal: &mut Journal,
-        net: &mut Network,
-    ) {
-        match incarnation {
-            _ if !is_kept(&net.cx) || net.is_confirmed(hub) => {}
-            Some(incarnation) => self.connect(leaf, incarnation, hub, journal, net),
-            None => self.disconnect(leaf, hub, journal, net),
-        }
-    }
-
     /// Ends the retirement of a core broker that offers a stream. Its events can arrive long before its own entry.
     pub(super) fn on_core_returned(
         &mut self,
@@ -335,7 +319,7 @@ impl Roster {
                 if is_first || (&entry.name, entry.is_transient) != (&name, is_transient) {
                     self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
                 }
-                if net.is_confirmed(leaf) && journal.profile(leaf).is_some() {
+                if journal.profile(leaf).is_some() {
                     self.set_backlog(leaf, 0, journal, net);
                 }
             }

@@ -4,7 +4,7 @@
 //! would be a silent loss, so it follows these rules:
 //!
 //! 1. Only invitations count. An access rule can change, or differ between hubs, while events wait at the leaf.
-//! 2. A bound names its runs. A run that no hub has stated it for, as at a hub of an earlier release, suspends it.
+//! 2. A bound names its runs. A run that no hub has stated it for suspends it.
 //! 3. Within its runs it only grows, also by an invitation that a hub has refused, or is about to hand over.
 //! 4. It applies to a range of lost events only after the leaf's hub has confirmed it up to their end. Another core
 //!    broker may learn of the loss before it learns of a wider invitation.

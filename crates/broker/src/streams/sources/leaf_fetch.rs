@@ -33,8 +33,6 @@ const MAX_ENDED_FETCHES: usize = 4;
 const KEPT_BYTES: usize = 1 << 20;
 /// The limit while no reader keeps up. A leaf ends its response before that, for lack of credit.
 const MAX_KEPT_BYTES: usize = 4 << 20;
-/// A fetch from a leaf that cannot be queried counts as lost after this long without a message.
-pub(super) const LEGACY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a fetch checks whether the leaf has acknowledged the interest.
 const INTEREST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -217,9 +215,8 @@ impl Sources {
         let (origin, now) = (response.origin, net.cx.now);
         self.check_leaf_fetches(origin, outlets.pacer, net);
         let selection = self.selection_for(origin, net);
-        // A reader has one fetch at a time, and a replay of an older release retries with a new id.
-        let may_be_retry =
-            response.filter.is_none() || !(outlets.pacer.is_paced(response.to) || response.to == net.cx.identity.id);
+        // A reader has one fetch at a time.
+        let may_be_retry = response.filter.is_none();
         let all = self.leaf_fetches.fetches.range_mut(keys_of(origin)).map(|(_, fetch)| fetch);
         let mut waiting = all.filter(|it| may_be_retry && it.selection == selection).flat_map(|it| &mut it.waiting);
         if let Some(earlier) = waiting.find(|earlier| earlier.needs_same_page(&response)) {
@@ -351,9 +348,7 @@ impl Sources {
             }
             return;
         }
-        // A leaf before 0.1.4 drops the events that a lower one may not publish, so a hole at the start would recur.
-        let may_lack_start = fetch.items.is_empty() && !net.is_confirmed(origin.0);
-        if part.previous > fetch.position() && !may_lack_start {
+        if part.previous > fetch.position() {
             // A message was lost on the way. The requesters learn from their next query that they must fetch again.
             return self.end_leaf_fetch(key, outlets.pacer, net);
         }
@@ -455,20 +450,12 @@ impl Sources {
     pub(super) fn check_leaf_fetches(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         let leaf = origin.0;
         let now = net.cx.now;
-        let is_paced = pacer.is_paced(leaf);
-        let timeout = net.retry_delay(leaf, if is_paced { RESPONSE_SILENCE } else { LEGACY_TIMEOUT });
-        let mut silent = Vec::new();
-        for (key, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
+        let timeout = net.retry_delay(leaf, RESPONSE_SILENCE);
+        for (_, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
             let active_at = fetch.queried_at.max(fetch.sent.heard_at().unwrap_or_default());
             if fetch.state == State::Open && now.since(active_at) >= timeout {
                 fetch.queried_at = now;
-                silent.push((*key, fetch.sent));
-            }
-        }
-        for (key, fetch) in silent {
-            match is_paced {
-                true => fetch.query(leaf, origin, pacer, net),
-                false => self.end_leaf_fetch(key, pacer, net),
+                fetch.sent.query(leaf, origin, pacer, net);
             }
         }
     }

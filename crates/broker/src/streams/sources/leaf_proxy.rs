@@ -13,7 +13,7 @@
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
 //!    messages. The proxy sends them the matching events that it had to fetch.
 //! 5. A live event has no age. The leaf announces how long its events have waited, and the proxy passes that on to the
-//!    readers of the durable stream. Those of earlier releases ignore it, because it answers no fetch.
+//!    readers of the durable stream.
 
 use super::Sources;
 use super::outlets::Outlets;
@@ -84,7 +84,7 @@ impl Sources {
         if is_missing {
             source.miss(previous, running);
         }
-        // Older readers ignore the delay of a live event, so readers must fetch a delayed one that can expire.
+        // A reader does not check a live event for expiry, so readers must fetch a delayed one that can expire.
         if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
             self.make_readers_fetch(origin, net);
         }
@@ -133,7 +133,7 @@ impl Sources {
         self.streams.forget(origin);
     }
 
-    /// Whether this is the proxy of a durable stream in which no event so far can match a filter. In every release, a
+    /// Whether this is the proxy of a durable stream in which no event so far can match a filter. A
     /// leaf's scope covers its whole log, and arrives before the events.
     pub(crate) fn cannot_match(&self, origin: Origin, filter: &Filter, net: &Network) -> bool {
         origin.1 == Stream::Durable

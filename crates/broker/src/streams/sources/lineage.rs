@@ -12,7 +12,7 @@
 //!    The record also leads other positions on the branch, such as those of leaves and resume tokens, to the fork.
 //!
 //! Only core brokers present trails. A client could otherwise cause a gap for everyone with an invented position. A
-//! proxy passes the trails and verdicts of its leaves on, or answers itself if the path to the leaf cannot carry them.
+//! proxy passes the trails and verdicts of its leaves on.
 
 use super::Sources;
 use super::outlets::Outlets;
@@ -44,10 +44,7 @@ impl Sources {
             self.answer_stale_witness(from, origin, verdict, pacer, journal, net);
             return None;
         } else if origin.0 != net.cx.identity.id {
-            match net.is_confirmed(origin.0) {
-                true => pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Witness(witness)), net),
-                false => send_verdict(from, origin, verdict, pacer, net),
-            }
+            pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Witness(witness)), net);
             return None;
         }
         let findings = journal.positions(&net.cx).examine(&witness.trail, at);

@@ -5,7 +5,6 @@
 
 mod admission;
 mod allowance;
-mod compat;
 mod invariants;
 mod leaf_fetch;
 mod leaf_proxy;
@@ -178,7 +177,7 @@ impl Sources {
     }
 
     /// Retains a newly published event, evicting older ones if necessary, and sends it to the live readers that want
-    /// it. Brokers without stream support get it as a plain event. Returns the number of recipients.
+    /// it. Returns the number of recipients.
     pub(super) fn publish_in_stream(
         &mut self,
         stream: Stream,
@@ -275,12 +274,9 @@ impl Sources {
         if origin.0 != net.cx.identity.id {
             wanted.push(net.cx.identity.id);
         }
-        let (mut plain, mut live) = (SmallVec::new(), Predecessors::new());
+        let mut live = Predecessors::new();
         for &broker in &wanted {
             let Some(reader) = self.streams[origin].readers.get_mut(&broker) else {
-                if broker != net.cx.identity.id && !net.router.knows(broker) {
-                    plain.push(broker);
-                }
                 continue;
             };
             if reader.was_cut_off {
@@ -298,9 +294,6 @@ impl Sources {
         }
         self.pass_on_delay(origin, id.into(), &live, pacer, net);
         pacer.send_live(&LiveEvent { origin, id, event: event.as_bytes().clone() }, &live, net);
-        if !plain.is_empty() {
-            net.router.send_to(plain, id, event.as_bytes().clone(), &mut net.cx);
-        }
         wanted.len()
     }
 
@@ -480,7 +473,7 @@ impl Sources {
     fn advance_readers(&mut self, origin: Origin, which: fn(&Reader) -> bool, pacer: &mut Pacer, net: &mut Network) {
         let source = &mut self.streams[origin];
         let upto = source.head();
-        // One that was cut off may have further filters by now, and release 0.1.6 would accept the position all the same.
+        // One that was cut off may have further filters by now.
         let is_idle = |reader: &Reader| reader.state == ReaderState::Live && reader.sent < upto && !reader.was_cut_off;
         for (&broker, reader) in source.readers.iter_mut().filter(|(_, reader)| is_idle(reader) && which(reader)) {
             let part = FetchResponse::empty(reader.fetch_id, reader.sent, upto, FetchStatus::Continues);

@@ -6,7 +6,7 @@
 //! continues. That position is lower than the reader's if the source's clock has gone back as well.
 //!
 //! A core broker has its position corrected [before it fetches](super::lineage). This module serves the positions that
-//! come without a trail: those of resume tokens, of leaf brokers and of earlier releases.
+//! come without a trail: those of resume tokens and of leaf brokers.
 
 use super::Sources;
 use super::outlets::Outlets;

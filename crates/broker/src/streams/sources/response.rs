@@ -252,7 +252,7 @@ impl Sources {
         net: &mut Network,
     ) {
         let ends_run = at.incarnation != response.at.incarnation && response.origin.1 == Stream::Durable;
-        if ends_run && net.is_confirmed(response.to) {
+        if ends_run {
             self.send_progress(response, outlets, net);
         }
         response.at = at;
@@ -272,7 +272,6 @@ impl Sources {
         let since = (response.at.is_unset()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(outlets.journal, &net.cx);
-        self.skip_runs_of_old_leaf(&mut response, net);
         // A fetch with a position gets no shortcut, because only the leaf can validate that.
         if since.is_some() && response.filter.as_ref().is_some_and(|it| self.cannot_match(origin, &it.requested, net)) {
             response.at = self.streams[origin].head();
@@ -356,7 +355,6 @@ impl Sources {
     ) {
         self.announce_downtime(response, age.downtime, outlets, net);
         let gap = FetchResponse::empty(response.fetch_id, response.previous, at, FetchStatus::Gap);
-        let lost = lost.filter(|_| net.is_confirmed(response.to));
         self.send_response_message(response, FetchResponse { age: age.running, lost, ..gap }, outlets, net);
         (response.previous, response.at) = (at, at);
     }
@@ -619,10 +617,6 @@ impl Sources {
         response.fit_memory(&net.cx);
         let is_needed = |lost: &LostStart| !outlets.journal.has_nothing_published(response.at, lost.until);
         if let Some(LostStart { until, least_age: age }) = page.lost.filter(is_needed) {
-            // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
-            if responds_to_proxy(&response, net) && response.allowance.used > 0 {
-                return self.end_response(&response, FetchStatus::HasMore, outlets, net);
-            }
             let is_damage = !outlets.journal.may_have_evicted(until);
             let range = outlets.journal.positions(&net.cx).deleted_range(response.at, until);
             let lost = (is_damage || range != LostRange { after: response.at, until }).then_some(range);

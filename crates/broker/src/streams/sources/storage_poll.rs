@@ -105,7 +105,7 @@ impl Sources {
         let own = net.cx.identity.id;
         let readers = &self.streams[origin].readers;
         let answer_of = |broker| {
-            let position = readers.get(&broker).and_then(|reader| stored_by(broker, reader, net));
+            let position = readers.get(&broker).and_then(|reader| reader.stored);
             Answer { position, broker }
         };
         // A broker that is starting does not know yet which others are reachable.
@@ -128,14 +128,6 @@ impl Sources {
     }
 }
 
-/// A reader of an earlier release cannot be asked, so its acknowledgement has to do.
-fn stored_by(broker: BrokerId, reader: &Reader, net: &Network) -> Option<Position> {
-    match net.is_confirmed(broker) {
-        true => reader.stored,
-        false => Some(reader.acked).filter(Position::is_set),
-    }
-}
-
 fn ask_reader(
     broker: BrokerId,
     reader: &Reader,
@@ -144,7 +136,7 @@ fn ask_reader(
     pacer: &mut Pacer,
     net: &mut Network,
 ) {
-    if reader.fetch_id.is_set() && net.is_confirmed(broker) {
+    if reader.fetch_id.is_set() {
         let question = Signal::AskStored(AskStored { offer: reader.prompt, ..question });
         pacer.send_message(broker, origin, &StreamMessage::Signal(question), net);
     }

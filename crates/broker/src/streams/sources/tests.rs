@@ -1,4 +1,3 @@
-use super::leaf_fetch::LEGACY_TIMEOUT;
 use super::*;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::fixtures::{PEER, at, event, network};
@@ -51,7 +50,7 @@ fn a_response_reports_the_evicted_events_and_brings_the_matching_ones() {
 /// Sources with a response to `PEER` that has used up its credit.
 fn with_paused_response(around: &mut Surroundings, net: &mut Network) -> (Sources, Origin) {
     let (mut sources, origin) = (around.publish(20_000, net), net.cx.own_stream(Stream::Reliable));
-    around.pacer.assume(PEER, Time(u64::MAX));
+    around.pacer.pace(PEER);
     let response = Response::new(PEER, origin, at(1), Some(Filter::always().into()), at(1));
     sources.begin_response(response, Duration::ZERO, &mut around.outlets(), net);
     (sources, origin)
@@ -87,7 +86,7 @@ fn a_paused_response_ends_with_its_outbox() {
 
 /// Otherwise a slow link would carry nothing but copies of the same response.
 #[test]
-fn a_retried_fetch_waits_for_the_pending_response_of_an_old_leaf() {
+fn a_retried_fetch_waits_for_the_pending_response_of_a_leaf() {
     let (mut sources, mut around, net) = (Sources::default(), Surroundings::default(), &mut network());
     let mut fetches_after = |seconds: u64, number: u64, after: u64| {
         net.cx.now = Time(0) + Duration::from_secs(seconds);
@@ -96,14 +95,13 @@ fn a_retried_fetch_waits_for_the_pending_response_of_an_old_leaf() {
         sources.leaf_fetches.last_number
     };
     assert_eq!([fetches_after(0, 1, 7), fetches_after(1, 2, 7), fetches_after(2, 3, 8)], [1, 1, 2]);
-    assert_eq!(fetches_after(LEGACY_TIMEOUT.as_secs(), 4, 7), 3);
+    assert_eq!(fetches_after(30, 4, 7), 2);
 }
 
 #[test]
 fn a_response_of_a_leaf_that_lacks_its_first_message_is_not_passed_on() {
     let passed_on = [7, 8].map(|previous| {
         let (mut sources, mut around, net) = (Sources::default(), Surroundings::default(), &mut network());
-        net.cx.confirmed.insert(PEER);
         let origin = (PEER, Stream::Durable);
         sources.start_proxy(origin, at(1), at(20), &mut around.outlets(), net);
         let response = Response::new(net.cx.identity.id, origin, at(1), Some(Filter::always().into()), at(7));

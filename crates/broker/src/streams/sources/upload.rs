@@ -11,11 +11,8 @@
 //! 4. The log records the position, so that a leaf which restarts offline can still make room.
 //! 5. A [call](super::upload_calls) or a [stop](super::leaving) makes the wait **urgent**. The leaf then asks right
 //!    behind the last event of the target.
-//!
-//! A proxy of an earlier release cannot be asked, so the leaf [estimates](super::compat::Backlogs) its answer.
 
 use super::Sources;
-use super::compat::Backlogs;
 use super::upload_calls::UploadCalls;
 use crate::context::{Context, Timer};
 use crate::envelope::{AskStored, Awaited, Origin, Signal, Stored, Stream, StreamMessage};
@@ -55,27 +52,13 @@ pub(super) struct Upload {
     pub(super) inherited_end: Position,
     /// Whether the leaf was uploading a backlog when it began to [leave](super::leaving).
     pub(super) leaves_backlog: bool,
-    old_proxy: Option<OldProxy>,
-    pub(super) backlogs: Backlogs,
     pub(super) calls: UploadCalls,
 }
 
-/// A proxy that has turned out to be one that cannot be asked. It is remembered until a proxy can be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OldProxy {
-    OfLastOffer,
-    OfEarlierOffer,
-}
-
 impl Upload {
-    /// Whether the proxy on the current path cannot be asked.
-    pub(super) fn has_old_proxy(&self) -> bool {
-        self.old_proxy == Some(OldProxy::OfLastOffer) && self.offer.is_some()
-    }
-
-    /// Whether the proxy answers questions, and is not known to wait for an absent broker.
+    /// Whether the proxy has confirmed the path, and is not known to wait for an absent broker.
     pub(super) fn expects_position(&self, net: &Network) -> bool {
-        can_ask(net) && !self.awaits_absent_broker()
+        net.has_confirmed_path() && !self.awaits_absent_broker()
     }
 
     fn awaits_absent_broker(&self) -> bool {
@@ -122,9 +105,8 @@ impl Wait {
     }
 }
 
-/// Whether the path of this leaf ends at a proxy that answers its questions.
-fn can_ask(net: &Network) -> bool {
-    net.has_confirmed_path()
+fn time_of_retry(delay: Duration, net: &Network) -> Time {
+    net.cx.now + net.retry_delay(core_of(net), delay)
 }
 
 fn refuses(cx: &Context) -> bool {
@@ -178,18 +160,15 @@ impl Sources {
         self.upload.backlog_end = Some(end.unwrap_or_default());
     }
 
-    /// Handles the offer of the durable stream up to `head`.
+    /// Handles the offer of the durable stream.
     pub(super) fn begin_upload(
         &mut self,
         offer: Position,
-        head: Position,
         pacer: &mut Pacer,
         journal: &mut Journal,
         net: &mut Network,
     ) {
         self.upload.offer = Some(offer);
-        self.upload.old_proxy = self.upload.old_proxy.filter(|_| !can_ask(net)).and(Some(OldProxy::OfEarlierOffer));
-        self.upload.backlogs.on_offer(self.upload.uploaded, head, net.cx.now);
         if self.upload.is_urgent(net) && self.extend_target(journal, &net.cx) {
             // The question follows the first pushes, because a reader ignores a second one until it has answered.
             return net.cx.timers.set(Timer::AskStored, Some(net.cx.now));
@@ -232,14 +211,10 @@ impl Sources {
         net.cx.timers.hasten(Timer::AskStored, net.cx.now + MAX_URGENT_RETRY_DELAY);
     }
 
-    /// Notes that a response of this leaf to its proxy continues after a position.
-    pub(super) fn note_reader(&mut self, origin: Origin, after: Position, journal: &mut Journal, net: &mut Network) {
+    /// Notes that a response of this leaf to its proxy begins.
+    pub(super) fn note_reader(&mut self, origin: Origin, net: &mut Network) {
         if self.upload.offer.is_none() || origin != net.cx.own_stream(Stream::Durable) {
             return;
-        }
-        if !can_ask(net) && after < self.streams[origin].sent_up {
-            self.upload.backlogs.note(after, net.cx.now);
-            self.set_uploaded(after.min(self.upload.uploaded), journal, net);
         }
         if let Some(wait) = &mut self.upload.wait {
             wait.retry_delay = FIRST_RETRY_DELAY;
@@ -255,7 +230,7 @@ impl Sources {
     }
 
     fn ask_soon(&self, net: &mut Network) {
-        net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(FIRST_RETRY_DELAY, net));
+        net.cx.timers.hasten(Timer::AskStored, time_of_retry(FIRST_RETRY_DELAY, net));
     }
 
     fn ask_about_whole_log(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
@@ -311,11 +286,8 @@ impl Sources {
         }
     }
 
-    /// Handles the statement of the path's capabilities. A question could not be sent if the offer has preceded it.
+    /// Handles the confirmation of the path. A question could not be sent if the offer has preceded it.
     pub(crate) fn on_path_statement(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        if can_ask(net) {
-            self.upload.old_proxy = None;
-        }
         if self.upload.wait.is_some() {
             self.ask_stored(pacer, journal, net);
         } else {
@@ -325,7 +297,7 @@ impl Sources {
 
     /// Asks on a new path although all events are stored. The proxy may not know that.
     fn ask_without_waiting(&mut self, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        if refuses(&net.cx) && can_ask(net) {
+        if refuses(&net.cx) && net.has_confirmed_path() {
             self.ask_stored(pacer, journal, net);
         }
     }
@@ -342,13 +314,13 @@ impl Sources {
         let Some(offer) = self.upload.offer else { return };
         let own = net.cx.own_stream(Stream::Durable);
         let target = self.upload.target.min(self.head(own));
-        let retry = self.upload.wait.as_ref().map(|wait| self.time_of_retry(wait.retry_delay, net));
+        let retry = self.upload.wait.as_ref().map(|wait| time_of_retry(wait.retry_delay, net));
         net.cx.timers.set(Timer::AskStored, retry);
         self.report_skipped_events(target, pacer, net);
         if let Some(wait) = &mut self.upload.wait {
             wait.asked_behind = self.streams[own].sent_up;
         }
-        if can_ask(net) {
+        if net.has_confirmed_path() {
             let is_strict = refuses(&net.cx) || !self.upload.calls.is_empty();
             // Under `evict`, an absent broker must hold up only the calls, so the leaf also asks its own question.
             let asks_own = !is_strict
@@ -361,15 +333,7 @@ impl Sources {
             for question in own_question.into_iter().chain(strict) {
                 pacer.send_message(core_of(net), own, &StreamMessage::Signal(Signal::AskStored(question)), net);
             }
-        } else if let Some(position) = self.ask_by_probe(pacer, net) {
-            self.note_old_proxy(journal, net);
-            self.set_uploaded(position, journal, net);
         }
-    }
-
-    fn time_of_retry(&self, delay: Duration, net: &Network) -> Time {
-        let retry = net.cx.now + net.retry_delay(core_of(net), delay);
-        if can_ask(net) { retry } else { self.upload.backlogs.adjust_retry(retry, net.cx.now) }
     }
 
     /// Handles an answer of the proxy.
@@ -389,29 +353,12 @@ impl Sources {
             // Under `evict`, an absent broker holds up only the calls.
             let is_for_calls = !refuses(&net.cx) && is_strict && answer.awaited.as_ref().is_some_and(|it| it.is_absent);
             let uploaded = if is_for_calls { position.max(self.upload.uploaded) } else { position };
-            self.upload.backlogs = Backlogs::default();
             self.answer_calls(journal, net);
             self.set_uploaded(uploaded, journal, net);
         }
         if let Some(wait) = self.upload.wait.as_mut().filter(|_| is_strict || self.upload.calls.is_empty()) {
             wait.awaited = answer.awaited;
         }
-    }
-
-    /// Handles an echo, which is the answer of a proxy that cannot be asked.
-    pub(crate) fn on_durable_echo(&mut self, number: u64, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
-        // A proxy states its capabilities before its first echo on a path.
-        if !can_ask(net) && pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.has_echo()) {
-            self.note_old_proxy(journal, net);
-        }
-        if let Some(position) = self.upload.backlogs.on_echo(number).filter(|_| !can_ask(net)) {
-            self.set_uploaded(position, journal, net);
-        }
-    }
-
-    fn note_old_proxy(&mut self, journal: &mut Journal, net: &mut Network) {
-        self.upload.old_proxy = Some(OldProxy::OfLastOffer);
-        self.answer_calls(journal, net);
     }
 
     fn set_uploaded(&mut self, position: Position, journal: &mut Journal, net: &mut Network) {
@@ -435,7 +382,7 @@ impl Sources {
             let wait = self.upload.wait.get_or_insert(Wait::since(now));
             let retry_delay = wait.delay_after_progress(now);
             *wait = Wait { since: now, retry_delay, awaited: None, ..*wait };
-            net.cx.timers.hasten(Timer::AskStored, self.time_of_retry(retry_delay, net));
+            net.cx.timers.hasten(Timer::AskStored, time_of_retry(retry_delay, net));
         }
     }
 
@@ -453,7 +400,6 @@ impl Sources {
         self.upload.offer = None;
         self.upload.wait = None;
         self.upload.backlog_end = None;
-        self.upload.backlogs.on_path_lost(cx.now);
         cx.timers.set(Timer::AskStored, None);
         self.record_upload(journal, cx);
     }
@@ -486,10 +432,10 @@ impl Sources {
                 cause: format!("this leaf's events are still on their way to broker {broker}"),
                 remedy: "keep the leaf connected; if this persists, its uplink is too slow for its events",
             }
-        } else if !can_ask(net) {
+        } else if !net.has_confirmed_path() {
             Holdup {
-                cause: format!("broker {broker} has not said which of this leaf's events it has stored"),
-                remedy: "keep the leaf connected for a minute, and upgrade the hub and the leaves in between",
+                cause: format!("broker {broker} has not answered this leaf yet"),
+                remedy: "keep the leaf connected; if this persists, check that the hub runs release 0.1.7 or later",
             }
         } else if awaited.is_none() {
             Holdup {
@@ -507,7 +453,7 @@ impl Sources {
     /// Reports the events that are not known to be stored, if the leaf has no path or they are older than that. It also
     /// reports a wait that has made no progress for [`HOLDUP_ALERT_DELAY`], or during which the disk is full.
     pub(super) fn holdup_problem(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> Option<Problem> {
-        let has_backlog = self.upload.old_proxy.is_none() && self.has_older_events(journal, &net.cx);
+        let has_backlog = self.has_older_events(journal, &net.cx);
         let wait = self.upload.wait.as_ref().filter(|it| it.awaited.is_some());
         let is_stuck = wait.is_some_and(|it| net.cx.now >= it.since + HOLDUP_ALERT_DELAY || journal.is_disk_full());
         if !has_backlog && !is_stuck {

@@ -3,8 +3,8 @@
 //! 1. A call covers the log as it is then. While one waits, the leaf asks as it does under `refuse`, because an answer
 //!    under `evict` omits the brokers that are absent.
 //! 2. Only the answer to such a question **confirms** a position. The log does not record that position, and the
-//!    recorded one may stem from another policy or from an estimate, so the first call of each run has to ask.
-//! 3. A call fails at its deadline, or as soon as the proxy turns out to be one that cannot be asked.
+//!    recorded one may stem from another policy, so the first call of each run has to ask.
+//! 3. A call fails at its deadline.
 
 use super::Sources;
 use super::upload::Holdup;
@@ -12,7 +12,6 @@ use crate::context::Timer;
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::core_of;
 use crate::{ClientId, Position, Refusal, RejectionKind, Reply, RequestId, Time};
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Ends the calls whose events are confirmed, and those for which there can be no confirmation.
+    /// Ends the calls whose events are confirmed, or all of them if the log has failed.
     pub(crate) fn answer_calls(&mut self, journal: &mut Journal, net: &mut Network) {
         if self.upload.calls.is_empty() {
             return;
@@ -80,13 +79,6 @@ impl Sources {
                 net.cx.refuse(client, request, refusal);
             } else if !self.has_events_between(self.upload.calls.confirmed, call.target, journal, &net.cx) {
                 journal.reply_fenced(client, request, Reply::Stored, &mut net.cx);
-            } else if self.upload.has_old_proxy() {
-                let refusal = RejectionKind::Unsupported.refusal(format_args!(
-                    "broker {} cannot confirm that it has stored this leaf's events, because it or a leaf in between \
-                     runs a release before 0.1.6",
-                    core_of(net)
-                ));
-                net.cx.refuse(client, request, refusal);
             } else {
                 self.upload.calls.waiting.push(call);
             }

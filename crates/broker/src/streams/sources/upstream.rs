@@ -27,8 +27,6 @@ use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
 
-/// A proxy that has echoed no probe after this long and three round trips is of an older release.
-const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 /// A hold ends when no response has been sent for this long, or for three round trips.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 /// While a leaf skips all its events, it reports its position at most this often.
@@ -226,7 +224,6 @@ impl Sources {
         }
         self.release((core_of(net), stream), outlets, net);
         let is_skipped = is_partial(stream, net)
-            && outlets.pacer.is_paced(core_of(net))
             && self.streams[own].events.back().is_some_and(|kept| is_unwanted(&kept.event, &self.lower_readers, net));
         usize::from(!is_skipped)
     }
@@ -236,13 +233,10 @@ impl Sources {
         let source = &mut self.streams[own];
         let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
         (source.sent_up, source.evicted_unsent) = (head, 0);
-        let is_first = !self.upstreams.iter().any(Upstream::is_offered);
         let upstream = &mut self.upstreams[stream as usize];
         (upstream.offered, upstream.pushed) = (Some(head), Moment { at: head, time: net.cx.now });
         upstream.offered_at = net.cx.now;
-        if is_first && net.interest.has_path_to_core() {
-            pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
-        }
+        pacer.pace(core);
         self.extend_hold(stream, net);
         self.offers += 1;
         let number = (self.offers << OFFER_SHIFT) + net.cx.ids.base;
@@ -252,7 +246,7 @@ impl Sources {
         net.interest.send_stream_message_up(offer.to_bytes(stream, None), &mut net.cx);
         pacer.measure_base((core, stream), net);
         if stream == Stream::Durable {
-            self.begin_upload(prompt, head, pacer, journal, net);
+            self.begin_upload(prompt, pacer, journal, net);
         }
     }
 
@@ -263,8 +257,6 @@ impl Sources {
             || !self.upstreams[stream as usize].is_offered()
             || !is_interest_known(net)
             || pacer.outbox((core, stream)).is_some_and(|outbox| !outbox.has_room())
-            // An older proxy would not fetch the skipped events.
-            || is_partial(stream, net) && pacer.is_assumed(core)
             || self.is_held((core, stream), pacer, net)
         {
             return false;
@@ -273,9 +265,6 @@ impl Sources {
         let evicted = source.evicted.unwrap_or_default().at;
         if source.sent_up < evicted {
             // The proxy sees that events are missing, and its readers fetch them.
-            if stream == Stream::Durable {
-                self.upload.backlogs.note(source.sent_up, net.cx.now);
-            }
             source.sent_up = evicted;
             upstream.pushed.at = evicted;
             source.evicted_unsent = 0;
@@ -287,9 +276,7 @@ impl Sources {
             return false;
         };
         source.sent_up = at;
-        if net.interest.is_local(&event)
-            || is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net)
-        {
+        if net.interest.is_local(&event) || is_partial(stream, net) && is_unwanted(&event, &self.lower_readers, net) {
             net.cx.counters.quenched += 1;
             if net.cx.now.since(upstream.pushed.time) >= POSITION_INTERVAL {
                 self.push_position(stream, pacer, net);
@@ -310,9 +297,7 @@ impl Sources {
 
     /// Tells the proxy how far the stream has advanced without an event for it.
     fn push_position(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
-        if pacer.is_paced(core_of(net)) {
-            self.push(stream, self.streams[net.cx.own_stream(stream)].sent_up, Bytes::new(), pacer, net);
-        }
+        self.push(stream, self.streams[net.cx.own_stream(stream)].sent_up, Bytes::new(), pacer, net);
     }
 
     /// Moves the readers past the skipped events up to a position, so that deleting those causes no gap.
@@ -395,8 +380,8 @@ impl Sources {
             return self.answer_barriers(own.1, outlets, net);
         }
         self.upstreams[own.1 as usize].fetched_at = net.cx.now;
-        self.note_reader(own, after, outlets.journal, net);
-        if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
+        self.note_reader(own, net);
+        if is_partial(own.1, net) {
             // The proxy fetches for its readers without a filter.
             response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
         } else if after.is_set() {
@@ -434,7 +419,7 @@ impl Sources {
 fn send_pushed(stream: Stream, id: EventId, message: &StreamMessage, pacer: &mut Pacer, net: &mut Network) {
     let core = core_of(net);
     pacer.measure_base((core, stream), net);
-    let body = message.encode(stream, None, pacer.is_paced(core));
+    let body = message.encode(stream, None, true);
     let bytes = body.len();
     net.interest.send_stream_frame_up(id, body, &mut net.cx);
     pacer.count_sent((core, stream), bytes, net);

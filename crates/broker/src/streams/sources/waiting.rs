@@ -9,18 +9,11 @@ use crate::context::Context;
 use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Deferral, Journal, OnCommit, ReadOwner, ReadResult};
-use crate::streams::pacing::{Destination, Dropped, Flow, Outbox, Pacer, resume_soon};
+use crate::streams::pacing::{Destination, Flow, Outbox, Pacer, resume_soon};
 use crate::{After, BrokerId};
 use std::sync::Arc;
 
 impl Sources {
-    fn stop_pacing(&mut self, broker: BrokerId, outlets: &mut Outlets, net: &mut Network) {
-        self.forget_peer(broker, outlets.pacer);
-        if net.interest.uplink.is_some() {
-            self.send_streams_upstream(outlets, net);
-        }
-    }
-
     /// Starts afresh on a new route to a core broker. Without a route, the waiting messages are dropped too, and their
     /// receivers fetch them again.
     pub(crate) fn on_route_changed(&mut self, broker: BrokerId, outlets: &mut Outlets, net: &mut Network) {
@@ -163,10 +156,8 @@ impl Sources {
     }
 
     pub(crate) fn on_probe_due(&mut self, to: BrokerId, stream: Stream, outlets: &mut Outlets, net: &mut Network) {
-        match outlets.pacer.check_probe(to, stream, net) {
-            Dropped::Nothing => {}
-            Dropped::Outbox => _ = self.paused.remove(&(to, stream)),
-            Dropped::Peer => self.stop_pacing(to, outlets, net),
+        if outlets.pacer.check_probe(to, stream, net) {
+            self.paused.remove(&(to, stream));
         }
     }
 
@@ -199,7 +190,7 @@ impl Sources {
         net: &mut Network,
     ) {
         if response.to != net.cx.identity.id {
-            self.note_reader(response.origin, response.at, journal, net);
+            self.note_reader(response.origin, net);
         }
         let bytes = response.allowance.reduced_size().map_or(bytes, |size| size.min(bytes));
         self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, &mut net.cx), response);

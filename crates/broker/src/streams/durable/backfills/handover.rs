@@ -115,13 +115,9 @@ impl Backfills {
         let Some(backfill) = self.running.get_mut(namespace) else { return false };
         match (&mut backfill.stage, lower.replays.relay_of(key).map(Relay::state)) {
             (Stage::Fetching, _) => return false,
-            // Only the feed can bring any events, and the sources have been reported as unreachable.
-            (_, Some(RelayState::Unsupported)) if lower.leaf_streams.has_feed_begun() && !net.has_confirmed_path() => {
-                self.end(name, lower, net)
-            }
             (Stage::CaughtUp, None) => self.begin_handover(key, stores, lower, net),
             // A feed without positions would bring the history a second time.
-            (Stage::CaughtUp, Some(RelayState::CaughtUp)) if !lower.leaf_streams.is_feed_behind(lower.pacer, net) => {
+            (Stage::CaughtUp, Some(RelayState::CaughtUp)) if !lower.leaf_streams.is_feed_behind(net) => {
                 self.begin_handover(key, stores, lower, net)
             }
             (Stage::CaughtUp, _) => return false,
@@ -246,8 +242,7 @@ fn range_of(name: &str, journal: &Journal) -> Option<BackfillRange> {
 
 /// Whether a table waits for a source. Only an open backfill reports that again after a restart.
 fn is_delayed_table(name: &Arc<str>, net: &Network) -> bool {
-    let can_recover = !net.cx.config.leaf || net.has_confirmed_path();
-    is_table(name) && can_recover && net.cx.delays.open.contains_key(&Waiter::Subscription(name.clone()))
+    is_table(name) && net.cx.delays.open.contains_key(&Waiter::Subscription(name.clone()))
 }
 
 /// Whether the log shows that a subscription has waited for a source, perhaps before a restart.

@@ -21,11 +21,6 @@ impl Durables {
         self.subscriptions.wanted(&self.sets, journal, to_local)
     }
 
-    /// The number of conjunctions that are missing in [`Durables::wanted`], because wider ones stand for them.
-    pub(crate) fn outlined(&self) -> usize {
-        self.sets.outlined()
-    }
-
     pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
         self.subscriptions.restart_feed(&self.sets, lower, net);
     }

@@ -163,11 +163,6 @@ impl FilterSets {
         if all.next().is_none() { first } else { outline.conjunctions().collect() }
     }
 
-    /// The number of conjunctions by which outlines have shortened [`FilterSets::wanted`].
-    pub(crate) fn outlined(&self) -> usize {
-        self.clauses.saturating_sub(self.sets.keys().map(|set| self.wanted(set).len()).sum())
-    }
-
     /// The name of a filter of a set that `within` does not cover.
     pub(crate) fn find_outside(&self, set: &str, within: &Filter) -> Option<&str> {
         self.range(set, Bound::Unbounded).find(|it| !filter_covers(within, &it.filter)).map(|it| &*it.name)
