@@ -1,3 +1,4 @@
+use crate::streams::pacing::Pacer;
 use super::*;
 use crate::envelope::{FeedItem, Missed};
 use crate::streams::fixtures::{PEER, at, event, network};

@@ -35,6 +35,7 @@ mod shared_replays;
 mod skipping;
 mod slow_links;
 mod small_disks;
+mod statements;
 mod unwanted;
 mod uplink;
 mod upload;

@@ -8,7 +8,7 @@ pub(crate) mod peers;
 mod world;
 
 pub(crate) use disk::Disk;
-pub(crate) use world::{DELAY, Inbox, World, frame_bytes};
+pub(crate) use world::{DELAY, Inbox, Tampering, World, frame_bytes};
 
 use bytes::Bytes;
 use enroute_broker::{BrokerId, Command, EventId, Identity, extended_start_nonce};

@@ -12,6 +12,9 @@ use std::time::Duration;
 /// The default one-way delay of a link.
 pub(crate) const DELAY: Duration = Duration::from_millis(10);
 
+/// Changes or drops a frame.
+pub(crate) type Tampering = fn(EventFrame) -> Option<EventFrame>;
+
 /// An input in flight to a broker.
 enum InFlight {
     Control(Message),
@@ -138,6 +141,8 @@ pub(crate) struct World {
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
     pub(crate) replicated: BTreeSet<BrokerId>,
+    /// What happens to the event frames on a link, by its ends in the direction of travel.
+    pub(crate) tampering: BTreeMap<[BrokerId; 2], Tampering>,
     /// The time that the monotonic clock of each paused machine has missed.
     lags: BTreeMap<BrokerId, Duration>,
 }
@@ -592,11 +597,15 @@ impl World {
         connection.ends.iter().copied().find(|&end| end != (id, link))
     }
 
-    fn transmit(&mut self, from: BrokerId, link: LinkId, what: InFlight) {
+    fn transmit(&mut self, from: BrokerId, link: LinkId, mut what: InFlight) {
         let lost = |connection: &Connection| connection.lost && connection.ends.contains(&(from, link));
         let Some((to, over)) = self.peer_of(from, link) else { return };
         if self.connections.iter().any(lost) {
             return;
+        }
+        if let (InFlight::Event(frame), Some(tamper)) = (&what, self.tampering.get(&[from, to])) {
+            let Some(frame) = tamper(frame.clone()) else { return };
+            what = InFlight::Event(frame);
         }
         let mut bytes = 40;
         if let InFlight::Event(frame) = &what {
