@@ -146,7 +146,7 @@ pub unsafe extern "C" fn enroute_connect_as(
         let (first, others) = addresses.split_once(',').unwrap_or((addresses, ""));
         let mut builder = Builder::new(parse_address(first).map_err(Failure::invalid)?);
         for address in others.split(',').filter(|address| !address.is_empty()) {
-            builder = builder.or(parse_address(address).map_err(Failure::invalid)?);
+            builder = builder.add_broker(parse_address(address).map_err(Failure::invalid)?);
         }
         if let Some(line) = invitation {
             builder = builder.invitation(line);
@@ -158,8 +158,11 @@ pub unsafe extern "C" fn enroute_connect_as(
             builder = builder.keypair(keypair.ok_or_else(missing)?);
             builder = builder.default_invitation(Path::new(directory)).map_err(Failure::invalid)?;
         }
-        let connecting =
-            builder.reconnect(true).offline(offline).waiting_publications(MAX_OFFLINE_PUBLICATIONS).connect();
+        let connecting = builder
+            .reconnect(true)
+            .retry_initial_connect(offline)
+            .waiting_publications(MAX_OFFLINE_PUBLICATIONS)
+            .connect();
         let connected = runtime.block_on_connect(connecting)?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(client, enroute_client::new(connected)) }

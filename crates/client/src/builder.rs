@@ -106,13 +106,6 @@ impl Builder {
         self
     }
 
-    /// Old name of [`Builder::add_broker`].
-    #[must_use]
-    #[doc(hidden)]
-    pub fn or(self, address: Multiaddr) -> Builder {
-        self.add_broker(address)
-    }
-
     /// Authenticates with the key in a directory from `enroute key` or `enroute fleet add`. It also presents that
     /// directory's `identity.invitation` if the file exists, unless you [give another](Builder::invitation).
     ///
@@ -188,13 +181,6 @@ impl Builder {
     pub fn retry_initial_connect(mut self, retry: bool) -> Builder {
         self.settings.offline = retry;
         self
-    }
-
-    /// Old name of [`Builder::retry_initial_connect`].
-    #[must_use]
-    #[doc(hidden)]
-    pub fn offline(self, offline: bool) -> Builder {
-        self.retry_initial_connect(offline)
     }
 
     /// Buffers up to this many publications, and at most 64 MiB, while disconnected. On overflow the oldest fail. A

@@ -50,13 +50,11 @@ pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt,
 #[doc(hidden)]
 pub use enroute_session::conversion;
 pub use enroute_session::{
-    Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
-    ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,
-    DurableOptions, DurableSubscription, GroupMessage, GroupOptions, Health, HealthState, IncompleteReplay,
-    InvalidResumeToken, Job, LinkCompression, LinkQueueStatus, LinkReason, Member, MemberOptions, MemberStatus,
-    Message, NodeStatus, Notice, Options, PeerStatus, Portion, ProducerInfo, Publication, Publisher, RefusedStatus,
-    Replay, RequestError, ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport,
-    Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
+    Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
+    DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Health, HealthState, IncompleteReplay,
+    InvalidResumeToken, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice, Options,
+    PeerStatus, ProducerInfo, Publication, Publisher, RefusedStatus, RequestError, ResumeToken, SlowSubscriber,
+    StartPosition, StatusReport, Subscribed, SubscriptionTrace, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
 pub use enroute_session::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};

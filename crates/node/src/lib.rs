@@ -106,17 +106,16 @@ pub use enroute_filter::{
 };
 pub use enroute_session::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
-    ConnectionStatus, Delivery, DurableSubscription, Job, LinkCompression, LinkQueueStatus, LinkReason, Member,
-    MemberStatus, NodeStatus, Notice, Options, PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay,
-    RequestError, SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace,
-    Task, Trace, Verdict, WhenFull,
-};
-pub use enroute_session::{ConsumerLimits, DroppedEvents, Health, HealthState, MemberOptions, StatusReport};
-pub use enroute_session::{
-    ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
-    IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
+    ConnectionStatus, Delivery, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice,
+    Options, PeerStatus, Publication, Publisher, RefusedStatus, RequestError, SlowSubscriber, Subscribed,
+    SubscriptionTrace, Trace, Verdict, WhenFull,
 };
 pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
+pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
+pub use enroute_session::{
+    DurableHandle, DurableInfo, DurableListing, DurableOptions, IncompleteReplay, InvalidResumeToken, ResumeToken,
+    StartPosition, WaitingEvent,
+};
 pub use enroute_session::{KeyedReceipt, TraceContext};
 pub use enroute_session::{consumer, filter_set, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};

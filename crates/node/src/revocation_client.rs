@@ -5,7 +5,7 @@
 //!
 //! 1. On every new link, each side compares digests with its neighbour, and sends its list if they differ.
 //! 2. After joining, and then hourly, a broker asks one member of a group for its list, unless that has the same
-//!    digest. Brokers without the first mechanism take part in this one.
+//!    digest.
 //! 3. A revoked broker gets no link, so the refusal of its handshake contains its own revocation.
 //!
 //! A broker that learns of a revocation in these ways publishes it, for the brokers that were cut off with it. The
@@ -19,7 +19,7 @@ use crate::storage::file_writer::FileWriter;
 use data_encoding::HEXLOWER;
 use enroute_broker::attribute::{REVOCATION, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
-use enroute_session::{Client, ClientError, Delivery, MemberOptions, Options};
+use enroute_session::{Client, ClientError, Delivery, Options};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use libp2p::PeerId;
@@ -115,21 +115,20 @@ impl RevocationClient<'_> {
                 self.apply(&reply, true).await;
             }
             // The broker is in the group only between its own requests, so that it never answers itself.
-            let mut member = self
-                .client
-                .group(REVOCATION_LIST, any_of([present(REVOCATION_LIST)]), MemberOptions::default())
-                .await?;
+            let requests = any_of([present(REVOCATION_LIST)]);
+            let mut member = self.client.consumer(requests).group(REVOCATION_LIST).ignore_losses().await?;
             let is_quiet = self.context.local.config.has_long_keep_alive();
             let next_request = Instant::now() + if is_quiet { QUIET_POLL_INTERVAL } else { POLL_INTERVAL };
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
-                let request = request.ok_or_else(|| failed(&"the group has ended"))?;
+                let request = request.and_then(Result::ok).ok_or_else(|| failed(&"the group has ended"))?;
                 let list = self.list_for(&request.event);
                 self.reply(&request, Event::builder().payload(list.into_bytes())).await;
+                request.ack_nowait()?;
             }
         }
     }
 
-    /// The reply to an hourly request. Releases up to 0.1.6 send no digest, and ignore one.
+    /// The reply to an hourly request. It is empty if the sender has the same list.
     fn list_for(&self, request: &Event) -> String {
         let digest = request.get(REVOCATION_DIGEST).and_then(|digest| digest.as_str());
         if digest.is_some_and(|digest| digest == self.digest()) {

@@ -260,13 +260,6 @@ impl Client {
         Client { redirector: Some(redirector), ..self }
     }
 
-    /// Old name of [`Client::with_redirector`].
-    #[must_use]
-    #[doc(hidden)]
-    pub fn with_elsewhere(self, redirector: Redirector) -> Client {
-        self.with_redirector(redirector)
-    }
-
     /// The id of the current or most recent broker. It is 0 before the first connection; see [`Client::connection`].
     pub fn broker(&self) -> BrokerId {
         self.shared.status.borrow().broker.unwrap_or(BrokerId(0))

@@ -15,7 +15,6 @@
 #![warn(missing_debug_implementations)]
 
 mod client;
-mod compat;
 mod connection;
 mod consume;
 pub mod consumer;
@@ -42,40 +41,11 @@ mod trace_context;
 #[doc(hidden)]
 pub mod units;
 
-/// Old name of [`ConnectFuture`].
-#[doc(hidden)]
-pub use client::ConnectFuture as Beginning;
-/// Old name of [`Redirector`].
-#[doc(hidden)]
-pub use client::Redirector as Elsewhere;
 pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};
-pub use compat::durable::DurableSubscription;
-/// Old name of [`GroupMessage`].
-#[doc(hidden)]
-pub use compat::group::GroupMessage as Job;
-pub use compat::group::{GroupMessage, GroupOptions, Member};
-pub use compat::replay::Replay;
-/// Old name of [`Message`].
-#[doc(hidden)]
-pub use compat::shared::Message as Task;
-pub use compat::shared::{ConsumerOptions, Message, SharedSubscription};
-pub use compat::subscription::{Subscribe, Subscription};
-/// Old name of [`DialTarget`].
-#[doc(hidden)]
-pub use connection::failover::DialTarget as Place;
 pub use connection::failover::{DialTarget, ReplicaAddresses};
-/// Old name of [`IdleTimeout`].
-#[doc(hidden)]
-pub use connection::keepalive::IdleTimeout as Silence;
-/// Old name of [`Keepalive`].
-#[doc(hidden)]
-pub use connection::keepalive::Keepalive as SignsOfLife;
 pub use connection::keepalive::{IdleTimeout, KEEP_ALIVE_RANGE, Keepalive, ProgressCounter};
 pub use connection::notices::Notice;
 pub use connection::request::Response;
-/// Old name of [`PendingPublications`].
-#[doc(hidden)]
-pub use connection::request_queue::PendingPublications as HandedOver;
 pub use connection::request_queue::PendingPublications;
 pub use connection::state::{ConnectionState, ConnectionStatus};
 pub use consume::handle::{DurableHandle, WaitingEvent};
@@ -84,9 +54,7 @@ pub use consume::listing::DurableListing;
 pub use consume::resume::{InvalidResumeToken, ResumeToken};
 pub use consume::stored::{SessionEvent, SessionMessage, StoredSession};
 pub use consumer::{IncompleteReplay, WhenFull};
-pub use enroute_protocol::{
-    BrokerTrace, ConsumerLimits, Gap, MemberOptions, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict,
-};
+pub use enroute_protocol::{BrokerTrace, Gap, Mode, SubscriptionTrace, Trace, Verdict};
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_protocol::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_protocol::{

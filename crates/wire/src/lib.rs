@@ -65,7 +65,6 @@ pub use client::{
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,
 };
 pub use compat::downgrade::{MAX_V1_ATTRIBUTES, can_encode, check_command, check_command_ext, filter_for, refusal_for};
-pub use compat::names::*;
 pub use control::{ControlFrame, Goodbye, MAX_CONTROL, encode_message, encode_message_in, message_size};
 pub use error::WireError;
 pub use event::{

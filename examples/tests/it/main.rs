@@ -3,7 +3,6 @@
 mod application;
 mod child_processes;
 mod consumers;
-mod promised;
 
 use enroute::node::{Interested, Node};
 use enroute::{Event, Filter};

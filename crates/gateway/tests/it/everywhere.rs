@@ -19,7 +19,7 @@ async fn mqtt_message_reaches_a_stream_and_a_durable_subscription() {
 
     let filter = "topic.l1 = 'site7' AND value > 30";
     let program = archive.client().await.unwrap();
-    drop(program.durable("hot", filter.parse().unwrap()).await.unwrap());
+    drop(program.consumer(filter.parse().unwrap()).durable("hot").await.unwrap());
     drop(program);
     let path = "/v1/events?topic=site7/%23&filter=value%20%3E%2030";
     let mut browser = Stream::open(&desk, path, "accept: text/event-stream").await;
@@ -35,8 +35,8 @@ async fn mqtt_message_reaches_a_stream_and_a_durable_subscription() {
     let shown: Value = serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();
     assert_eq!(shown["attributes"]["value"], 31.5, "{shown}");
     let program = archive.client().await.unwrap();
-    let mut hot = program.durable("hot", filter.parse().unwrap()).await.unwrap();
-    let delivery = soon(hot.next()).await.unwrap();
+    let mut hot = program.consumer(filter.parse().unwrap()).durable("hot").await.unwrap();
+    let delivery = soon(hot.next()).await.unwrap().unwrap();
     assert_eq!(delivery.event.payload().as_ref(), b"31.5");
     assert!(id.contains(&delivery.id.to_string()), "{id}");
 }

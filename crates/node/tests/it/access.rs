@@ -1,9 +1,9 @@
 //! Access rules for clients and leaf brokers.
 
 use crate::raw::{RawPeer, client_hello, encode_client, frames_to_the_end, next_frame};
-use crate::support::{Rules, address, client, event, filter, start, take, within};
+use crate::support::{Rules, address, client, end_of, event, filter, message, start, take, within};
 use enroute_client::{Builder, Client, ClientError, Keypair, Notice};
-use enroute_node::{ConsumerLimits, Denial, MemberOptions, Mode, Node, NodeStatus, Options, Refusal};
+use enroute_node::{Denial, Mode, Node, NodeStatus, Options, Refusal};
 use enroute_wire::{CLIENT_PROTOCOL, ClientFrame, FrameReader, Goodbye, ServerFrame, Traffic, VersionRange};
 use std::time::Duration;
 
@@ -39,15 +39,15 @@ async fn a_rule_limits_its_client_and_unlisted_clients_are_refused() {
     let all = || filter("TRUE");
     let refusals = [
         denial(within("subscribe", known.subscribe("all", all())).await),
-        denial(within("subscribe", known.subscription("all", all())).await),
-        denial(within("subscribe", known.durable("all", all())).await),
-        denial(within("join", known.group("all", all(), MemberOptions::default())).await),
-        denial(within("subscribe", known.replay("all", all(), Duration::from_secs(60), None)).await),
+        denial(within("subscribe", known.consumer(all()).name("all")).await),
+        denial(within("subscribe", known.consumer(all()).durable("all")).await),
+        denial(within("join", known.consumer(all()).group("all")).await),
+        denial(within("subscribe", known.consumer(all()).name("all").since(Duration::from_secs(60))).await),
     ];
     assert!(refusals.iter().all(|denial| denial.instead == Some(filter("n > 0"))), "{refusals:?}");
     denial(within("advertise", known.advertise("all", all())).await);
     denial(within("status", known.status()).await);
-    assert!(within("forget", known.forget_durable("all")).await.unwrap_err().to_string().contains("does not own"));
+    assert!(within("forget", known.delete_durable("all")).await.unwrap_err().to_string().contains("does not own"));
     denial(within("reload", known.reload_access()).await);
     denial(within("ask", known.request_all(event(10))).await);
 
@@ -83,21 +83,20 @@ async fn a_narrowed_subscription_is_reported_and_enforced() {
 async fn a_shared_subscription_does_not_bypass_a_rule() {
     let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'\nowns = ['all']")).node("shared").await;
     let ann = within("connect", node.client_for(Some("ann"), Options::default())).await.unwrap();
-    let mut hers =
-        within("subscribe", ann.durable_shared("all", filter("n > 1"), ConsumerLimits::default())).await.unwrap();
+    let mut hers = within("subscribe", ann.consumer(filter("n > 1")).durable("all").shared()).await.unwrap();
     let own = client(&node).await;
     within("publish", own.publish_as(Mode::Durable, event(2))).await.unwrap();
-    let task = within("an event", hers.next()).await.unwrap();
-    within("an acknowledgement", task.done()).await.unwrap();
-    let mut all =
-        within("subscribe", own.durable_shared("all", filter("TRUE"), ConsumerLimits::default())).await.unwrap();
+    within("an acknowledgement", message(&mut hers).await.ack()).await.unwrap();
+    let mut all = within("subscribe", own.consumer(filter("TRUE")).durable("all").shared()).await.unwrap();
     for n in [-1, -2] {
         within("publish", own.publish_as(Mode::Durable, event(n))).await.unwrap();
     }
-    assert!(within("the end", hers.next()).await.is_none(), "one of them was for her");
-    let ended = hers.ended().unwrap().to_string();
+    // One of them was for her.
+    let ended = end_of(&mut hers).await.to_string();
     assert!(ended.contains("access rule"), "{ended}");
-    assert!(within("an event", all.next()).await.is_some() && within("an event", all.next()).await.is_some());
+    for _ in 0..2 {
+        message(&mut all).await;
+    }
 }
 
 #[tokio::test]
@@ -134,8 +133,8 @@ async fn a_reload_applies_to_existing_subscriptions() {
     for (name, wanted) in [("positive", "n > 0"), ("small", "n < 5")] {
         within("subscribe", known.subscribe(name, filter(wanted))).await.unwrap();
     }
-    let mut stream = within("subscribe", known.subscription("even", filter("n = 2"))).await.unwrap();
-    let mut durable = within("subscribe", known.durable("kept", filter("n < 5"))).await.unwrap();
+    let mut stream = within("subscribe", known.consumer(filter("n = 2")).name("even")).await.unwrap();
+    let mut durable = within("subscribe", known.consumer(filter("n < 5")).durable("kept")).await.unwrap();
 
     rules.set(&rule(&who, "subscribe = 'n > 0'\nowns = ['kept']\nlimits = { subscriptions = 1 }"));
     assert_eq!(node.reload_access().unwrap(), 1);
@@ -151,12 +150,12 @@ async fn a_reload_applies_to_existing_subscriptions() {
     }
     ended.sort();
     assert_eq!(ended, ["kept", "small"]);
-    assert!(within("the end", durable.next()).await.is_none() && durable.ended().is_some());
+    end_of(&mut durable).await;
     for n in [-1, 2, 3] {
         within("publish", own.publish(event(n))).await.unwrap();
     }
     assert_eq!(take(&known, 2).await, [2, 3], "the session goes on, with what is permitted");
-    assert!(within("the next", stream.next()).await.is_some());
+    message(&mut stream).await;
     let refused = within("subscribe", known.subscribe("more", filter("n = 1"))).await.unwrap_err().to_string();
     assert!(refused.contains("'one'") && refused.contains("limit of 1"), "{refused}");
 
@@ -172,7 +171,7 @@ async fn a_reload_applies_to_existing_subscriptions() {
     judged.sort();
     assert_eq!(judged, [("even".into(), false), ("positive".into(), true)]);
     assert_eq!(known.narrowed("positive"), Some(filter("n > 2")));
-    assert!(within("the end", stream.next()).await.is_none() && stream.ended().is_some());
+    end_of(&mut stream).await;
     rules.set(&rule(&who, "subscribe = 'TRUE'\nnarrow = true"));
     node.reload_access().unwrap();
     within("a notice", known.next_notice()).await.unwrap();

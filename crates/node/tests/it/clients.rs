@@ -101,7 +101,7 @@ async fn an_unreachable_broker_is_reported_immediately() {
 #[tokio::test]
 async fn a_client_fails_over_to_the_next_broker() {
     let (first, second) = (listening().await, listening().await);
-    let builder = Builder::new(address(&first)).or(address(&second)).reconnect(true);
+    let builder = Builder::new(address(&first)).add_broker(address(&second)).reconnect(true);
     let client = within("connect", builder.connect()).await.unwrap();
     assert_eq!(client.broker(), first.id());
     within("subscribe", client.subscribe("kept", filter("n = 1"))).await.unwrap();

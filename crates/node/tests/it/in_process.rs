@@ -1,6 +1,6 @@
 //! Nodes and clients in one process, connected without sockets.
 
-use crate::support::{client, event, filter, start, within};
+use crate::support::{client, event, filter, message, start, within};
 use enroute_client::Builder;
 use enroute_node::{Interested, Multiaddr, Node};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,13 +12,13 @@ use tracing_core::span::Current;
 #[tokio::test]
 async fn a_client_may_start_before_its_broker() {
     let address: Multiaddr = "/memory/7440".parse().unwrap();
-    let connecting = Builder::new(address.clone()).offline(true).waiting_publications(10).connect();
+    let connecting = Builder::new(address.clone()).retry_initial_connect(true).waiting_publications(10).connect();
     let client = within("no broker", connecting).await.unwrap();
-    let mut all = within("subscribe", client.subscription("all", filter("TRUE"))).await.unwrap();
+    let mut all = within("subscribe", client.consumer(filter("TRUE")).name("all")).await.unwrap();
     drop(within("room", client.publish_nowait(event(1))).await.unwrap());
     assert!(!client.connection().borrow().is_connected());
     let node = start(Node::builder().listen(address)).await;
-    assert_eq!(within("the event", all.next()).await.unwrap().event, event(1));
+    assert_eq!(message(&mut all).await.event, event(1));
     assert_eq!(client.connection().borrow().broker(), Some(node.id()));
 }
 
@@ -27,12 +27,12 @@ async fn a_client_may_start_before_its_broker() {
 async fn receipts_that_wake_no_task_still_open_the_window() {
     let node = start(Node::builder()).await;
     let (publisher, reader) = (node.client().await.unwrap(), node.client().await.unwrap());
-    let mut all = within("subscribe", reader.subscription("all", filter("TRUE"))).await.unwrap();
+    let mut all = within("subscribe", reader.consumer(filter("TRUE")).name("all")).await.unwrap();
     for number in 0..8_500 {
         let mut publication = publisher.publish_nowait(event(number)).await.unwrap();
         let early = futures::FutureExt::now_or_never(&mut publication);
         publication.wake_only_on_failure();
-        let delivery = within("the event", all.next()).await.unwrap();
+        let delivery = message(&mut all).await;
         let receipt = match early {
             Some(receipt) => receipt,
             None => within("the receipt", publication).await,
@@ -52,7 +52,7 @@ async fn concurrent_advertisements_each_learn_their_interest() {
     }
     within("the uplink", gateway.joined(1)).await.unwrap();
     let office = client(&site).await;
-    let mut some = within("subscribe", office.subscription("some", filter("n = 7"))).await.unwrap();
+    let mut some = within("subscribe", office.consumer(filter("n = 7")).name("some")).await.unwrap();
     for (number, advertisement) in advertisements.into_iter().enumerate() {
         let wanted = if number == 7 { Interested::Yes } else { Interested::No };
         let mut interest = advertisement.interest();
@@ -60,7 +60,7 @@ async fn concurrent_advertisements_each_learn_their_interest() {
         within("publish", advertisement.publish(event(number as i64))).await.unwrap();
         within("close", advertisement.close()).await;
     }
-    assert_eq!(within("the event", some.next()).await.unwrap().event, event(7));
+    assert_eq!(message(&mut some).await.event, event(7));
     assert_eq!(site.metrics().await.unwrap()["subscriptions"], 1);
 }
 
@@ -183,9 +183,9 @@ async fn a_small_node_is_a_leaf_like_any_other_and_nothing_else() {
     let small = within("start", leaf().start_small()).await.unwrap();
     let (above, below) = (site.client().await.unwrap(), small.client().await.unwrap());
     for (number, from, to) in [(1, &above, &below), (2, &below, &above)] {
-        let mut all = within("subscribe", to.subscription("all", filter("TRUE"))).await.unwrap();
+        let mut all = within("subscribe", to.consumer(filter("TRUE")).name("all")).await.unwrap();
         within("publish", from.publish(event(number))).await.unwrap();
-        assert_eq!(within("the event", all.next()).await.unwrap().event, event(number));
+        assert_eq!(message(&mut all).await.event, event(number));
     }
     for other in [Node::builder(), leaf().listen("/memory/0".parse().unwrap()), leaf().data_dir("never made")] {
         assert!(other.start_small().await.unwrap_err().to_string().contains("call `start`"));

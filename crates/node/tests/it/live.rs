@@ -1,11 +1,14 @@
 //! Live queries through brokers, and the access rules for tables.
 
-use crate::support::{Rules, address, client, directory, filter, linked, listening, now, plain, start, until, within};
+use crate::support::{
+    Rules, address, client, directory, filter, linked, listening, message, now, plain, start, until, within,
+};
 use enroute_client::Builder;
+use enroute_node::consumer::{Consumer, ConsumerError};
 use enroute_node::live::{Change, LeaveReason, LiveQuery, Query, ServedTable, Source, TableOptions, Warning};
 use enroute_node::{
-    Client, ClientError, DurableOptions, Event, Invitation, Invited, Keypair, MemberOptions, Mode, Node, Options,
-    Refusal, RejectionKind, Settings, StartPosition,
+    Client, ClientError, DurableOptions, Event, Invitation, Invited, Keypair, Mode, Node, Options, Refusal,
+    RejectionKind, Settings, StartPosition,
 };
 use std::time::Duration;
 
@@ -122,38 +125,41 @@ async fn a_rule_that_only_excludes_events_grants_no_table() {
     }
 
     let all = || filter("secret IS NULL");
-    let mut plain = within("subscribe", eve.subscription("plain", all())).await.unwrap();
-    let mut replay = within("replay", eve.replay("replay", all(), HOUR, None)).await.unwrap();
-    let mut durable = within("durable", eve.durable("durable", all())).await.unwrap();
-    let mut group = within("group", eve.group("group", all(), MemberOptions::default())).await.unwrap();
-    let mut unrestricted = within("subscribe", own.subscription("all", all())).await.unwrap();
+    let mut plain = within("subscribe", eve.consumer(all()).name("plain")).await.unwrap();
+    let mut replay = within("replay", eve.consumer(all()).name("replay").since(HOUR)).await.unwrap();
+    let mut durable = within("durable", eve.consumer(all()).durable("durable")).await.unwrap();
+    let mut group = within("group", eve.consumer(all()).group("group")).await.unwrap();
+    let mut unrestricted = within("subscribe", own.consumer(all()).name("all")).await.unwrap();
     publish(&own, Mode::BestEffort, row(1, true)).await;
     read_secret(&ann).await;
-    while within("an ask", unrestricted.next()).await.unwrap().event.get("enroute.ask").is_none() {}
+    while message(&mut unrestricted).await.event.get("enroute.ask").is_none() {}
     // Pages are never durable, but a rule must hold for a stored one too.
     for event in table_events() {
         publish(&own, Mode::Durable, event).await;
     }
     let marker = row(2, false);
     publish(&own, Mode::Durable, marker.clone()).await;
-    assert_eq!(within("plain", plain.next()).await.unwrap().event, marker);
-    assert_eq!(within("replay", replay.next()).await.unwrap().event, marker);
-    assert_eq!(within("durable", durable.next()).await.unwrap().event, marker);
-    assert_eq!(within("group", group.next()).await.unwrap().event, marker);
-    let mut history = within("replay", eve.replay("history", all(), HOUR, None)).await.unwrap();
-    assert_eq!(within("the history", history.next()).await.unwrap().event, marker);
+    assert_eq!(message(&mut plain).await.event, marker);
+    assert_eq!(message(&mut replay).await.event, marker);
+    assert_eq!(message(&mut durable).await.event, marker);
+    assert_eq!(message(&mut group).await.event, marker);
+    let mut history = within("replay", eve.consumer(all()).name("history").since(HOUR)).await.unwrap();
+    assert_eq!(message(&mut history).await.event, marker);
 
     // An unrestricted client's subscription has stored them.
     let handle = async |client: &Client| within("the handle", client.durable_handle_here("foreign")).await.unwrap();
     within("create", handle(&own).await.create(all(), StartPosition::Start, DurableOptions::default())).await.unwrap();
-    let mut stored = within("consume", handle(&own).await.consume(None)).await.unwrap();
-    while within("the stored ask", stored.next()).await.unwrap().event != table_events()[0] {}
+    let mut stored = within("consume", handle(&own).await.consumer(None)).await.unwrap();
+    while message(&mut stored).await.event != table_events()[0] {}
     drop(stored);
     let foreign = handle(&eve).await;
     let peeked = within("peek", foreign.peek(10)).await.unwrap_or_default();
     assert!(!format!("{peeked:?}").contains("enroute."), "{peeked:?}");
-    if let Ok(mut foreign) = within("consume", foreign.consume(None)).await {
-        assert!(within("an event or the end", foreign.next()).await.is_none_or(|first| first.event == marker));
+    if let Ok(mut foreign) = within("consume", foreign.consumer(None)).await {
+        match within("an event or the end", foreign.next()).await.unwrap() {
+            Ok(first) => assert_eq!(first.event, marker),
+            Err(error) => assert!(matches!(error, ConsumerError::Ended(_)), "{error}"),
+        }
     }
 }
 
@@ -170,23 +176,23 @@ async fn a_leaf_gets_and_sends_only_the_tables_that_its_rule_names() {
     }
     let (own, eve) = (client(&hub).await, client(&leaves[0]).await);
     let _table = serve_secret(&own).await;
-    let mut below = within("subscribe", eve.subscription("all", filter("secret IS NULL"))).await.unwrap();
+    let mut below = within("subscribe", eve.consumer(filter("secret IS NULL")).name("all")).await.unwrap();
     read_secret(&client(&leaves[1]).await).await;
     assert_isolated(&own, &eve, &mut below).await;
 }
 
 /// Checks that a restricted broker's subscription has got no asks or pages, and that its own do not reach `own`.
-async fn assert_isolated(own: &Client, restricted: &Client, subscription: &mut enroute_node::Subscription) {
+async fn assert_isolated(own: &Client, restricted: &Client, consumer: &mut Consumer) {
     publish(own, Mode::BestEffort, row(2, false)).await;
-    assert_eq!(within("the marker", subscription.next()).await.unwrap().event, row(2, false));
+    assert_eq!(message(consumer).await.event, row(2, false));
     let wanted = filter("k = 3 OR enroute.ask = 'south' OR enroute.table = 'south'");
-    let mut forged = within("subscribe", own.subscription("forged", wanted)).await.unwrap();
+    let mut forged = within("subscribe", own.consumer(wanted).name("forged")).await.unwrap();
     let ask = Event::builder().attribute("enroute.ask", "south");
     let page = Event::builder().attribute("enroute.table", "south").attribute("enroute.reader", 0);
     for event in [ask.build().unwrap(), page.build().unwrap(), row(3, false)] {
         publish(restricted, Mode::BestEffort, event).await;
     }
-    assert_eq!(within("the marker", forged.next()).await.unwrap().event, row(3, false));
+    assert_eq!(message(&mut forged).await.event, row(3, false));
 }
 
 #[tokio::test]
@@ -213,7 +219,7 @@ async fn an_invitation_grants_only_the_tables_that_it_and_the_rule_name() {
     linked(&hub, &[&other]).await;
     let (own, eve) = (client(&hub).await, client(&other).await);
     let _table = serve_secret(&own).await;
-    let mut beyond = within("subscribe", eve.subscription("all", filter("secret IS NULL"))).await.unwrap();
+    let mut beyond = within("subscribe", eve.consumer(filter("secret IS NULL")).name("all")).await.unwrap();
     for (index, (key, invitation)) in clients.into_iter().enumerate() {
         let builder = Builder::new(address(&hub)).keypair(key).invitation(&invitation);
         let client = within("connect", builder.connect()).await.unwrap();
@@ -263,12 +269,12 @@ async fn a_right_narrows_the_rows_of_a_named_table() {
     let node = Rules::new(&rule("user:ann", &rights)).node("live-rows").await;
     let (own, ann) = (client(&node).await, user(&node, "ann").await);
     let _table = serve_secret(&own).await;
-    let mut pages = within("subscribe", ann.subscription("pages", filter("enroute.table = 'north'"))).await.unwrap();
+    let mut pages = within("subscribe", ann.consumer(filter("enroute.table = 'north'")).name("pages")).await.unwrap();
     read_secret(&own).await;
     let mut live = query(&ann, Source::named("north")).await.unwrap();
     assert_eq!(next(&mut live).await, Change::Ready);
-    let first = within("a page", pages.next()).await.unwrap().event;
-    assert_eq!(first.get("enroute.where"), Some("secret IS NULL".into()), "the pages of others are withheld");
+    let first = message(&mut pages).await;
+    assert_eq!(first.event.get("enroute.where"), Some("secret IS NULL".into()), "the pages of others are withheld");
 
     publish(&own, Mode::BestEffort, Event::from_document(r#"{"k":2,"secret":{"pin":1}}"#).unwrap()).await;
     publish(&own, Mode::BestEffort, row(3, false)).await;

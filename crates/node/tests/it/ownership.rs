@@ -1,8 +1,8 @@
 //! Durable subscriptions under access rules: owned names, restricted consumers and dead letters.
 
-use crate::support::{Rules, client, event, filter, number, take, within};
+use crate::support::{Rules, client, end_of, event, filter, message, number, take, within};
 use enroute_broker::{Attachment, CommandExt, DurableCommand, FilterChange, ReplyExt};
-use enroute_node::{Client, ClientError, ConsumerLimits, Event, MemberOptions, Mode, Node, Options, RejectionKind};
+use enroute_node::{Client, ClientError, Event, Mode, Node, Options, RejectionKind};
 use enroute_session::Response;
 use std::time::Duration;
 
@@ -70,8 +70,8 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
     let node = Rules::new(RULES).node("owned-names").await;
     let (billing, other, admin) = (user(&node, "billing").await, user(&node, "bob").await, user(&node, "admin").await);
     create(&billing, "billing-1", "TRUE").await;
-    assert_not_owner(within("attach", other.durable("billing-1", filter("TRUE"))).await);
-    assert_not_owner(within("join", other.group("billing-2", filter("TRUE"), MemberOptions::default())).await);
+    assert_not_owner(within("attach", other.consumer(filter("TRUE")).durable("billing-1")).await);
+    assert_not_owner(within("join", other.consumer(filter("TRUE")).group("billing-2")).await);
     assert_not_owner(within("produce", other.publisher("billing-3")).await);
     for command in [DurableCommand::Show, DurableCommand::Purge, DurableCommand::Delete] {
         assert_not_owner(call(&other, "billing-1", command).await);
@@ -83,7 +83,7 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
 
     let session = r#"mqtt "bob" "phone""#;
     create(&other, session, "TRUE").await;
-    assert_not_owner(within("attach", billing.durable(session, filter("TRUE"))).await);
+    assert_not_owner(within("attach", billing.consumer(filter("TRUE")).durable(session)).await);
     call(&user(&node, "bob").await, session, DurableCommand::Delete).await.unwrap();
 }
 
@@ -93,9 +93,9 @@ async fn an_unclaimed_name_is_only_for_admins() {
     let other = user(&node, "bob").await;
     create(&client(&node).await, "orders-2", "TRUE").await;
     for name in ["orders-2", "new"] {
-        assert_not_owner(within("attach", other.durable(name, filter("TRUE"))).await);
-        assert_not_owner(within("share", other.durable_shared(name, filter("TRUE"), ConsumerLimits::default())).await);
-        assert_not_owner(within("join", other.group(name, filter("TRUE"), MemberOptions::default())).await);
+        assert_not_owner(within("attach", other.consumer(filter("TRUE")).durable(name)).await);
+        assert_not_owner(within("share", other.consumer(filter("TRUE")).durable(name).shared()).await);
+        assert_not_owner(within("join", other.consumer(filter("TRUE")).group(name)).await);
         assert_not_owner(within("produce", other.publisher(name)).await);
         assert_not_owner(within("describe", other.describe_producer(name)).await);
         assert_not_owner(within("open", other.open_session(name, Default::default())).await);
@@ -112,11 +112,10 @@ async fn a_reload_takes_a_name_from_its_previous_users() {
     let rules = Rules::new(&format!("{RULES}owns = ['ledger']"));
     let node = rules.node("claimed-later").await;
     let other = user(&node, "bob").await;
-    let mut consumer = within("attach", other.durable("ledger", filter("TRUE"))).await.unwrap();
+    let mut consumer = within("attach", other.consumer(filter("TRUE")).durable("ledger")).await.unwrap();
     rules.set(&RULES.replace("billing-*", "ledger"));
     node.reload_access().unwrap();
-    assert!(within("the end", consumer.next()).await.is_none());
-    assert!(consumer.ended().unwrap().to_string().contains("'billing'"));
+    assert!(end_of(&mut consumer).await.to_string().contains("'billing'"));
 }
 
 #[tokio::test]
@@ -128,13 +127,13 @@ async fn a_reload_that_leaves_a_set_unclaimed_ends_its_worker_and_frees_its_quot
     let set = billing.filter_set("billing-set").await.unwrap();
     set.put("a", filter("n = 1")).await.unwrap();
     let mut worker = set.consumer().await.unwrap();
-    let mut ordinary = within("attach", billing.durable("billing-1", filter("n = 1"))).await.unwrap();
+    let mut ordinary = within("attach", billing.consumer(filter("n = 1")).durable("billing-1")).await.unwrap();
     rules.set(&limited.replace("billing-*", "ledger"));
     node.reload_access().unwrap();
     assert!(!matches!(within("the end", worker.next()).await, Some(Ok(_))));
     assert!(worker.ended().unwrap().to_string().contains("does not own"));
     within("publish", billing.publish_as(Mode::Durable, event(1))).await.unwrap();
-    assert!(within("an event", ordinary.next()).await.is_some());
+    message(&mut ordinary).await;
     assert_not_owner(call(&billing, "billing-set", DurableCommand::Attach(Attachment::default())).await);
     create(&billing, "ledger", "TRUE").await;
 }
@@ -145,13 +144,9 @@ async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
     let (own, restricted) = (client(&node).await, user(&node, "positive").await);
     create(&own, "orders", "n < 10").await;
     within("publish", own.publish_as(Mode::Durable, event(-1))).await.unwrap();
-    assert!(
-        within("attach", restricted.durable_shared("orders", filter("n < 10"), ConsumerLimits::default()))
-            .await
-            .is_err()
-    );
+    assert!(within("attach", restricted.consumer(filter("n < 10")).durable("orders").shared()).await.is_err());
     // A refused attachment must not count as one that permits the deletion.
-    assert!(within("delete", restricted.forget_durable("orders")).await.is_err());
+    assert!(within("delete", restricted.delete_durable("orders")).await.is_err());
     let mut forced = Attachment::default();
     (forced.filter, forced.change) = (Some(filter("n = 1")), FilterChange::Force);
     let attachments = [forced, Attachment::default()].map(DurableCommand::Attach);
@@ -168,16 +163,17 @@ async fn a_dead_letter_of_a_forbidden_event_is_withheld_everywhere() {
     let public = || filter("secret IS NULL");
     within("subscribe", screen.subscribe("plain", public())).await.unwrap();
     assert_eq!(screen.narrowed("plain"), None);
-    let mut durable = within("attach", screen.durable("durable", public())).await.unwrap();
+    let mut durable = within("attach", screen.consumer(public()).durable("durable")).await.unwrap();
     create(&own, "peeked", "secret IS NULL").await;
     let dead_letter = Event::builder().attribute("enroute.failed", "pay").attribute("failed.secret", true);
     for event in [dead_letter.build().unwrap(), event(1)] {
         within("publish", own.publish_as(Mode::Durable, event)).await.unwrap();
     }
     assert_eq!(take(&screen, 1).await, [1]);
-    assert_eq!(number(&within("an event", durable.next()).await.unwrap().event), 1);
-    let mut replay = within("replay", screen.replay("past", public(), Duration::from_secs(600), None)).await.unwrap();
-    assert_eq!(number(&within("an event", replay.next()).await.unwrap().event), 1);
+    assert_eq!(number(&message(&mut durable).await.event), 1);
+    let mut replay =
+        within("replay", screen.consumer(public()).name("past").since(Duration::from_secs(600))).await.unwrap();
+    assert_eq!(number(&message(&mut replay).await.event), 1);
     assert_eq!((peek(&own, "peeked").await, peek(&screen, "peeked").await), (2, 1));
 }
 
@@ -195,8 +191,8 @@ async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
     for n in [-1, 1] {
         within("publish", other.publish_as(Mode::Durable, event(n))).await.unwrap();
     }
-    let message = within("a message", worker.next()).await.unwrap().unwrap();
-    assert_eq!((number(message.event()), message.matched()), (1, &["narrowed".into()][..]));
+    let first = message(&mut worker).await;
+    assert_eq!((number(first.event()), first.matched()), (1, &["narrowed".into()][..]));
 
     let admin = client(&node).await;
     for name in ["wide", "unclaimed"] {

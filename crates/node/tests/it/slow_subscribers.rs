@@ -1,6 +1,6 @@
 //! Subscribers that stop reading.
 
-use crate::support::{client, configured, event, filter, stalled, take, until, within};
+use crate::support::{client, configured, end_of, event, filter, message, stalled, take, until, within};
 use enroute_node::{Mode, Node, NodeConfig, Notice, Options, SlowSubscriber};
 use std::time::Duration;
 
@@ -105,7 +105,10 @@ async fn a_stalled_replay_follows_the_policy_and_keeps_its_durable_events_in_ord
         let options = Options { slow_subscriber: Some(policy), reconnect: false, ..Options::default() };
         let (slow, publisher) = (within("connect", node.client_with(options)).await.unwrap(), client(&node).await);
         within("a source", publisher.publish_as(Mode::Durable, event(-1))).await.unwrap();
-        let mut replay = within("replay", slow.replay("all", filter("n >= 0"), Duration::ZERO, None)).await.unwrap();
+        let mut replay =
+            within("replay", slow.consumer(filter("n >= 0")).name("all").since(Duration::ZERO).ignore_losses())
+                .await
+                .unwrap();
         assert!(within("the history", replay.next_past()).await.is_none());
         let publishing = tokio::spawn(async move {
             for n in 0..end {
@@ -125,10 +128,10 @@ async fn a_stalled_replay_follows_the_policy_and_keeps_its_durable_events_in_ord
             within("the publisher", publishing).await.unwrap();
         }
         for n in &expected {
-            assert_eq!(within("an event", replay.next()).await.unwrap().event, event(*n), "{policy:?}");
+            assert_eq!(message(&mut replay).await.event, event(*n), "{policy:?}");
         }
         if policy == Disconnect {
-            assert!(within("the end", replay.next()).await.is_none());
+            end_of(&mut replay).await;
         } else {
             let (status, lost) = (node.status().await.unwrap(), end as u64 - expected.len() as u64);
             let dropped: u64 = status.clients.iter().map(|client| client.dropped).sum();

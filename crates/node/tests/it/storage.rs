@@ -129,10 +129,10 @@ async fn a_segment_that_is_lost_at_run_time_degrades_the_node() {
     let path = directory("lost-at-run-time");
     let node = start_in(&path).await;
     let client = client(&node).await;
-    drop(within("create", client.durable("all", filter("n > 0"))).await.unwrap());
+    drop(within("create", client.consumer(filter("n > 0")).durable("all")).await.unwrap());
     store(&node, 1).await;
     fs::write(path.join("log/00000001.log"), "").unwrap();
-    let _consumer = within("attach", client.durable("all", filter("n > 0"))).await.unwrap();
+    let _consumer = within("attach", client.consumer(filter("n > 0")).durable("all")).await.unwrap();
     within("a problem", async { while !is_damaged(&node).await {} }).await;
 }
 
@@ -152,10 +152,14 @@ async fn a_filtered_replay_is_complete_with_stored_summaries_and_from_a_backup_w
     for dir in [path, copy] {
         let node = start_in(&dir).await;
         let client = client(&node).await;
-        let replay = client.replay("past", filter("n IN (9, 30)"), std::time::Duration::from_hours(1), None);
+        let replay = client
+            .consumer(filter("n IN (9, 30)"))
+            .name("past")
+            .since(std::time::Duration::from_hours(1))
+            .ignore_losses();
         let (mut replay, mut numbers) = (within("replay", replay).await.unwrap(), Vec::new());
-        while let Some(delivery) = within("an event", replay.next_past()).await {
-            numbers.push(number(&delivery.event));
+        while let Some(message) = within("an event", replay.next_past()).await {
+            numbers.push(number(message.unwrap().event()));
         }
         assert_eq!(numbers, [9, 30]);
     }

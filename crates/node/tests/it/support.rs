@@ -2,7 +2,10 @@
 
 use enroute_client::Builder;
 use enroute_filter::{Event, Filter};
-use enroute_node::{AccessRules, Client, Multiaddr, Node, NodeBuilder, NodeConfig, NodeStatus, PeerId, SlowSubscriber};
+use enroute_node::consumer::{Consumer, ConsumerError, Message};
+use enroute_node::{
+    AccessRules, Client, ClientError, Multiaddr, Node, NodeBuilder, NodeConfig, NodeStatus, PeerId, SlowSubscriber,
+};
 use enroute_testkit::TempDir;
 use parking_lot::Mutex;
 use std::net::TcpListener;
@@ -13,10 +16,23 @@ use std::time::{Duration, UNIX_EPOCH};
 /// Longer than any successful step takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(DEADLINE, future).await {
+pub(crate) async fn within<T>(what: &str, future: impl IntoFuture<Output = T>) -> T {
+    match tokio::time::timeout(DEADLINE, future.into_future()).await {
         Ok(value) => value,
         Err(_) => panic!("{what}: not within {DEADLINE:?}"),
+    }
+}
+
+/// Waits for a consumer's next item, which must be a message.
+pub(crate) async fn message(consumer: &mut Consumer) -> Message {
+    within("a message", consumer.next()).await.expect("the consumer runs").expect("a message")
+}
+
+/// Waits for a consumer's next item, which must be its end, and returns the reason.
+pub(crate) async fn end_of(consumer: &mut Consumer) -> ClientError {
+    match within("the end", consumer.next()).await {
+        Some(Err(ConsumerError::Ended(reason))) => reason,
+        other => panic!("the consumer has not ended: {other:?}"),
     }
 }
 

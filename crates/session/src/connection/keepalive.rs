@@ -133,11 +133,6 @@ impl IdleTimeout {
             self.reads = reads;
         }
     }
-
-    /// Old name of [`IdleTimeout::expired`].
-    pub async fn is_too_long(&mut self, reads: &AtomicU64) {
-        self.expired(reads).await;
-    }
 }
 
 fn every(period: Duration) -> Interval {

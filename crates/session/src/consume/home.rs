@@ -79,21 +79,6 @@ impl Client {
         }
     }
 
-    /// Returns a session with the home of a durable subscription, or with this client's broker if the name is new.
-    ///
-    /// The returned session never fails over to another broker. It is this session, unless the home is another broker
-    /// or this session has several addresses to reconnect to. A client in its broker's process always gets itself.
-    ///
-    /// # Errors
-    /// As [`Client::find_durable`], and [`ClientError::Unreachable`] if this client cannot connect to the home.
-    #[doc(hidden)]
-    pub async fn at_home_of(&self, name: &str) -> Result<Client, ClientError> {
-        match self.redirector {
-            Some(_) => self.session_at(name, self.find_durable(name).await?).await,
-            None => Ok(self.clone()),
-        }
-    }
-
     /// Returns a session that stays with `home`, or with the current broker if that is `None`.
     pub(crate) async fn session_at(&self, name: &str, home: Option<Home>) -> Result<Client, ClientError> {
         match (home, &self.home_connector) {
@@ -139,15 +124,6 @@ impl Client {
             return expect_stored(self.session_with(home).await?.command(delete()).await?);
         }
         expect_stored(reply)
-    }
-
-    /// Old name of [`Client::delete_durable`].
-    ///
-    /// # Errors
-    /// As [`Client::delete_durable`].
-    #[doc(hidden)]
-    pub async fn forget_durable(&self, name: &str) -> Result<(), ClientError> {
-        self.delete_durable(name).await
     }
 }
 

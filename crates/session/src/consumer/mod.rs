@@ -127,12 +127,6 @@ impl Consumer {
         self.attached().map(|attached| attached.queue.lock().state.losses.gaps.clone().into()).unwrap_or_default()
     }
 
-    /// Like [`Consumer::unreported_gaps`], and forgets them.
-    pub(crate) fn take_gaps(&mut self) -> Vec<Gap> {
-        let take = |attached: &Attached| std::mem::take(&mut attached.queue.lock().state.losses.gaps).into();
-        self.attached().map(take).unwrap_or_default()
-    }
-
     fn attached(&self) -> Option<&Attached> {
         if let Feed::Attached(feed) = &self.feed { Some(&feed.attached) } else { None }
     }

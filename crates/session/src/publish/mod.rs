@@ -132,12 +132,6 @@ impl Client {
     pub fn pending_publications(&self) -> PendingPublications {
         PendingPublications::to(&self.shared.requests)
     }
-
-    /// Old name of [`Client::pending_publications`].
-    #[doc(hidden)]
-    pub fn handed_over(&self) -> PendingPublications {
-        self.pending_publications()
-    }
 }
 
 /// Logs the first event of the process that has hidden values, and then ever fewer of them.

@@ -1,7 +1,7 @@
 //! Queue groups and request-reply.
 
 use super::*;
-use crate::{MemberOptions, RequestError};
+use crate::RequestError;
 use enroute_protocol::Purpose;
 
 impl Broker {
@@ -22,21 +22,23 @@ impl Broker {
 }
 
 #[tokio::test]
-async fn a_member_acknowledges_on_drop_and_leaves_unread_events_to_others() {
+async fn a_member_keeps_the_events_that_it_has_read_and_leaves_the_rest_to_others() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let member = client.group("all", Filter::always(), MemberOptions::default());
-    let mut member = tokio::join!(member, broker.confirm()).0.unwrap();
+    let mut member = subscribe(everything(&client).group("all"), &mut broker).await;
     for number in 1..=4 {
         broker.deliver_at((1, number), number).await;
     }
-    let (first, second, third) = (member.next().await, member.next().await, member.next().await);
-    assert_eq!(second.as_ref().map(|job| job.id.sequence), Some(2));
-    drop(second);
+    let first = message(&mut member).await;
+    let second = message(&mut member).await;
+    let third = message(&mut member).await;
+    assert_eq!(second.id.sequence, 2);
+    second.ack_nowait().unwrap();
     assert_eq!(broker.confirm().await, acknowledge(2));
     drop(member);
     assert_eq!([broker.confirm().await, broker.confirm().await], [acknowledge(1), acknowledge(3)]);
     assert_eq!(broker.confirm().await, Command::Unsubscribe { name: "all".into() });
-    drop((first, third));
+    first.ack_nowait().unwrap();
+    drop(third);
     let (status, frame) = (client.status_json(), broker.next());
     tokio::select! {
         frame = frame => assert!(matches!(frame, ClientFrame::StatusRequest { .. }), "{frame:?}"),

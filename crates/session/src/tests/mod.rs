@@ -1,6 +1,7 @@
 //! Tests of a session over in-memory pipes, against a scripted broker.
 
 use crate::connection::request_queue::session_ended;
+use crate::consumer::{Consumer, ConsumerBuilder, ConsumerError, Message};
 use crate::{Client, ClientError, DialTarget, Notice, Options, Publication, Settings, Subscribed};
 use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
@@ -135,6 +136,37 @@ async fn start(options: Options, max_requests: u32) -> (Client, Broker, Streams)
     let accept = async { Broker::accept(streams.recv().await.unwrap(), max_requests).await };
     let (client, broker) = tokio::join!(Client::start(connect, options), accept);
     (client.unwrap(), broker, streams)
+}
+
+/// Starts a plain consumer, a replay or a member of a group.
+async fn subscribe(builder: ConsumerBuilder, broker: &mut Broker) -> Consumer {
+    tokio::join!(builder.into_future(), broker.confirm()).0.unwrap()
+}
+
+/// Starts a consumer of the durable subscription `all`, which is at this broker.
+async fn attach(builder: ConsumerBuilder, broker: &mut Broker) -> Consumer {
+    let answers = async {
+        assert_eq!(broker.confirm().await, Command::FindDurable { name: "all".into() });
+        broker.answer_attachment(Reply::InForce { brokers: 0 }).await
+    };
+    tokio::join!(builder.durable("all").into_future(), answers).0.unwrap()
+}
+
+fn everything(client: &Client) -> ConsumerBuilder {
+    client.consumer(Filter::always())
+}
+
+/// Waits for a consumer's next item, which must be a message.
+async fn message(consumer: &mut Consumer) -> Message {
+    consumer.next().await.expect("the consumer runs").expect("a message")
+}
+
+/// Waits for a consumer's next item, which must be its end, and returns the reason.
+async fn end_of(consumer: &mut Consumer) -> ClientError {
+    match consumer.next().await {
+        Some(Err(ConsumerError::Ended(reason))) => reason,
+        other => panic!("the consumer has not ended: {other:?}"),
+    }
 }
 
 async fn publish(client: &Client, count: usize) -> Vec<Publication> {

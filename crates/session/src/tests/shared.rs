@@ -2,12 +2,6 @@
 
 use super::*;
 use crate::consumer::Retry;
-use crate::{ConsumerLimits, SharedSubscription};
-
-async fn begin(client: &Client, broker: &mut Broker) -> SharedSubscription {
-    let subscribing = client.durable_shared("all", Filter::always(), ConsumerLimits::default());
-    tokio::join!(subscribing, broker.confirm()).0.unwrap()
-}
 
 fn refuse(number: u64, reason: &str) -> Command {
     Command::Refuse { name: "all".into(), at: Position { incarnation: 1, number }, reason: reason.into() }
@@ -16,15 +10,15 @@ fn refuse(number: u64, reason: &str) -> Command {
 #[tokio::test]
 async fn each_message_is_acked_or_nacked_separately() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let mut all = begin(&client, &mut broker).await;
+    let mut all = attach(everything(&client).shared(), &mut broker).await;
     for number in 1..=4 {
         broker.deliver_at((1, number), number).await;
     }
-    let (first, second, third) = (all.next().await.unwrap(), all.next().await.unwrap(), all.next().await.unwrap());
-    assert_eq!((second.id.sequence, second.tries()), (2, 0));
-    let (done, command) = tokio::join!(second.done(), broker.confirm());
+    let (first, second, third) = (message(&mut all).await, message(&mut all).await, message(&mut all).await);
+    assert_eq!((second.id.sequence, second.redeliveries()), (2, 0));
+    let (done, command) = tokio::join!(second.ack(), broker.confirm());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
-    third.refuse("out of paper");
+    third.nack("out of paper").unwrap();
     assert_eq!(broker.confirm().await, refuse(3, "out of paper"));
     // The consumer unsubscribes only when its last message is settled.
     drop(all);
@@ -36,10 +30,10 @@ async fn each_message_is_acked_or_nacked_separately() {
 #[tokio::test]
 async fn reading_continues_while_acks_are_unconfirmed() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let mut all = begin(&client, &mut broker).await;
+    let mut all = attach(everything(&client).shared(), &mut broker).await;
     for number in 1..=3 {
         broker.deliver_at((1, number), number).await;
-        all.next().await.unwrap().ack_nowait();
+        message(&mut all).await.ack_nowait().unwrap();
         assert_eq!(broker.next_command().await.1, acknowledge(number));
     }
     drop(all);
@@ -49,36 +43,36 @@ async fn reading_continues_while_acks_are_unconfirmed() {
 #[tokio::test(start_paused = true)]
 async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
     let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
-    let mut all = begin(&client, &mut broker).await;
+    let mut all = attach(everything(&client).shared(), &mut broker).await;
     for number in 1..=3 {
         broker.deliver_at((1, number), number).await;
     }
-    let first = all.next().await.unwrap();
-    let second = all.next().await.unwrap().done();
+    let first = message(&mut all).await;
+    let second = message(&mut all).await.ack();
     assert_eq!(broker.next_command().await.1, acknowledge(2));
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 8).await;
-    broker.reattach(Reply::InForce { brokers: 0 }).await;
+    broker.answer_attachment(Reply::InForce { brokers: 0 }).await;
     // An unconfirmed acknowledgement is repeated.
     let (done, command) = tokio::join!(second, broker.confirm());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
     // Another consumer has received event 3 in the meantime. This one still holds event 1.
     broker.deliver_at((1, 1), 1).await;
     broker.deliver_at((1, 4), 4).await;
-    assert_eq!(all.next().await.unwrap().id.sequence, 4);
+    assert_eq!(message(&mut all).await.id.sequence, 4);
     assert_eq!(broker.confirm().await, refuse(4, "the consumer dropped the message"));
-    assert_eq!(tokio::join!(first.done(), broker.confirm()), (Ok(()), acknowledge(1)));
+    assert_eq!(tokio::join!(first.ack(), broker.confirm()), (Ok(()), acknowledge(1)));
 }
 
 /// After an ack timeout, the broker may redeliver an event to the client that still buffers it.
 #[tokio::test]
 async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let mut all = begin(&client, &mut broker).await;
+    let mut all = attach(everything(&client).shared(), &mut broker).await;
     for number in [1, 2, 2, 3] {
         broker.deliver_at((1, number), number).await;
     }
-    let tasks = [all.next().await.unwrap(), all.next().await.unwrap(), all.next().await.unwrap()];
+    let tasks = [message(&mut all).await, message(&mut all).await, message(&mut all).await];
     assert_eq!(tasks.map(|task| task.id.sequence), [1, 2, 3]);
 }
 
@@ -87,17 +81,17 @@ async fn an_impossible_retry_is_an_error_and_an_ordinary_rejection() {
     let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
     let handle = tokio::join!(client.durable_handle("all"), broker.confirm()).0.unwrap();
     let subscribing = handle.consumer(None).shared().into_future();
-    let mut all = tokio::join!(subscribing, broker.reattach(Reply::InForce { brokers: 0 })).0.unwrap();
+    let mut all = tokio::join!(subscribing, broker.answer_attachment(Reply::InForce { brokers: 0 })).0.unwrap();
     broker.deliver_at((1, 1), 1).await;
-    let error = all.next().await.unwrap().unwrap().nack_with("busy", Retry::After(2 * Retry::MAX_DELAY)).unwrap_err();
+    let error = message(&mut all).await.nack_with("busy", Retry::After(2 * Retry::MAX_DELAY)).unwrap_err();
     assert!(error.to_string().contains("24 hours"), "{error}");
     assert_eq!(broker.confirm().await, refuse(1, "busy"));
 
     drop(broker);
     let mut older = Broker::accept_in(6, streams.recv().await.unwrap(), 8).await;
-    older.reattach(Reply::InForce { brokers: 0 }).await;
+    older.answer_attachment(Reply::InForce { brokers: 0 }).await;
     older.deliver_at((1, 2), 2).await;
-    let error = all.next().await.unwrap().unwrap().nack_with("invalid", Retry::Never).unwrap_err();
+    let error = message(&mut all).await.nack_with("invalid", Retry::Never).unwrap_err();
     assert!(error.to_string().contains("upgrade it"), "{error}");
     assert_eq!(older.confirm().await, refuse(2, "invalid"));
 }

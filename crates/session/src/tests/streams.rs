@@ -1,7 +1,6 @@
 //! Consumers as streams. `StreamExt` is in scope here, and must not change the meaning of inherent methods.
 
 use super::*;
-use crate::{ConsumerOptions, GroupOptions};
 use enroute_protocol::Gap;
 use futures::{Stream, StreamExt};
 
@@ -31,32 +30,38 @@ async fn check<S: Stream + Send + Unpin>(
     assert!(stream.next().await.is_none() && stream.next().await.is_none());
 }
 
+/// Like [`check`], for a consumer, whose last item says why it has ended.
+async fn check_consumer(consumer: Consumer, broker: Broker, produce: impl AsyncFn(&mut Broker, u64)) {
+    let messages = consumer.filter(|next| ready(!matches!(next, Err(ConsumerError::Ended(_)))));
+    check(messages, broker, |it| it.as_ref().unwrap().id.sequence, produce).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn acknowledging_consumers_are_streams() {
     let deliver = async |broker: &mut Broker, number| broker.deliver_at((1, number), number).await;
     let (client, mut broker, _) = start(Options::default(), 8).await;
-    let durable = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
-    check(durable, broker, |it| it.id.sequence, deliver).await;
+    let durable = attach(everything(&client), &mut broker).await;
+    check_consumer(durable, broker, deliver).await;
 
     let (client, mut broker, _) = start(Options::default(), 8).await;
-    let shared = client.consume_shared("all", Filter::always(), ConsumerOptions::new());
-    check(tokio::join!(shared, broker.confirm()).0.unwrap(), broker, |it| it.id.sequence, deliver).await;
+    let shared = attach(everything(&client).shared(), &mut broker).await;
+    check_consumer(shared, broker, deliver).await;
 
     let (client, mut broker, _) = start(Options::default(), 8).await;
-    let member = client.join_group("all", Filter::always(), GroupOptions::new());
-    check(tokio::join!(member, broker.confirm()).0.unwrap(), broker, |it| it.id.sequence, deliver).await;
+    let member = subscribe(everything(&client).group("all"), &mut broker).await;
+    check_consumer(member, broker, deliver).await;
 
     let (client, mut broker, _) = start(Options::default(), 8).await;
-    let replay = client.replay("all", Filter::always(), Duration::ZERO, None);
-    check(tokio::join!(replay, broker.confirm()).0.unwrap(), broker, |it| it.id.sequence, deliver).await;
+    let replay = subscribe(everything(&client).name("all").since(Duration::ZERO), &mut broker).await;
+    check_consumer(replay, broker, deliver).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn subscriptions_and_gaps_are_streams() {
     let deliver = async |broker: &mut Broker, number| broker.deliver(number, &["all"]).await;
     let (client, mut broker, _) = start(Options::default(), 8).await;
-    let subscription = tokio::join!(client.subscription("all", Filter::always()), broker.confirm()).0.unwrap();
-    check(subscription, broker, |it| it.id.sequence, deliver).await;
+    let plain = subscribe(everything(&client).name("all"), &mut broker).await;
+    check_consumer(plain, broker, deliver).await;
 
     let (client, broker, _) = start(Options::default(), 8).await;
     check(client.event_stream(), broker, |it| it.id.sequence, deliver).await;

@@ -1,7 +1,7 @@
 //! Subscriptions that have their own streams.
 
 use super::*;
-use crate::{Subscription, WhenFull};
+use crate::WhenFull;
 
 impl Broker {
     /// Confirms the next command, and returns it.
@@ -52,15 +52,16 @@ fn unsubscribe(name: &str) -> Command {
     Command::Unsubscribe { name: name.into() }
 }
 
-async fn subscription(client: &Client, broker: &mut Broker, name: &str, when_full: WhenFull) -> Subscription {
-    let subscribing = client.subscription(name, Filter::always()).capacity(2).when_full(when_full);
-    tokio::join!(subscribing, broker.confirm()).0.unwrap()
+/// Starts a plain consumer. If it may drop events, it buffers two.
+async fn subscription(client: &Client, broker: &mut Broker, name: &str, when_full: WhenFull) -> Consumer {
+    let builder = everything(client).name(name).when_full(when_full).ignore_losses();
+    subscribe(if when_full == WhenFull::HoldUp { builder } else { builder.capacity(2) }, broker).await
 }
 
-async fn take(subscription: &mut Subscription, count: usize) -> Vec<u64> {
+async fn take(consumer: &mut Consumer, count: usize) -> Vec<u64> {
     let mut taken = Vec::new();
     for _ in 0..count {
-        taken.push(subscription.next().await.expect("one more").id.sequence);
+        taken.push(message(consumer).await.id.sequence);
     }
     taken
 }
@@ -78,9 +79,9 @@ async fn each_subscription_has_its_own_events_and_loss_count() {
     broker.deliver(5, &["old", "rest"]).await;
     assert_eq!(client.next().await.map(|delivery| delivery.id.sequence), Some(5));
     assert_eq!(client.try_next(), None);
-    assert_eq!((take(&mut old, 2).await, old.lost()), (vec![1, 2], 3));
-    assert_eq!((take(&mut new, 2).await, new.lost()), (vec![3, 4], 2));
-    assert_eq!((old.try_next(), old.ended()), (None, None));
+    assert_eq!((take(&mut old, 2).await, old.dropped()), (vec![1, 2], 3));
+    assert_eq!((take(&mut new, 2).await, new.dropped()), (vec![3, 4], 2));
+    assert!(old.try_next().is_none() && old.ended().is_none());
 }
 
 #[tokio::test]
@@ -90,15 +91,14 @@ async fn dropping_unsubscribes_unless_the_name_was_reused() {
     broker.deliver(1, &["a"]).await;
     assert_eq!(take(&mut first, 1).await, [1]);
     let mut second = subscription(&client, &mut broker, "a", WhenFull::DropOldest).await;
-    assert_eq!(first.next().await, None);
-    assert!(first.ended().is_some_and(|reason| reason.to_string().contains("newer")));
+    assert!(end_of(&mut first).await.to_string().contains("newer"));
     drop(first);
     broker.deliver(2, &["a"]).await;
     assert_eq!(take(&mut second, 1).await, [2]);
-    let other = subscription(&client, &mut broker, "b", WhenFull::DropOldest).await;
+    let _other = subscription(&client, &mut broker, "b", WhenFull::DropOldest).await;
     drop(second);
     assert_eq!(broker.confirm().await, unsubscribe("a"));
-    let (closed, command) = tokio::join!(other.close(), broker.confirm());
+    let (closed, command) = tokio::join!(client.unsubscribe("b"), broker.confirm());
     assert_eq!((closed, command), (Ok(()), unsubscribe("b")));
     // A late reply to an unsubscribe does not affect a newer subscription of that name, and buffered events stay
     // readable.
@@ -113,12 +113,13 @@ async fn dropping_unsubscribes_unless_the_name_was_reused() {
     broker.send(&ServerFrame::Reply { request, reply: Reply::Withdrawn }).await;
     assert_eq!(withdrawing.await, Ok(()));
     broker.deliver(4, &["d"]).await;
-    assert_eq!((take(&mut old, 1).await, old.next().await), (vec![3], None));
+    assert_eq!(take(&mut old, 1).await, [3]);
+    end_of(&mut old).await;
     assert_eq!((take(&mut new, 1).await, new.ended()), (vec![4], None));
     drop((old, new));
     assert_eq!(broker.confirm().await, unsubscribe("d"));
     // Cancelling before the reply also unsubscribes.
-    let mut asking = Box::pin(client.subscription("c", Filter::always()));
+    let mut asking = everything(&client).name("c").into_future();
     tokio::select! {
         _ = &mut asking => panic!("no reply was sent"),
         _ = broker.next_command() => {}
@@ -144,7 +145,7 @@ async fn unread_events_cause_backpressure_only_on_request() {
     for sequence in 0..10 {
         broker.deliver(sequence, &["whole"]).await;
         broker.deliver(sequence + 100, &["whole"]).await;
-        assert_eq!((whole.lost(), broker.credit), (0, 0));
+        assert_eq!((whole.dropped(), broker.credit), (0, 0));
         assert_eq!(take(&mut whole, 2).await, [sequence, sequence + 100]);
     }
 }
@@ -161,10 +162,10 @@ async fn subscriptions_survive_a_reconnect_and_end_with_the_session_or_a_refusal
     let (request, _) = broker.next_command().await;
     let reply = Reply::Refused(Refusal::Limit { what: "names".into(), limit: 1 });
     broker.send(&ServerFrame::Reply { request, reply }).await;
-    assert_eq!(refused.next().await, None);
-    assert!(matches!(refused.ended(), Some(ClientError::Refused(_))));
+    assert!(matches!(end_of(&mut refused).await, ClientError::Refused(_)));
     broker.deliver(2, &["kept"]).await;
-    assert_eq!((take(&mut kept, 2).await, kept.interruptions()), (vec![1, 2], 1));
+    assert_eq!(take(&mut kept, 2).await, [1, 2]);
+    assert_eq!(client.connection().borrow().interruptions(), 1);
     broker.deliver(3, &["kept"]).await;
     let closing = async {
         while !matches!(broker.next().await, ClientFrame::Goodbye(_)) {}
@@ -172,8 +173,7 @@ async fn subscriptions_survive_a_reconnect_and_end_with_the_session_or_a_refusal
     };
     tokio::join!(client.close(), closing);
     assert_eq!(take(&mut kept, 1).await, [3], "what came before the end is still given");
-    assert_eq!(kept.next().await, None);
-    assert!(matches!(kept.ended(), Some(ClientError::Disconnected { .. })));
+    assert!(matches!(end_of(&mut kept).await, ClientError::Disconnected { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,7 +192,7 @@ async fn handles_do_not_outlive_their_connection() {
     let mut status = client.connection();
     let is_refusal = |error: &ClientError| error.to_string().contains("handle 0 is not defined");
     status.wait_for(|status| status.last_error().is_some_and(is_refusal)).await.unwrap();
-    assert_eq!(stream.try_next(), None);
+    assert!(stream.try_next().is_none());
 }
 
 #[tokio::test]

@@ -1,4 +1,3 @@
 //! Support for the peers and the API of earlier releases.
 
 pub(crate) mod downgrade;
-pub(crate) mod names;

@@ -5,8 +5,8 @@
 //! reads events that an earlier leader has stored.
 
 use super::history::{Anomaly, History, KEYS, Numbered, Session, Subscription};
-use enroute_client::{Builder, Client, ClientError, ConsumerOptions, Delivery, DurableOptions};
-use enroute_client::{Event, Gap, Multiaddr, StartPosition};
+use enroute_client::consumer::{Consumer, ConsumerError, Message};
+use enroute_client::{Builder, Client, ClientError, Delivery, DurableOptions, Event, Multiaddr, StartPosition};
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -169,24 +169,23 @@ impl Workload {
         let subscription = Subscription::Shared;
         let (client, session) = self.connect(index, index == 0).await?;
         let handle = client.durable_handle(subscription.name()).await?;
-        let mut consumer = handle.consume_shared(None, ConsumerOptions::new()).await?;
+        let mut consumer = handle.consumer(None).shared().await?;
         let mut unconfirmed = FuturesUnordered::new();
         loop {
             tokio::select! {
-                biased;
-                Some(result) = unconfirmed.next() => {
-                    let result: Result<Numbered, ClientError> = result;
-                    let event = result?;
-                    self.history(|history| history.confirmed(subscription, event));
-                }
-                message = consumer.next() => {
-                    self.record_gaps(consumer.take_gaps());
-                    let Some(message) = message else { return consumer.ended().map_or(Ok(()), Err) };
-                    if let Some(event) = self.record_delivery((subscription, session), &message) {
-                        unconfirmed.push(message.ack().map(move |confirmation| confirmation.map(|()| event)));
-                    }
-                }
-            }
+                            biased;
+                            Some(result) = unconfirmed.next() => {
+                                let result: Result<Numbered, ClientError> = result;
+                                let event = result?;
+                                self.history(|history| history.confirmed(subscription, event));
+                            }
+                            message = self.next_message(&mut consumer) => {
+            let Some(message) = message? else { return Ok(()) };
+                                if let Some(event) = self.record_delivery((subscription, session), &message) {
+                                    unconfirmed.push(message.ack().map(move |confirmation| confirmation.map(|()| event)));
+                                }
+                            }
+                        }
         }
     }
 
@@ -196,20 +195,32 @@ impl Workload {
         let (client, session) = self.connect(first, false).await?;
         let handle = client.durable_handle(subscription.name()).await?;
         let backlog = handle.show().await?.waiting;
-        let (mut consumer, mut unconfirmed) = (handle.consume(None).await?, Vec::new());
+        let mut consumer = handle.consumer(None).await?;
+        let mut unconfirmed = Vec::new();
         for remaining in (0..backlog).rev() {
-            let delivery = consumer.next().await;
-            self.record_gaps(consumer.take_gaps());
-            let Some(delivery) = delivery else { return consumer.ended().map_or(Ok(()), Err) };
-            unconfirmed.extend(self.record_delivery((subscription, session), &delivery));
+            let Some(message) = self.next_message(&mut consumer).await? else { return Ok(()) };
+            unconfirmed.extend(self.record_delivery((subscription, session), &message));
             if remaining % 256 == 0 {
-                consumer.ack(&delivery).await?;
+                message.ack_cumulative().await?;
                 for event in unconfirmed.drain(..) {
                     self.history(|history| history.confirmed(subscription, event));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Waits for a consumer's next message, and records the gaps before it. This method is cancel safe.
+    async fn next_message(&self, consumer: &mut Consumer) -> Result<Option<Message>, ClientError> {
+        while let Some(next) = consumer.next().await {
+            match next {
+                Ok(message) => return Ok(Some(message)),
+                Err(ConsumerError::Gap(gap)) => self.history(|history| history.gap(gap)),
+                Err(ConsumerError::Ended(reason)) => return Err(reason),
+                Err(other) => unreachable!("a durable consumer has no other errors: {other}"),
+            }
+        }
+        Ok(None)
     }
 
     fn record_delivery(&self, to: (Subscription, Session), delivery: &Delivery) -> Option<Numbered> {
@@ -219,12 +230,6 @@ impl Workload {
             None => history.report(Anomaly::Invented, format!("the event {} has changed", delivery.id)),
         });
         decoded.map(|(event, _)| event)
-    }
-
-    fn record_gaps(&self, gaps: Vec<Gap>) {
-        for gap in gaps {
-            self.history(|history| history.gap(gap));
-        }
     }
 }
 

@@ -212,7 +212,7 @@ async fn sessions_of_the_previous_release_are_converted() {
     let exact = "mqtt.qos IS NOT NULL AND topic.l1 = 'a' AND topic.l2 IS NULL";
     let narrowed = "mqtt.qos IS NOT NULL AND topic.l1 NOT PREFIX '$' AND value > 1";
     for (name, filter) in [(r#"mqtt "" "d\"1" "a""#, exact), (r##"mqtt "" "d\"1" "#""##, narrowed), (hashed, exact)] {
-        drop(old.durable(name, filter.parse().unwrap()).await.unwrap());
+        drop(old.consumer(filter.parse().unwrap()).durable(name).await.unwrap());
     }
     for (topic, value) in [("a", 0), ("b", 1), ("b", 2), ("a", 3)] {
         let event = Event::builder().attribute("topic", topic).attribute("topic.l1", topic).attribute("mqtt.qos", 1);

@@ -40,14 +40,15 @@ impl EnrouteSite {
         let hub = builder("hub").listen("/ip4/127.0.0.1/tcp/0".parse()?).start().await?;
         link.lead_to((Ipv4Addr::LOCALHOST, tcp_port(&hub)?).into());
         let mut subscribers = JoinSet::new();
-        let (consumer, durable_arrivals) = (hub.client().await?, arrivals.clone());
-        let mut records = consumer.durable("records", "alarm IS NULL".parse()?).await?;
+        let reader = hub.client().await?;
+        let durable_arrivals = arrivals.clone();
+        let mut records = reader.consumer("alarm IS NULL".parse()?).durable("records").ignore_losses().await?;
         subscribers.spawn(async move {
-            let (_consumer, mut count) = (consumer, 0);
-            while let Some(delivery) = records.next().await {
-                durable_arrivals.record(delivery.event.as_bytes());
+            let mut count = 0;
+            while let Some(Ok(message)) = records.next().await {
+                durable_arrivals.record(message.event().as_bytes());
                 count += 1;
-                if count % ACK_INTERVAL == 0 && records.ack(&delivery).await.is_err() {
+                if count % ACK_INTERVAL == 0 && message.ack_cumulative().await.is_err() {
                     return;
                 }
             }

@@ -7,7 +7,8 @@ use crate::mqtt::stored::digest;
 use enroute_filter::{Event, Filter};
 use enroute_protocol::EventId;
 use enroute_protocol::attribute::MQTT_QOS;
-use enroute_session::{Client, ClientError, Delivery, DurableSubscription, Subscription};
+use enroute_session::consumer::{AckHandle, Consumer, Message};
+use enroute_session::{Client, ClientError, Delivery};
 use futures::StreamExt;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -37,15 +38,15 @@ pub(super) struct Source {
     name: String,
     filter: Filter,
     /// The messages that only a connected client receives. `None` while the session has no connection.
-    live: Option<Subscription>,
+    live: Option<Consumer>,
     backlog: Option<Backlog>,
 }
 
 /// The QoS 1 and 2 messages of a subscription with such a QoS.
 enum Backlog {
-    Buffered(Subscription),
-    /// The consumer, and the sequence numbers of the events that it has not acknowledged.
-    Durable(DurableSubscription, VecDeque<(u64, EventId)>),
+    Buffered(Consumer),
+    /// The consumer, and the events that it has not acknowledged, by sequence number.
+    Durable(Consumer, VecDeque<(u64, AckHandle)>),
 }
 
 impl Source {
@@ -58,7 +59,8 @@ impl Source {
     ) -> Result<Source, ClientError> {
         let queued = with_qos(filter, "IS NOT NULL");
         let backlog = if is_durable {
-            let consumer = client.durable_handle_here(name).await?.force(true).consume(Some(queued)).await?;
+            let handle = client.durable_handle_here(name).await?.force(true);
+            let consumer = handle.consumer(Some(queued)).ignore_losses().await?;
             Some(Backlog::Durable(consumer, VecDeque::new()))
         } else if is_queued {
             Some(Backlog::Buffered(subscribe(client, "queued", name, queued).await?))
@@ -85,31 +87,29 @@ impl Source {
     }
 
     /// Returns the next event, and whether it is from the backlog.
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Option<(Delivery, bool)> {
-        let queued = match &mut self.backlog {
-            Some(Backlog::Buffered(subscription)) => subscription.poll_next_unpin(context),
-            Some(Backlog::Durable(consumer, _)) => consumer.poll_next_unpin(context),
-            None => Poll::Pending,
-        };
-        if let Poll::Ready(Some(delivery)) = queued {
-            return Some((delivery, true));
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Option<(Message, bool)> {
+        if let Some(Backlog::Buffered(consumer) | Backlog::Durable(consumer, _)) = &mut self.backlog
+            && let Poll::Ready(Some(Ok(message))) = consumer.poll_next_unpin(context)
+        {
+            return Some((message, true));
         }
-        let Poll::Ready(delivery) = self.live.as_mut()?.poll_next_unpin(context) else { return None };
-        Some((delivery?, false))
+        let Poll::Ready(Some(Ok(message))) = self.live.as_mut()?.poll_next_unpin(context) else { return None };
+        Some((message, false))
     }
 
     /// Acknowledges the events before the oldest that is still needed, because acknowledgements are cumulative.
     fn acknowledge(&mut self, unacknowledged: &BTreeMap<u64, Event>) {
-        let Some(Backlog::Durable(consumer, open)) = &mut self.backlog else { return };
+        let Some(Backlog::Durable(_, open)) = &mut self.backlog else { return };
         let done = open.iter().take_while(|(sequence, _)| !unacknowledged.contains_key(sequence)).count();
-        if let Some((_, id)) = open.drain(..done).next_back() {
-            consumer.ack_nowait(id);
+        if let Some((_, handle)) = open.drain(..done).next_back() {
+            handle.ack_nowait();
         }
     }
 }
 
-async fn subscribe(client: &Client, kind: &str, name: &str, filter: Filter) -> Result<Subscription, ClientError> {
-    client.subscription(&format!("{kind} {:x}", digest(name)), filter).capacity(MAX_BUFFERED).await
+async fn subscribe(client: &Client, kind: &str, name: &str, filter: Filter) -> Result<Consumer, ClientError> {
+    let name = format!("{kind} {:x}", digest(name));
+    client.consumer(filter).name(&name).capacity(MAX_BUFFERED).ignore_losses().await
 }
 
 async fn subscribe_live(
@@ -117,7 +117,7 @@ async fn subscribe_live(
     name: &str,
     filter: &Filter,
     is_queued: bool,
-) -> Result<Subscription, ClientError> {
+) -> Result<Consumer, ClientError> {
     subscribe(client, "live", name, if is_queued { with_qos(filter, "IS NULL") } else { filter.clone() }).await
 }
 
@@ -218,8 +218,8 @@ impl Queue {
         }
         for _ in 0..self.sources.len() {
             self.sources.rotate_left(1);
-            while let Some((delivery, is_queued)) = self.sources[0].1.poll_next(context) {
-                if let Some(arrival) = self.accept(delivery, is_queued) {
+            while let Some((message, is_queued)) = self.sources[0].1.poll_next(context) {
+                if let Some(arrival) = self.accept(message, is_queued) {
                     return Poll::Ready(arrival);
                 }
             }
@@ -229,7 +229,8 @@ impl Queue {
     }
 
     /// Takes an event from the first source, unless an overlapping subscription has brought it already.
-    fn accept(&mut self, Delivery { id, event, .. }: Delivery, is_queued: bool) -> Option<Arrival> {
+    fn accept(&mut self, message: Message, is_queued: bool) -> Option<Arrival> {
+        let (Delivery { id, event, .. }, handle) = message.split();
         // If the live copy counted, the backlog's copy would be acknowledged before the client has the message.
         let queues = |(_, source): &(Arc<str>, Source)| source.backlog.is_some() && source.filter.matches(&event);
         if !is_queued && event.get(MQTT_QOS).is_some() && self.sources.iter().any(queues) {
@@ -250,7 +251,7 @@ impl Queue {
         self.unacknowledged.extend(is_new.then(|| (self.cursor, event.clone())));
         let source = &mut self.sources[0].1;
         if let Some(Backlog::Durable(_, open)) = &mut source.backlog {
-            open.push_back((self.cursor, id));
+            open.extend(handle.map(|handle| (self.cursor, handle)));
         }
         source.acknowledge(&self.unacknowledged);
         is_new.then(|| arrival(event, Some(self.cursor), false))

@@ -9,8 +9,7 @@ use crate::task::spawn_until;
 use crate::topics;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_protocol::attribute::{MQTT_AT, MQTT_RETAIN};
-use enroute_session::{ClientError, RetainedQuery};
-use futures::StreamExt;
+use enroute_session::{ClientError, RetainedQuery, WhenFull};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -45,23 +44,25 @@ impl RetainedCopy {
     pub(super) async fn start(app: &App) -> Result<Arc<RetainedCopy>, ClientError> {
         let client = app.client(Behalf::Gateway, NAME, DELIVERY_WINDOW).await?;
         let filter = Filter::parse(&format!("{MQTT_RETAIN} = TRUE")).unwrap_or_else(|_| Filter::never());
-        let mut replay = match client.replay(NAME, filter.clone(), FOREVER, None).await {
-            Err(ClientError::Refused(_)) => client.subscribe(NAME, filter).await.map(|_| None)?,
-            replay => Some(replay?),
+        let mut consumer = match client.consumer(filter.clone()).name(NAME).since(FOREVER).ignore_losses().await {
+            // A broker without a log has no history.
+            Err(ClientError::Refused(_)) => {
+                client.consumer(filter).name(NAME).when_full(WhenFull::HoldUp).ignore_losses().await?
+            }
+            replay => replay?,
         };
         let copy = Arc::<RetainedCopy>::default();
         let (caught_up, is_caught_up) = oneshot::channel::<()>();
         let collector = Arc::clone(&copy);
         spawn_until(app.stopping(), async move {
-            while let Some(past) = &mut replay
-                && let Some(delivery) = past.next_past().await
+            while consumer.resume_token().is_some()
+                && let Some(Ok(message)) = consumer.next_past().await
             {
-                collector.put(&delivery.event);
+                collector.put(message.event());
             }
             drop(caught_up);
-            let mut live = replay.map_or_else(|| client.event_stream(), StreamExt::boxed);
-            while let Some(delivery) = live.next().await {
-                collector.put(&delivery.event);
+            while let Some(Ok(message)) = consumer.next().await {
+                collector.put(message.event());
             }
         });
         let _ = timeout(CATCH_UP_TIMEOUT, is_caught_up).await;

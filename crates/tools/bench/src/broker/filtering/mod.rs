@@ -224,7 +224,7 @@ async fn run_job(address: &str, job: &Job, events: &[Event]) -> Result<Outcome, 
     let (mut start, mut replays) = (Instant::now(), Vec::new());
     for (client, query) in clients[1..].iter().zip(&job.queries) {
         let since = if job.is_replay { REPLAY_AGE } else { Duration::ZERO };
-        replays.push(client.replay("flights", Filter::parse(&query.sql)?, since, None).await?);
+        replays.push(client.consumer(Filter::parse(&query.sql)?).name("flights").since(since).ignore_losses().await?);
     }
     if !job.is_replay {
         start = Instant::now();
@@ -232,7 +232,7 @@ async fn run_job(address: &str, job: &Job, events: &[Event]) -> Result<Outcome, 
     let consumers = replays.iter_mut().zip(&job.queries).map(async |(replay, query)| {
         let mut digest = Digest::default();
         while digest.count < query.matches {
-            digest.add(replay.next().await.ok_or("the replay has ended")?.event.as_bytes());
+            digest.add(replay.next().await.ok_or("the replay has ended")??.event.as_bytes());
         }
         Ok::<Digest, Failure>(digest)
     });

@@ -232,7 +232,7 @@ impl Site {
 async fn measure_uplink(seconds: usize) -> Result<(), Failure> {
     let (plain, site, scope) = (Site::start().await?, Site::start().await?, SCOPE.parse::<Filter>()?);
     let _table = site.at_leaf.serve_table("north", TableOptions::new(scope.clone(), "device")).await?;
-    let _readings = plain.at_hub.subscription("readings", scope).await?;
+    let _readings = plain.at_hub.consumer(scope).name("readings").await?;
     let round = |round: usize| (0..SENSORS).map(|device| reading(device, round)).collect::<Result<Vec<_>, _>>();
     publish(&site.at_leaf, &round(0)?).await?;
     let query = Query::default().select(["celsius"]).every(Duration::from_secs(seconds as u64));
