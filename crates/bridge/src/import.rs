@@ -6,12 +6,11 @@ use crate::message::{Addressing, Incoming};
 use crate::route::{MAX_RETRY_DELAY, Route};
 use crate::stall::{self, Progress, Slowness};
 use crate::{advertisement, connection};
-use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind, WireError};
+use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind};
 use futures::future::{LocalBoxFuture, join_all};
 use futures::{FutureExt, TryFutureExt};
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Once;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -79,7 +78,7 @@ fn concerns_one_event(error: &ClientError) -> bool {
             Some(rejection) => matches!(rejection.kind, RejectionKind::InvalidArgument | RejectionKind::KeyReused),
             None => what == "bytes of a durable event" || what.contains("retained message"),
         },
-        ClientError::Unsendable(error) => !matches!(error, WireError::Older { .. }),
+        ClientError::Unsendable(_) => true,
         _ => false,
     }
 }
@@ -256,7 +255,7 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>, progress: &Progre
             receipts.push(receipt.inspect_ok(|()| progress.note_receipt(Instant::now())));
         }
         let mut retry = None;
-        for (mut pending, result) in std::mem::take(&mut batch).into_iter().zip(join_all(receipts).await) {
+        for (pending, result) in std::mem::take(&mut batch).into_iter().zip(join_all(receipts).await) {
             match result {
                 Ok(()) => {
                     if let Some(reason) = &pending.refusal {
@@ -274,12 +273,6 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>, progress: &Progre
                 Err(error) if concerns_one_event(&error) => {
                     batch.push(pending.replacement(&error, route));
                     continue;
-                }
-                // An older broker has no idempotency keys. Delivery is still at-least-once.
-                Err(ClientError::Unsendable(WireError::Older { .. })) if pending.message.key.is_some() => {
-                    static WARNING: Once = Once::new();
-                    WARNING.call_once(|| route.log("warning: the broker is too old to drop duplicates; upgrade it"));
-                    pending.message.key = None;
                 }
                 Err(error) => match Failure::from(error) {
                     failure if failure.is_permanent => return Err(failure),

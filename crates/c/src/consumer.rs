@@ -284,7 +284,7 @@ pub unsafe extern "C" fn enroute_nack(event: *const enroute_event, reason: *cons
 
 /// Like enroute_nack(), but the broker redelivers the event after `delay_ms` instead of its backoff. The delay is at
 /// most 24 hours, and a restart of the broker ends it early. It uses up an attempt, and later events with the same
-/// ordering key wait too. The call fails at a broker before release 0.1.6. After a failure, the event is unsettled.
+/// ordering key wait too. After a failure, the event is unsettled.
 ///
 /// # Safety
 /// As for enroute_nack().
@@ -299,8 +299,8 @@ pub unsafe extern "C" fn enroute_nack_delay(
     unsafe { nack(event, reason, delay_ms.map(Duration::from_millis).map(Retry::After)) }
 }
 
-/// Like enroute_nack(), but the event becomes a dead letter, as if this were its last attempt. The call fails at a
-/// broker before release 0.1.6, and the event is then unsettled.
+/// Like enroute_nack(), but the event becomes a dead letter, as if this were its last attempt. After a failure, the
+/// event is unsettled.
 ///
 /// # Safety
 /// As for enroute_nack().
@@ -322,9 +322,9 @@ unsafe fn nack(event: *const enroute_event, reason: *const c_char, retry: Result
             let failure = Failure::invalid("the event is already settled, or is not from a shared subscription");
             return Err(failure.hint("only events from enroute_durable_shared() can be rejected"));
         };
-        if let Err(error) = unsettled.check_retry(retry) {
+        if let Err(refusal) = retry.check() {
             *slot = Some(unsettled);
-            return Err(error.into());
+            return Err(ClientError::from(refusal).into());
         }
         runtime.block_on(async { unsettled.nack_with(reason, retry) });
         Ok(())

@@ -232,6 +232,9 @@ fn no_broker(error: &ClientError) -> Failure {
             RefusalCode::Busy if refused.text.to_string().contains("majority of its replicas") => {
                 "`enroute replicas status --replicas FILE` shows the state of each replica"
             }
+            RefusalCode::Version => {
+                "upgrade the older program, or choose another broker with --broker or ENROUTE_BROKER"
+            }
             RefusalCode::Busy => "try again later, or choose another broker with --broker or ENROUTE_BROKER",
             _ if cfg!(feature = "gateway") && COMMAND.get().is_some_and(|command| command == "status") => {
                 "check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER; at a \

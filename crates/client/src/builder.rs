@@ -208,8 +208,8 @@ impl Builder {
 
     /// Sets the heartbeat interval of both directions, from 1 s to 60 s; other values are replaced by the nearest
     /// limit. A long interval suits a metered connection. Either side closes a connection that has carried nothing for
-    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s if the client
-    /// reconnects to a replicated broker, which itself waits at least as long as by default.
+    /// almost three intervals. Default: 5 s, or 1 s if the client reconnects to a replicated broker, which itself waits
+    /// at least as long as by default.
     #[must_use]
     pub fn keep_alive(mut self, interval: Duration) -> Builder {
         self.settings.keep_alive = Some(interval);

@@ -106,7 +106,7 @@ function memoryOwners({ memory }) {
 }
 
 /**
- * @param {Resources | null | undefined} resources Brokers older than 0.1.2 report none.
+ * @param {Resources | null | undefined} resources
  * @param {number} now
  * @returns {void}
  */

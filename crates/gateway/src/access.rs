@@ -471,9 +471,10 @@ impl Caller {
     pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Filter {
         let readable = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter());
         let narrowed = readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok());
-        // The home of a durable subscription reads the filter as text, and may have the limits of release 0.1.3.
-        let older = Limits::default().lowered(Limit::FilterText, 16 << 10).lowered(Limit::Tokens, 1_000);
-        let fits = |filter: &Filter| Filter::parse_with(&format!("{filter:#}"), &older).is_ok();
+        // The home of a durable subscription reads the filter as text. With other limits than these, a gateway would
+        // ask for another filter than the one that an existing subscription has.
+        let limits = Limits::default().lowered(Limit::FilterText, 16 << 10).lowered(Limit::Tokens, 1_000);
+        let fits = |filter: &Filter| Filter::parse_with(&format!("{filter:#}"), &limits).is_ok();
         narrowed.filter(fits).unwrap_or(filter)
     }
 

@@ -176,11 +176,7 @@ impl App {
     /// Returns whether the broker has a data directory, and so accepts durable events.
     pub(crate) async fn has_log(&self) -> bool {
         let probe = || async {
-            let error = match self.own().describe_producer("").await {
-                // An older broker knows only this request. The name is reserved, and no subscription has it.
-                Err(ClientError::Unsendable(_)) => self.own().delete_durable("mqtt \"\"").await.err(),
-                result => result.err(),
-            };
+            let error = self.own().describe_producer("").await.err();
             error != Some(Refusal::NothingStored.into())
         };
         *self.0.has_log.get_or_init(probe).await

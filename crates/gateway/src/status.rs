@@ -2,8 +2,7 @@
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_protocol::NO_PUBLISHERS;
-use enroute_session::{Client, ClientError, StatusReport};
+use enroute_session::{Client, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -57,15 +56,8 @@ impl StatusClient {
     /// Returns whether the broker is starting, and whether it is ready. Probes are frequent and need no token, so this
     /// avoids the whole status, whose cost grows with the number of clients.
     pub(crate) async fn readiness(&self) -> Result<(bool, bool), Problem> {
-        match timeout(STATUS_TIMEOUT, self.client.status_ext()).await.map_err(|_| busy())? {
-            Ok(status) => Ok((status.starting, status.ready)),
-            // The broker is of an earlier release.
-            Err(ClientError::Refused(_)) => {
-                let broker = self.report().await?.status.broker;
-                Ok((broker.starting, broker.complete || broker.scope == NO_PUBLISHERS))
-            }
-            Err(error) => Err(error.into()),
-        }
+        let status = timeout(STATUS_TIMEOUT, self.client.status_ext()).await.map_err(|_| busy())??;
+        Ok((status.starting, status.ready))
     }
 
     pub(crate) async fn report(&self) -> Result<StatusReport, Problem> {

@@ -1,7 +1,7 @@
 //! The rules that the views of a broker share: which entries are Enroute's own, and how a problem names a broker. This
 //! module is internal to Enroute's crates.
 //!
-//! The rules read the texts of a status or trace, so they also apply to older brokers. The dashboard's `internal.js` has
+//! The rules read the texts of a status or trace. The dashboard's `internal.js` has
 //! the same rules for clients, groups and filters.
 
 use crate::BrokerId;

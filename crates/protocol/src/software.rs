@@ -13,7 +13,7 @@ const OWN_PRODUCT_PREFIX: &str = "enroute";
 /// The parts of a software string. It is displayed as that string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Software<'a> {
-    /// The program and its version, such as `enroute-node 0.1.2`.
+    /// The program and its version, such as `enroute-node 0.2.0`.
     pub product: &'a str,
     /// The name of the broker or client. A broker's name may be empty.
     pub name: Option<&'a str>,
@@ -67,10 +67,10 @@ mod tests {
     #[test]
     fn each_role_is_named_after_its_first_separator() {
         for (text, broker, client) in [
-            ("enroute-node 0.1.2 on hub on the hill", Some("hub on the hill"), None),
-            ("enroute 0.1.2 as billing as usual", None, Some("billing as usual")),
-            ("enroute-node 0.1.0 on ", Some(""), None),
-            ("enroute 0.1.2 as ", None, None),
+            ("enroute-node 0.2.0 on hub on the hill", Some("hub on the hill"), None),
+            ("enroute 0.2.0 as billing as usual", None, Some("billing as usual")),
+            ("enroute-node 0.2.0 on ", Some(""), None),
+            ("enroute 0.2.0 as ", None, None),
             ("mqtt5 this as that", None, None),
             ("", None, None),
         ] {

@@ -289,7 +289,7 @@ impl Message {
         };
         let ticket = self.ticket.get()?;
         if let Entry::Occupied(handle) = ticket.consumer.inner.lock().unsettled.entry(ticket.number) {
-            handle.get().check_retry(retry)?;
+            retry.check().map_err(ClientError::from)?;
             handle.remove().nack_with(reason, retry);
         }
         Ok(())

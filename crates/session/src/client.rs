@@ -225,15 +225,6 @@ impl Client {
         Client { shared, redirector: None, home_connector: None, fails_over: false }
     }
 
-    pub(crate) fn has_extensions(&self) -> bool {
-        self.shared.status.borrow().has_extensions
-    }
-
-    /// Whether the broker lets a rejection name a delay or give up.
-    pub(crate) fn has_retry_choice(&self) -> bool {
-        self.shared.status.borrow().has_retry_choice
-    }
-
     /// The memory account of a broker in this process, which `enroute-node` sets. It may change.
     #[doc(hidden)]
     pub fn memory(&self) -> &OnceLock<Arc<Account>> {
@@ -436,8 +427,7 @@ impl Client {
     /// the filters that other advertisements have attracted, and is not [`complete`](Trace::complete).
     ///
     /// # Errors
-    /// As [`Client::advertise`], [`ClientError::Refused`] without the admin right, and [`ClientError::Unsendable`] if the
-    /// broker does not support traces.
+    /// As [`Client::advertise`], and [`ClientError::Refused`] without the admin right.
     pub async fn trace(&self, event: Event) -> Result<Trace, ClientError> {
         self.trace_with_denial(event).await.map(|(trace, _)| trace)
     }
@@ -546,7 +536,7 @@ impl Client {
     /// new connection.
     ///
     /// # Errors
-    /// [`ClientError::Refused`], [`ClientError::Disconnected`]; [`ClientError::Unsendable`] if the broker is too old.
+    /// [`ClientError::Refused`], [`ClientError::Disconnected`], [`ClientError::Unsendable`].
     #[doc(hidden)]
     pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
         self.call(|answer| Request::Extension { command: Box::new(command), answer }).await

@@ -28,7 +28,7 @@ pub enum ClientError {
     /// The broker refused a request, and nothing has changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The request was not sent, because it exceeds the protocol's limits or the broker does not support it.
+    /// The request was not sent, because it exceeds the protocol's limits.
     #[error("cannot send the request: {0}")]
     Unsendable(WireError),
     /// The connection is lost, or the session or subscription has ended. An unconfirmed request may or may not have

@@ -2,6 +2,7 @@
 
 use crate::{ClientError, RequestError};
 use enroute_protocol::{Refusal, RejectionKind};
+use enroute_wire::RefusalCode;
 
 impl ClientError {
     /// Returns a suggested remedy, unless there is none or the message already contains it.
@@ -9,6 +10,7 @@ impl ClientError {
         match self {
             ClientError::Address { .. } => Some("give HOST:PORT, a wss:// URL or a multiaddress"),
             ClientError::Unreachable { .. } => Some("start a broker with `enroute run`, or check the address"),
+            ClientError::HelloRefused(refused) if refused.code == RefusalCode::Version => None,
             ClientError::HelloRefused(_) => Some("check the client's identity and invitation"),
             ClientError::Refused(refusal) => refusal_hint(refusal),
             ClientError::Disconnected { .. } => {

@@ -39,8 +39,7 @@ pub struct Settings {
     #[doc(hidden)]
     pub invitation_file: Option<&'static str>,
     /// The heartbeat interval of both directions, which is limited to [`KEEP_ALIVE_RANGE`](crate::KEEP_ALIVE_RANGE).
-    /// Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s if the session reconnects to a
-    /// replicated broker.
+    /// Default: 5 s, or 1 s if the session reconnects to a replicated broker.
     pub keep_alive: Option<Duration>,
     /// The progress of the current connection, which counts like a heartbeat. Default: none.
     pub progress: Option<ProgressCounter>,

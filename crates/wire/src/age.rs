@@ -1,4 +1,4 @@
-//! The age of a plain delivery, from version 6 of the client protocol on.
+//! The age of a plain delivery.
 //!
 //! It has a frame of its own, which directly precedes the delivery and needs no credit. Deliveries without an age thus
 //! keep their layout and their fast path. [`Kind`] is exhaustive, so the frame is of the kind [`Kind::Delivery`]:
@@ -9,8 +9,8 @@
 //! | 2 | `0x81 0x00`, which is not a valid number of names |
 //! | 8 | age in microseconds |
 //!
-//! A durable delivery always has an age. From version 7 on, its highest bit says that the rest is only the measured
-//! part of an unknown age.
+//! A durable delivery always has an age. Its highest bit says that the rest is only the measured part of an
+//! unknown age.
 
 use crate::event::{EVENT_ID_SIZE, put_event_id, read_event_id};
 use crate::frame::frame_length;
@@ -24,7 +24,7 @@ const KIND: Kind = Kind::Delivery;
 const MARKER: [u8; 2] = [0x81, 0x00];
 const UNKNOWN: Duration = Duration::from_micros(1 << 63);
 
-/// Appends the age of the delivery that follows. The client must [support it](crate::supports_ages).
+/// Appends the age of the delivery that follows.
 pub fn encode_age(id: EventId, age: Duration, out: &mut BytesMut) {
     out.put_slice(&frame_length(EVENT_ID_SIZE + MARKER.len() + size_of::<u64>()));
     out.put_u8(KIND as u8);
@@ -49,7 +49,7 @@ pub fn decode_age(frame: &Frame) -> Result<Option<(EventId, Duration)>, WireErro
     reader.finish().map(|()| Some((id, age)))
 }
 
-/// The age field of a durable delivery whose age is unknown. The client must [support it](crate::supports_unknown_ages).
+/// The age field of a durable delivery whose age is unknown.
 #[doc(hidden)]
 pub fn mark_unknown_age(measured: Duration) -> Duration {
     measured.saturating_add(UNKNOWN)

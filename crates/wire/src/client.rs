@@ -18,7 +18,7 @@
 //! | publish as | request number, eight bytes; purpose, one byte: 1 reliable, 2 durable, 3 durable and numbered, 4 request, 5 reply; for 3 and 4 the sequence number or token, eight bytes, and for 5 the id of the request, 24 bytes; the event |
 //! | gap | the id of the event before the gap and of its last event, 24 bytes each |
 //! | keep-alive | empty |
-//! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event. From version 4 on, it may [list handles](crate::HandleDelivery) instead |
+//! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event. It may [list handles](crate::HandleDelivery) instead |
 //! | durable delivery | position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; age in microseconds, eight bytes, which may be [marked](crate::mark_unknown_age); number of earlier deliveries, one byte; then as a delivery |
 //! | answer | id of the request, 24 bytes; the event, or nothing if no more replies will follow |
 //! | taken-over subscription, caught-up subscription | the subscription's name |
@@ -183,8 +183,7 @@ pub enum ClientFrame {
         /// The encoded event, not yet validated.
         event: Bytes,
     },
-    /// Like [`ClientFrame::Publish`], with a delivery guarantee or for request-reply. The broker must [support
-    /// it](crate::supports_reliable).
+    /// Like [`ClientFrame::Publish`], with a delivery guarantee or for request-reply.
     PublishAs {
         /// The number of the request.
         request: RequestId,
@@ -199,7 +198,7 @@ pub enum ClientFrame {
         request: RequestId,
     },
     /// Asks how an event would be routed. The response is a [`ServerFrame::Status`] with a
-    /// [`Trace`](enroute_protocol::Trace). The broker must [support it](crate::supports_traces).
+    /// [`Trace`](enroute_protocol::Trace).
     Trace {
         /// The number of the request.
         request: RequestId,
@@ -211,7 +210,7 @@ pub enum ClientFrame {
         /// The number of further deliveries.
         deliveries: u32,
     },
-    /// A heartbeat. The broker must [support it](crate::supports_keepalive).
+    /// A heartbeat.
     KeepAlive,
     /// The last frame.
     Goodbye(Goodbye),
@@ -390,13 +389,12 @@ pub enum ServerFrame {
     },
     /// An event. This crate does not validate it again.
     Delivery(Delivery),
-    /// Reports events that were dropped because the client was too slow. The client must [support
-    /// it](crate::supports_loss_reports).
+    /// Reports events that were dropped because the client was too slow.
     Lost {
         /// The number of events since the previous report.
         events: u64,
     },
-    /// Reliable events that the client may have missed. The client must [support it](crate::supports_reliable).
+    /// Reliable events that the client may have missed.
     Gap(Gap),
     /// An event of a durable subscription. It needs no credit.
     DurableDelivery {
@@ -431,7 +429,7 @@ pub enum ServerFrame {
         /// Whether the subscription already existed and the rules have changed.
         again: bool,
     },
-    /// A heartbeat. The client must [support it](crate::supports_keepalive).
+    /// A heartbeat.
     KeepAlive,
     /// The last frame.
     Goodbye(Goodbye),

@@ -9,7 +9,7 @@ pub enum WireError {
     /// A frame is too short to have a kind.
     #[error("an empty frame")]
     EmptyFrame,
-    /// The broker's protocol version does not support a request.
+    /// The broker's protocol version does not support a request. Version 7 supports all of them.
     #[error("the broker runs an older release, which does not support {what}")]
     Older {
         /// The unsupported feature.

@@ -1,5 +1,4 @@
-//! The extensible counterparts of [`ClientFrame`](crate::ClientFrame) and [`ServerFrame`], from version 3 of the client
-//! protocol on.
+//! The extensible counterparts of [`ClientFrame`](crate::ClientFrame) and [`ServerFrame`].
 //!
 //! [`Kind`] is exhaustive, so extensions reuse two released kinds with content that those cannot otherwise have:
 //!

@@ -1,4 +1,4 @@
-//! Deliveries that list their subscriptions by [handle](Handles), from version 4 of the client protocol on.
+//! Deliveries that list their subscriptions by [handle](Handles).
 //!
 //! [`Kind`] is exhaustive, so they are frames of the kind [`Kind::Delivery`]:
 //!
@@ -91,7 +91,7 @@ pub fn handle_delivery_size(event: &[u8], handles: &Handles) -> usize {
     PREFIX_SIZE + HEADER_SIZE + definitions + WORD_SIZE * (1 + handles.matching.len()) + event.len()
 }
 
-/// Appends the frame of a delivery with at least one handle. The client must [support it](crate::supports_handles).
+/// Appends the frame of a delivery with at least one handle.
 ///
 /// # Errors
 /// The event, a name or the frame exceeds the limits. `out` is unchanged then.

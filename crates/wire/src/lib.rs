@@ -39,7 +39,6 @@
 mod age;
 mod client;
 mod codec;
-mod compat;
 mod control;
 mod error;
 mod event;
@@ -57,6 +56,7 @@ mod replicas;
 pub mod session_name;
 mod signed;
 mod text;
+mod too_old;
 mod versions;
 
 pub use age::{decode_age, encode_age, mark_unknown_age, read_unknown_age};
@@ -64,7 +64,6 @@ pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,
 };
-pub use compat::downgrade::{MAX_V1_ATTRIBUTES, can_encode, check_command, check_command_ext, filter_for, refusal_for};
 pub use control::{ControlFrame, Goodbye, MAX_CONTROL, encode_message, encode_message_in, message_size};
 pub use error::WireError;
 pub use event::{
@@ -84,11 +83,8 @@ pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, s
 #[doc(hidden)]
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
-pub use versions::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, supports_ages, supports_extensions, supports_handles, supports_keepalive,
-    supports_loss_reports, supports_narrowing, supports_reliable, supports_retry_choice, supports_signatures,
-    supports_traces, supports_unknown_ages,
-};
+pub use too_old::{explain_old_broker, refuse_old_client};
+pub use versions::{BROKER_VERSIONS, CLIENT_VERSIONS, can_encode, supports_signatures};
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate
 /// the version of the messages.

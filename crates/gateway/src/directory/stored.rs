@@ -8,11 +8,7 @@ use enroute_session::{Client, ClientError, SessionInfo};
 /// Returns the devices that have a session at the broker, and the totals that the broker counts.
 pub(super) async fn sessions(client: &Client) -> Result<(Vec<DeviceInfo>, MqttStatus), ClientError> {
     let mut totals = MqttStatus::default();
-    let status = match client.status_ext().await {
-        // A broker of an earlier release stores no sessions.
-        Err(ClientError::Unsendable(_)) => return Ok((Vec::new(), totals)),
-        status => status?,
-    };
+    let status = client.status_ext().await?;
     (totals.backlog, totals.messages_dropped) = (status.sessions_waiting, status.counters.session_dropped);
     totals.retained = status.retained.messages;
     if status.sessions == 0 {

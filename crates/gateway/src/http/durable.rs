@@ -167,11 +167,9 @@ pub(super) async fn authorize_backlog(caller: &Caller, handle: &DurableHandle) -
 
 /// Looks for another home without reserving the name, which would briefly make other brokers refuse to create it.
 async fn locate(client: &Client, name: &str) -> Result<Option<Home>, ClientError> {
-    match client.command_ext(CommandExt::LocateDurable { name: name.into() }).await {
-        Ok(enroute_session::Response::Reply(Reply::Home(home))) => Ok(home),
-        // An application can put a broker of an earlier release behind this gateway.
-        Ok(_) | Err(ClientError::Unsendable(_)) => client.find_durable(name).await,
-        Err(error) => Err(error),
+    match client.command_ext(CommandExt::LocateDurable { name: name.into() }).await? {
+        enroute_session::Response::Reply(Reply::Home(home)) => Ok(home),
+        response => Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }),
     }
 }
 

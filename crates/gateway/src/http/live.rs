@@ -119,10 +119,8 @@ pub(crate) async fn live(
                 .hint(format!("retry later, or raise the table's {setting}")));
         }
         if is_once {
-            return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "no_snapshot", reason).hint(
-                "check the table's name, and that it is running and reachable; a table of an older \
-                 release also ignores a filter that it cannot read, such as one with CAST",
-            ));
+            return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "no_snapshot", reason)
+                .hint("check the table's name, and that it is running and reachable"));
         }
     }
     Ok(format.response(unfold(changes, |mut changes| async move { Some((Ok(changes.next().await?), changes)) })))

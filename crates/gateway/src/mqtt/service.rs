@@ -39,16 +39,15 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
-        let mut has_log = app.has_log().await;
+        let has_log = app.has_log().await;
         let (sessions, retained, unconverted) = match app.own().list_sessions(Some(LAST_NAME)).await {
             Ok(_) => {
                 let unconverted = migration::migrate(app.own(), &policy.get()).await?;
                 (Sessions::Stored, Retained::start(&app).await?, unconverted)
             }
-            Err(error @ (ClientError::Unsendable(_) | ClientError::Refused(Refusal::NotPermitted(_)))) => {
+            Err(error @ ClientError::Refused(Refusal::NotPermitted(_))) => {
                 tracing::warn!(%error, "the broker cannot store MQTT sessions, so they end with this gateway");
                 let local = Arc::new(LocalSessions::start(&app, has_log).await?);
-                has_log = local.mode == Mode::Durable;
                 let retained = Retained::of_copy(&app, Arc::clone(&local.retained));
                 (Sessions::Local(local), retained, Unconverted::default())
             }

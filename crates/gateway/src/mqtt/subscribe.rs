@@ -223,7 +223,7 @@ impl Connection {
                 let retrieves = self.service.is_at_leaf && subscription.qos() > QoS::AtMostOnce;
                 return Box::pin(async move {
                     let name = number.to_string();
-                    // A broker before 0.1.3 refuses both extensions, and the subscription works without them.
+                    // The subscription works even if the broker refuses these two requests.
                     let following = client.command_ext(CommandExt::FollowRetained);
                     let subscribing = subscribe_live(&client, &name, subscription.selection.filter);
                     let retrieve = || client.command_ext(CommandExt::RetrieveMissed { name: name.as_str().into() });

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use enroute_session::descriptors::{BUDGET, Kind};
 use std::num::NonZeroUsize;
 
-/// The defaults are at least the fixed limits of release 0.1.2.
+/// The lower bounds of the defaults.
 const MIN_CONNECTIONS: usize = 2_048;
 const MIN_STREAMS: usize = 1_000;
 const MIN_CONSUMERS: usize = 1_000;

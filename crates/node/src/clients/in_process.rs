@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_session_gets_its_queued_replies_after_the_task_is_cancelled() {
-        let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 1, 1);
+        let outbox = Outbox::new(SlowSubscriber::DropOldest, 1, 1);
         let entry = Arc::new(ClientEntry::new(ClientId(1), outbox, String::new(), String::new()));
         let reply = ServerFrame::Reply { request: RequestId(1), reply: Reply::Withdrawn };
         entry.outbox.send(reply.clone());

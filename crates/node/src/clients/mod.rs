@@ -4,12 +4,10 @@ mod authorizer;
 mod devices;
 mod diagnostics;
 mod in_process;
-pub(crate) mod liveness;
 mod requests;
 
 use crate::channels::event_loop::{ControlInput, CoreHandle, Traffic};
 use crate::clients::authorizer::ClientAuthorizer;
-use crate::clients::liveness::ClientConnection;
 use crate::clock::unix_seconds;
 use crate::endpoints::client::ClientEntry;
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
@@ -30,14 +28,13 @@ use bytes::BytesMut;
 use enroute_session::descriptors::{self, BUDGET};
 use enroute_session::memory::Account;
 use enroute_session::rate::Rate;
-use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, SlowSubscriber};
+use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, ProgressCounter, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,
-    ServerHello, ShortText, supports_keepalive,
+    ServerHello, ShortText, refuse_old_client,
 };
 use futures::FutureExt;
-use futures::future::OptionFuture;
 use requests::{ConnectionEnd, RequestReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -78,7 +75,8 @@ pub(crate) struct ClientContext {
 
 /// Where a client runs.
 pub(crate) enum Location {
-    Remote(Box<ClientConnection>),
+    /// The meter is `None` if the transport has no byte stream.
+    Remote(Option<ConnectionMeter>),
     InProcess(in_process::QueueSender, Arc<Rate>),
 }
 
@@ -137,8 +135,13 @@ async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
         match tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
-                // An overloaded broker refuses many clients, so this warning is throttled.
-                if refused.code != RefusalCode::Busy || context.refusals.overload_log.is_due() {
+                // An overloaded broker refuses many clients, and an old client keeps reconnecting.
+                let is_due = match refused.code {
+                    RefusalCode::Busy => context.refusals.overload_log.is_due(),
+                    RefusalCode::Version => context.refusals.client_version_log.is_due(),
+                    _ => true,
+                };
+                if is_due {
                     tracing::warn!(%peer_id, reason = %refused.text, "client refused");
                 }
                 context.refusals.record(peer_id, refused.text.to_string());
@@ -157,8 +160,6 @@ async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
                 return None;
             }
         };
-    // Decoding the hello has verified that a common version exists.
-    let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
     let config = &context.local.config;
     let mut rights =
         Rights::new(context.access.subscribe(), principal, invitation.as_ref().and_then(Invitation::filters));
@@ -173,12 +174,12 @@ async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
         policy => policy,
     };
     let bytes = limits.bytes.unwrap_or(config.client_queue_bytes);
-    let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
+    let outbox = Outbox::new(policy, config.client_queue_events, bytes);
     let outbox = outbox.with_budget(&context.budget);
     let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
     let span = tracing::info_span!("client", id = entry.id.0);
     let expires = invitation.map(|invitation| invitation.until);
-    let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, version, rights));
+    let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, rights));
     let running = run(Arc::clone(&context), entry, authorizer, frames, expires, location).instrument(span);
     Some(Box::pin(running.map(move |()| {
         context.clients.fetch_sub(1, Ordering::AcqRel);
@@ -196,6 +197,9 @@ async fn read_hello<S: AsyncRead + Unpin>(
         Err(ReadError::Wire(error)) => return Err(Some((&error).into())),
         Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => return Err(None),
     };
+    if let Some(refused) = refuse_old_client(&frame) {
+        return Err(Some(refused));
+    }
     let kind = frame.kind;
     let hello = match ClientFrame::decode(frame) {
         Ok(ClientFrame::Hello(hello)) => hello,
@@ -230,7 +234,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
     Ok((hello, invitation))
 }
 
-/// Serves an admitted client in the negotiated protocol version.
+/// Serves an admitted client.
 async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     context: Arc<ClientContext>,
     entry: Arc<ClientEntry>,
@@ -241,18 +245,18 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
 ) {
     let context = &context;
     let entry = &entry;
-    let version = authorizer.version;
     let _tracked = context.health.track_client(entry);
-    let (connection, session) = match location {
-        Location::Remote(connection) => (Some(connection), None),
+    let (meter, session) = match location {
+        Location::Remote(meter) => (meter, None),
         Location::InProcess(session, _) => (None, Some(session)),
     };
+    let is_remote = session.is_none();
     let (mut frames, mut writer) = frames.split();
     // The events of a session in this process are in memory already, and a gateway's carries the requests of many.
-    if connection.is_some() {
+    if is_remote {
         frames.take_turns(&context.account);
     }
-    if !greet(context, version, connection.is_some(), &mut writer).await {
+    if !greet(context, is_remote, &mut writer).await {
         return;
     }
     if context.core.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {
@@ -260,20 +264,17 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     }
     tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
     let window = Arc::new(Semaphore::new(MAX_REQUESTS));
-    let supports_keepalive = supports_keepalive(version);
     // An in-process client cannot vanish silently, and sends no heartbeats.
-    let mut idle_timeout = IdleTimeout::new(supports_keepalive && connection.is_some());
-    if let Some(connection) = &connection {
-        connection.count_progress(&mut idle_timeout);
+    let mut idle_timeout = IdleTimeout::new(is_remote);
+    if let Some(meter) = meter.clone() {
+        // A connection that carries bytes is alive.
+        idle_timeout.count_progress(ProgressCounter::new(move || Some(meter.progress())));
     }
-    let meter = connection.as_ref().and_then(|connection| connection.meter.clone());
-    let unresponsive = connection.filter(|_| !supports_keepalive).map(|connection| Box::pin(connection.unresponsive()));
     let (interval, mut output) = match session {
         Some(session) => (None, in_process::lend_outbox(entry, Arc::clone(&window), session).map(Ok).boxed()),
         None => {
             let (interval, intervals) = watch::channel(Duration::ZERO);
-            let keepalive = Keepalive::new(supports_keepalive);
-            (Some(interval), write_all(entry, writer, keepalive, intervals, meter, &window).boxed())
+            (Some(interval), write_all(entry, writer, intervals, meter, &window).boxed())
         }
     };
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
@@ -283,7 +284,6 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     );
     let end = tokio::select! {
         Err(end) = &mut input => end,
-        Some(()) = OptionFuture::from(unresponsive) => ConnectionEnd::Gone("no response to pings".into()),
         never = end_at_expiry(entry, expires) => match never {},
         written = &mut output => match written {
             Ok(()) => {
@@ -314,14 +314,9 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
 }
 
 /// Sends the broker's hello. Returns whether that has worked.
-async fn greet<S: AsyncWrite>(
-    context: &ClientContext,
-    version: u16,
-    is_remote: bool,
-    writer: &mut WriteHalf<S>,
-) -> bool {
+async fn greet<S: AsyncWrite>(context: &ClientContext, is_remote: bool, writer: &mut WriteHalf<S>) -> bool {
     let hello = ServerHello {
-        version,
+        version: CLIENT_VERSIONS.max,
         broker: context.local.broker,
         max_requests: MAX_REQUESTS as u32,
         limits: context.local.limits.clone(),
@@ -351,11 +346,11 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
     mut writer: WriteHalf<S>,
-    mut keepalive: Keepalive,
     mut intervals: watch::Receiver<Duration>,
     meter: Option<ConnectionMeter>,
     window: &Semaphore,
 ) -> Result<(), String> {
+    let mut keepalive = Keepalive::new(true);
     let mut heartbeat = BytesMut::new();
     ServerFrame::KeepAlive.encode(&mut heartbeat).map_err(|error| error.to_string())?;
     loop {

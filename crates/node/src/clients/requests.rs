@@ -11,7 +11,7 @@ use bytes::Bytes;
 use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
 use enroute_filter::Event;
 use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
-use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION, supports_extensions};
+use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,10 +36,10 @@ enum Decoded {
 }
 
 impl Decoded {
-    fn of(frame: Frame, version: u16) -> Result<Decoded, ConnectionEnd> {
+    fn of(frame: Frame) -> Result<Decoded, ConnectionEnd> {
         match ClientFrameExt::decode(&frame).map_err(unreadable)? {
-            Some(frame) if supports_extensions(version) => Ok(Decoded::Extension(frame)),
-            _ => ClientFrame::decode(frame).map(Decoded::Plain).map_err(unreadable),
+            Some(frame) => Ok(Decoded::Extension(frame)),
+            None => ClientFrame::decode(frame).map(Decoded::Plain).map_err(unreadable),
         }
     }
 }
@@ -179,15 +179,14 @@ impl<'a> RequestReader<'a> {
                 self.apply_new_rules().await?;
             }
             let is_command = frame.kind == Kind::Request;
-            let version = self.authorizer.version;
             bytes += frame.size() * if is_command { COMMAND_WEIGHT } else { 1 };
             let decoded = if is_command && frame.size() > LONG_COMMAND_BYTES {
                 self.submit(std::mem::take(batch)).await?;
                 self.context.long_filters.wait_for_turn(frame.size()).await;
                 // A long filter, or a batch of filters, takes milliseconds to read.
-                tokio::task::spawn_blocking(move || Decoded::of(frame, version)).await.map_err(stopped)?
+                tokio::task::spawn_blocking(move || Decoded::of(frame)).await.map_err(stopped)?
             } else {
-                Decoded::of(frame, version)
+                Decoded::of(frame)
             };
             let authorized = match decoded? {
                 Decoded::Extension(frame) => self.on_extension(frame).await?,
@@ -294,9 +293,7 @@ impl<'a> RequestReader<'a> {
     /// Handles one frame, and returns the request for the core if there is one.
     async fn on_frame(&mut self, frame: ClientFrame) -> Result<Option<Authorized>, ConnectionEnd> {
         match frame {
-            ClientFrame::PublishAs { request: NOTIFICATION, purpose: Purpose::Numbered(number), event }
-                if supports_extensions(self.authorizer.version) =>
-            {
+            ClientFrame::PublishAs { request: NOTIFICATION, purpose: Purpose::Numbered(number), event } => {
                 self.attached_bytes += event.len().max(MAX_ATTACHED_BYTES / MAX_ATTACHMENTS);
                 if self.attached_bytes <= MAX_ATTACHED_BYTES {
                     self.attachments.push((number, Bytes::copy_from_slice(&event)));

@@ -89,13 +89,10 @@ impl EventLoop {
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
             ControlInput::ClientConnected(entry) => {
                 let client = entry.id;
-                let supports_handles = entry.outbox.supports_handles();
                 self.fan_out.add(Arc::clone(&entry));
                 self.clients.insert(client, entry);
                 self.handle(Input::ClientConnected { client });
-                if supports_handles {
-                    self.broker.use_handles(client);
-                }
+                self.broker.use_handles(client);
             }
             ControlInput::PeersTried => {
                 self.handle(Input::PeersTried);

@@ -72,14 +72,13 @@ impl FanOut {
         self.recipients.remove(&client);
     }
 
-    /// Collects a delivery, or else queues it and returns the result. The outbox has to check an event that `is_wide`,
-    /// because old clients cannot read it.
+    /// Collects a delivery, or else queues it and returns the result.
     #[inline(always)]
-    pub(super) fn deliver(&mut self, client: ClientId, delivery: SharedDelivery, is_wide: bool) -> Option<Queued> {
+    pub(super) fn deliver(&mut self, client: ClientId, delivery: SharedDelivery) -> Option<Queued> {
         let recipient = self.recipients.get_mut(&client)?;
-        if is_wide || !recipient.has_room_for(&delivery) {
+        if !recipient.has_room_for(&delivery) {
             recipient.hand_over(true);
-            if is_wide || !recipient.has_room_for(&delivery) {
+            if !recipient.has_room_for(&delivery) {
                 let (queued, room) = recipient.entry.outbox.deliver_shared(delivery);
                 recipient.room = room;
                 return Some(queued);

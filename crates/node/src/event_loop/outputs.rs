@@ -10,7 +10,7 @@ use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::SharedEvent;
 use enroute_session::memory::Untaken;
-use enroute_wire::{CLIENT_VERSIONS, Goodbye, ServerFrame, ServerFrameExt, can_encode};
+use enroute_wire::{Goodbye, ServerFrame, ServerFrameExt};
 use std::sync::Arc;
 
 impl EventLoop {
@@ -104,11 +104,10 @@ impl EventLoop {
 
     #[inline(never)]
     fn deliver_to_all(&mut self, event: SharedEvent, recipients: Vec<(ClientId, MatchedSubscriptions)>) {
-        let is_wide = !can_encode(CLIENT_VERSIONS.min, event.1.as_bytes());
         // The references are taken first, because each atomic operation would wait for the store to the previous list.
         let events = vec![event; recipients.len()];
         for ((client, subscriptions), event) in recipients.into_iter().zip(events) {
-            if let Some(queued) = self.fan_out.deliver(client, shared_delivery(event, subscriptions), is_wide) {
+            if let Some(queued) = self.fan_out.deliver(client, shared_delivery(event, subscriptions)) {
                 self.on_delivered(queued, client);
             }
         }
@@ -151,10 +150,7 @@ impl EventLoop {
             }
             Output::DeliverDurably { client, at, delivery, durable, mut age, tries } => {
                 // A stored session names no subscription, and needs the age only for the expiry.
-                if !self.broker.knows_age(delivery.id)
-                    && !delivery.subscriptions.is_empty()
-                    && self.outbox(client).is_some_and(|outbox| enroute_wire::supports_unknown_ages(outbox.version))
-                {
+                if !self.broker.knows_age(delivery.id) && !delivery.subscriptions.is_empty() {
                     age = enroute_wire::mark_unknown_age(age);
                 }
                 let is_replay = |name| self.broker.has_replay(client, name);
@@ -173,7 +169,7 @@ impl EventLoop {
             Output::Fetch { read, after, bytes, filter } => {
                 self.send_to_log(LogRequest::Fetch(Fetch { read, after, bytes, filter }));
             }
-            Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
+            Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_notice(ServerFrame::Gap(gap))),
             Output::Reply { client, request, reply } => {
                 if let (Reply::Withdrawn, Some(entry)) = (&reply, self.clients.get(&client)) {
                     entry.outbox.retain_replays(|name| self.broker.has_replay(client, name));
@@ -190,10 +186,7 @@ impl EventLoop {
             }
             Output::ReplyExt { client, request, reply: reply @ ReplyExt::SourceComplete(_) } => {
                 let frame = ServerFrameExt::Reply { request, reply }.into();
-                self.enqueue(client, |outbox| outbox.push_end_of_delay(frame));
-            }
-            Output::ReplyExt { client, request, reply: ReplyExt::FilterPage(page) } => {
-                self.enqueue(client, |outbox| outbox.send_filter_page(request, page));
+                self.enqueue(client, |outbox| outbox.push_notice(frame));
             }
             Output::ReplyExt { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());

@@ -70,7 +70,7 @@ fn event_loop_of(core: Config, bound: usize, policy: SlowSubscriber, filter: &st
     let mut event_loop = EventLoop::new(context, signer, mac_keys, broker, RunClock::start(), Default::default());
     event_loop.apply_initial_limits();
     event_loop.handle(Input::PeersTried);
-    let outbox = Outbox::new(1, policy, bound, usize::MAX);
+    let outbox = Outbox::new(policy, bound, usize::MAX);
     let subscriber = Arc::new(ClientEntry::new(SUBSCRIBER, outbox, String::new(), String::new()));
     event_loop.on_control(ControlInput::ClientConnected(subscriber.clone()));
     event_loop.handle(Input::ClientConnected { client: PUBLISHER });
@@ -259,7 +259,7 @@ fn a_client_disconnected_by_its_own_events_gets_the_queued_receipts() {
 #[tokio::test]
 async fn a_single_event_is_written_before_its_receipt() {
     let (mut event_loop, subscriber) = event_loop(1_000);
-    let outbox = Outbox::new(1, SlowSubscriber::Disconnect, 1, usize::MAX);
+    let outbox = Outbox::new(SlowSubscriber::Disconnect, 1, usize::MAX);
     let publisher = Arc::new(ClientEntry::new(PUBLISHER, outbox, String::new(), String::new()));
     event_loop.on_control(ControlInput::ClientConnected(publisher.clone()));
     subscriber.outbox.take().await.unwrap();
@@ -307,7 +307,7 @@ fn prefetched_events_are_handled_or_left_in_the_batch() {
 }
 
 fn add_subscriber(event_loop: &mut EventLoop, filter: &str) {
-    let (client, outbox) = (ClientId(3), Outbox::new(1, SlowSubscriber::DropOldest, 1_000, usize::MAX));
+    let (client, outbox) = (ClientId(3), Outbox::new(SlowSubscriber::DropOldest, 1_000, usize::MAX));
     let entry = ClientEntry::new(client, outbox, String::new(), String::new());
     event_loop.on_control(ControlInput::ClientConnected(Arc::new(entry)));
     let command = Command::Subscribe { name: "other".into(), filter: filter.parse().unwrap() };

@@ -1,9 +1,7 @@
 //! Accepts inbound streams, and spawns a task for each.
 
-use crate::clients::liveness::ClientConnection;
 use crate::clients::{self, ClientContext};
 use crate::endpoints::connection::{Connection, Connections, InboundStreams};
-use crate::endpoints::ping::Pinger;
 use crate::links::handshake::{self, PendingDataStreams};
 use crate::links::swarm::report_handshake_error;
 use crate::links::{self, LinkContext};
@@ -68,13 +66,7 @@ impl Acceptors {
         accept(&context.tasks, clients, self.clients, move |context, connection, mut stream| {
             let principal = Principal::Peer(connection.peer.to_string(), None);
             let meter = ConnectionMeter::of(&mut stream);
-            let pinger = Pinger::new(connection);
-            Some(clients::serve(
-                context,
-                principal,
-                stream.compat(),
-                clients::Location::Remote(Box::new(ClientConnection { meter, pinger })),
-            ))
+            Some(clients::serve(context, principal, stream.compat(), clients::Location::Remote(meter)))
         });
     }
 }

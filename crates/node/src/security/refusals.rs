@@ -19,6 +19,8 @@ pub(crate) struct Refusals {
     refused_records: AtomicU64,
     /// Throttles warnings about connections and clients refused for lack of capacity.
     pub(crate) overload_log: LogThrottle,
+    /// Throttles warnings about clients that have no protocol version in common with this broker.
+    pub(crate) client_version_log: LogThrottle,
 }
 
 impl Refusals {

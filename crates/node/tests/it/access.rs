@@ -1,10 +1,11 @@
 //! Access rules for clients and leaf brokers.
 
-use crate::raw::{RawPeer, client_hello, encode_client, frames_to_the_end, next_frame};
+use crate::raw::{RawPeer, client_hello, encode_client, next_frame};
 use crate::support::{Rules, address, client, end_of, event, filter, message, start, take, within};
+use enroute_broker::{Command, Reply, RequestId};
 use enroute_client::{Builder, Client, ClientError, Keypair, Notice};
-use enroute_node::{Denial, Mode, Node, NodeStatus, Options, Refusal};
-use enroute_wire::{CLIENT_PROTOCOL, ClientFrame, FrameReader, Goodbye, ServerFrame, Traffic, VersionRange};
+use enroute_node::{Denial, Mode, Node, Options, Refusal};
+use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, FrameReader, ServerFrame, Traffic};
 use std::time::Duration;
 
 fn rule(who: &str, rights: &str) -> String {
@@ -181,43 +182,25 @@ async fn a_reload_applies_to_existing_subscriptions() {
     denial(within("publish", known.publish(event(1))).await);
 }
 
-/// Protocol version 1 has only four kinds of refusal, and no notice about changed subscriptions.
+/// This library sends neither command, but the protocol has them.
 #[tokio::test]
-async fn a_client_of_the_first_version_understands_a_refusal() {
-    let rules = Rules::new(&rule("*", "subscribe = 'n > 0'\nnarrow = true"));
-    let node = rules.node("first").await;
-
-    let subscribe = |request, wanted| ClientFrame::Request {
-        request: enroute_broker::RequestId(request),
-        command: enroute_broker::Command::Subscribe { name: "a".into(), filter: filter(wanted) },
-    };
-    let publish = ClientFrame::Publish { request: enroute_broker::RequestId(2), event: event(1).as_bytes().clone() };
-    let status = ClientFrame::StatusRequest { request: enroute_broker::RequestId(3) };
-    let hello = client_hello(VersionRange { min: 1, max: 1 });
-    let bytes = encode_client(&[hello, subscribe(1, "n < 5"), publish, status, subscribe(4, "n > 5")]);
-    let mut peer = RawPeer::connect(address(&node)).await;
-    let mut stream = peer.open(CLIENT_PROTOCOL, &bytes).await;
-    let mut reader = FrameReader::new(Traffic::ToClient);
-    let mut refused = Vec::new();
-    while refused.len() < 4 {
-        match ServerFrame::decode(next_frame(&mut stream, &mut reader).await).unwrap() {
-            ServerFrame::Hello(hello) => assert_eq!(hello.version, 1),
-            ServerFrame::Reply { reply: enroute_broker::Reply::Refused(refusal), .. } => {
-                assert!(matches!(refusal, Refusal::Limit { .. }), "{refusal:?}");
-                refused.push(refusal.to_string());
+async fn the_rules_apply_to_the_short_forms_of_an_attachment_and_a_claim() {
+    let node = Rules::new(&rule("*", "subscribe = 'n > 0'\nowns = ['a']")).node("short-forms").await;
+    let commands = [
+        Command::SubscribeDurably { name: "a".into(), filter: filter("n < 5"), shared: None },
+        Command::Publisher { name: "a".into() },
+    ];
+    for command in commands {
+        let frames = [client_hello(CLIENT_VERSIONS), ClientFrame::Request { request: RequestId(1), command }];
+        let mut peer = RawPeer::connect(address(&node)).await;
+        let mut stream = peer.open(CLIENT_PROTOCOL, &encode_client(&frames)).await;
+        let mut reader = FrameReader::new(Traffic::ToClient);
+        let reply = loop {
+            let frame = ServerFrame::decode(next_frame(&mut stream, &mut reader).await).unwrap();
+            if let ServerFrame::Reply { reply, .. } = frame {
+                break reply;
             }
-            ServerFrame::Status { json, .. } => {
-                refused.push(serde_json::from_str::<NodeStatus>(&json).unwrap().refused[0].reason.clone());
-            }
-            ServerFrame::Reply { reply, .. } => refused.push(format!("{reply:?}")),
-            other => panic!("{other:?}"),
-        }
+        };
+        assert!(matches!(reply, Reply::Refused(Refusal::NotPermitted(_))), "{reply:?}");
     }
-    assert!(refused[..3].iter().all(|reason| reason.contains("access rule 'one'")), "{refused:?}");
-    assert!(refused[3].contains("InForce"), "{refused:?}");
-    rules.set(&rule("*", "subscribe = 'n > 7'"));
-    node.reload_access().unwrap();
-    let last = frames_to_the_end(&mut stream, Traffic::ToClient).await.pop().unwrap();
-    let ServerFrame::Goodbye(Goodbye::Other(reason)) = ServerFrame::decode(last).unwrap() else { panic!("no reason") };
-    assert!(reason.to_string().contains("n > 7"), "{reason}");
 }

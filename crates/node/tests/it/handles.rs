@@ -4,9 +4,7 @@ use crate::raw::{RawPeer, client_hello, encode_client, next_frame};
 use crate::support::{address, client, configured, event, filter, listening, number, stalled, until, within};
 use enroute_broker::{Command, RequestId};
 use enroute_node::{NodeConfig, SlowSubscriber};
-use enroute_wire::{
-    CLIENT_PROTOCOL, ClientFrame, FrameReader, HandleDelivery, Kind, ServerFrame, Traffic, VersionRange,
-};
+use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, FrameReader, HandleDelivery, Kind, Traffic};
 
 /// Each subscription takes the handle of its predecessor, whose deliveries are still queued or have been dropped.
 #[tokio::test]
@@ -48,36 +46,29 @@ async fn names_stay_exact_while_handles_are_reused_and_deliveries_are_dropped() 
 }
 
 #[tokio::test]
-async fn only_a_client_of_version_4_receives_handles() {
+async fn a_delivery_for_several_subscriptions_defines_their_handles() {
     let node = listening().await;
-    for version in 1..=4 {
-        let subscribe = |request, name: &str| ClientFrame::Request {
-            request: RequestId(request),
-            command: Command::Subscribe { name: name.into(), filter: filter("TRUE") },
-        };
-        let frames = [
-            client_hello(VersionRange { min: 1, max: version }),
-            ClientFrame::Credit { deliveries: 1 },
-            subscribe(1, "b"),
-            subscribe(2, "a"),
-            ClientFrame::Publish { request: RequestId(3), event: event(1).as_bytes().clone() },
-        ];
-        let mut peer = RawPeer::connect(address(&node)).await;
-        let mut stream = peer.open(CLIENT_PROTOCOL, &encode_client(&frames)).await;
-        let mut reader = FrameReader::new(Traffic::ToClient);
-        let frame = loop {
-            let frame = next_frame(&mut stream, &mut reader).await;
-            if frame.kind == Kind::Delivery {
-                break frame;
-            }
-        };
-        if version == 4 {
-            let mut definitions = HandleDelivery::decode(&frame).unwrap().unwrap().definitions;
-            definitions.sort();
-            assert_eq!(definitions, [(0, "b".into()), (1, "a".into())]);
-        } else {
-            let Ok(ServerFrame::Delivery(delivery)) = ServerFrame::decode(frame) else { panic!("version {version}") };
-            assert_eq!(delivery.subscriptions[..], ["a".into(), "b".into()]);
+    let subscribe = |request, name: &str| ClientFrame::Request {
+        request: RequestId(request),
+        command: Command::Subscribe { name: name.into(), filter: filter("TRUE") },
+    };
+    let frames = [
+        client_hello(CLIENT_VERSIONS),
+        ClientFrame::Credit { deliveries: 1 },
+        subscribe(1, "b"),
+        subscribe(2, "a"),
+        ClientFrame::Publish { request: RequestId(3), event: event(1).as_bytes().clone() },
+    ];
+    let mut peer = RawPeer::connect(address(&node)).await;
+    let mut stream = peer.open(CLIENT_PROTOCOL, &encode_client(&frames)).await;
+    let mut reader = FrameReader::new(Traffic::ToClient);
+    let frame = loop {
+        let frame = next_frame(&mut stream, &mut reader).await;
+        if frame.kind == Kind::Delivery {
+            break frame;
         }
-    }
+    };
+    let mut definitions = HandleDelivery::decode(&frame).unwrap().unwrap().definitions;
+    definitions.sort();
+    assert_eq!(definitions, [(0, "b".into()), (1, "a".into())]);
 }

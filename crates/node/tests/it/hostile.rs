@@ -95,6 +95,21 @@ async fn an_unknown_version_is_refused_and_both_ranges_are_named() {
 }
 
 #[tokio::test]
+async fn an_old_client_is_refused_and_both_sides_learn_the_remedy() {
+    let node = listening().await;
+    let mut peer = RawPeer::connect(address(&node)).await;
+    let hello = client_hello(VersionRange { min: 1, max: CLIENT_VERSIONS.min - 1 });
+    let mut stream = peer.open(CLIENT_PROTOCOL, &encode_client(&[hello])).await;
+    let frames = frames_to_the_end(&mut stream, Traffic::ToClient).await;
+    let Ok(ServerFrame::HelloRefused(refused)) = ServerFrame::decode(frames[0].clone()) else { panic!("{frames:?}") };
+    let text = refused.text.as_str();
+    assert_eq!(refused.code, RefusalCode::Version);
+    assert!(text.contains("(a test) is too old") && text.contains("upgrade it"), "{text}");
+    let status = refusal_of(&node, peer.id).await;
+    assert_eq!((&*status.refused[0].reason, status.clients.len()), (text, 0));
+}
+
+#[tokio::test]
 async fn a_broker_cannot_call_itself_by_another_name() {
     let node = listening().await;
     let mut peer = RawPeer::connect(address(&node)).await;

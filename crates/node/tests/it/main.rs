@@ -22,7 +22,6 @@ mod neighbours;
 mod overload;
 mod ownership;
 mod raw;
-mod recorded;
 mod renewal;
 mod restricted_groups;
 mod sessions;

@@ -48,12 +48,12 @@ pub enum SetCommand {
         /// The last name of the previous page.
         after: Option<Arc<str>>,
     },
-    /// Like `Create` without options, for a client whose rights only a gateway knows. Since release 0.1.4.
+    /// Like `Create` without options, for a client whose rights only a gateway knows.
     Open {
         /// The events that the client may read.
         readable: Filter,
     },
-    /// Rejects a message for some of its names, and acknowledges the others. The reply is `Stored`. Since release 0.1.4.
+    /// Rejects a message for some of its names, and acknowledges the others. The reply is `Stored`.
     Fail {
         /// The position of the message.
         at: Position,

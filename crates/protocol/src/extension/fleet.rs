@@ -41,7 +41,7 @@ impl fmt::Display for Presence {
 pub struct FleetBroker {
     /// Its broker id, as 16 hexadecimal digits.
     pub id: String,
-    /// Its name. It is empty if the broker has none, or its release is older than 0.1.3.
+    /// Its name. It is empty if the broker has none.
     pub name: String,
     /// For a leaf broker, the id of the core broker at the end of its last path.
     pub hub: Option<String>,
@@ -55,7 +55,7 @@ pub struct FleetBroker {
     pub durable_subscriptions: Option<u64>,
     /// Whether the answering broker has noticed two running leaves with this key.
     pub has_duplicate_key: bool,
-    /// Its peer id. That of a leaf is known once it has connected directly to a hub of release 0.1.4 or later.
+    /// Its peer id. That of a leaf is known once it has connected directly to a hub.
     pub peer_id: Option<String>,
     /// Whether the hubs admit it. `None` if it has no known invitation, and is neither refused nor revoked.
     pub standing: Option<Standing>,

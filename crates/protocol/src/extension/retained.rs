@@ -50,7 +50,7 @@ pub struct RetainedStatus {
     pub tombstones: u64,
     /// The size of the messages and the tombstones, which counts towards the limit.
     pub bytes: u64,
-    /// An estimate of the memory that they take with their indexes. It is 0 before release 0.1.4.
+    /// An estimate of the memory that they take with their indexes.
     pub memory_bytes: u64,
     /// Publications that were refused because the map was full.
     pub refused: u64,

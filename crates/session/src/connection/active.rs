@@ -24,29 +24,27 @@ struct Entries {
 enum ConsumerEntry {
     /// The command that joined the group.
     Group(Command),
-    /// Only an older broker needs the filter again.
-    Durable { filter: Option<Filter>, shared: Option<ConsumerLimits>, max_in_flight: Option<u16> },
+    Durable {
+        shared: Option<ConsumerLimits>,
+        max_in_flight: Option<u16>,
+    },
 }
 
 impl ConsumerEntry {
-    /// The request for a new connection, if the broker has one.
-    fn request(&self, name: &Arc<str>, has_extensions: bool) -> Option<Request> {
-        let command = match self {
-            ConsumerEntry::Group(join) => join.clone(),
+    /// The request for a new connection.
+    fn request(&self, name: &Arc<str>) -> Request {
+        match self {
+            ConsumerEntry::Group(join) => Request::Restore { command: Box::new(join.clone()) },
             // This neither recreates a deleted subscription nor reverts an update of its filter or key.
-            ConsumerEntry::Durable { shared, max_in_flight, .. } if has_extensions => {
+            ConsumerEntry::Durable { shared, max_in_flight } => {
                 let mut attachment = Attachment::default();
                 attachment.shared.clone_from(shared);
                 attachment.max_in_flight = *max_in_flight;
                 attachment.must_exist = true;
                 let command = CommandExt::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
-                return Some(Request::Reattach { command: Box::new(command) });
+                Request::Reattach { command: Box::new(command) }
             }
-            ConsumerEntry::Durable { filter, shared, .. } => {
-                Command::SubscribeDurably { name: name.clone(), filter: filter.clone()?, shared: shared.clone() }
-            }
-        };
-        Some(Request::Restore { command: Box::new(command) })
+        }
     }
 }
 
@@ -66,19 +64,12 @@ impl ActiveSubscriptions {
                 }
             }
             Command::Unadvertise { name } => drop(filters.advertisements.remove(name)),
-            Command::SubscribeDurably { name, filter, shared } => {
-                let consumer = ConsumerEntry::Durable {
-                    filter: Some(filter.clone()),
-                    shared: shared.clone(),
-                    max_in_flight: None,
-                };
-                filters.shared.insert(name.clone(), consumer);
-            }
             Command::Join { name, .. } => {
                 drop(filters.shared.insert(name.clone(), ConsumerEntry::Group(command.clone())))
             }
             Command::Forget { name } => drop(filters.shared.remove(name)),
             Command::Publisher { .. }
+            | Command::SubscribeDurably { .. }
             | Command::Acknowledge { .. }
             | Command::Refuse { .. }
             | Command::Replay { .. }
@@ -90,30 +81,19 @@ impl ActiveSubscriptions {
     /// Like [`ActiveSubscriptions::record`], for an extension command.
     pub(crate) fn record_ext(&self, command: &CommandExt) {
         if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
-            let consumer = ConsumerEntry::Durable {
-                filter: attachment.filter.clone(),
-                shared: attachment.shared.clone(),
-                max_in_flight: attachment.max_in_flight,
-            };
+            let consumer =
+                ConsumerEntry::Durable { shared: attachment.shared.clone(), max_in_flight: attachment.max_in_flight };
             let mut filters = self.0.lock();
             filters.narrowed.remove(name);
             filters.shared.insert(name.clone(), consumer);
         }
     }
 
-    /// The names of the durable consumers that cannot attach on a new connection.
-    pub(crate) fn stranded(&self, is_same_broker: bool, has_extensions: bool) -> Vec<Arc<str>> {
-        let is_stranded = |consumer: &ConsumerEntry| match consumer {
-            ConsumerEntry::Durable { filter, .. } => !is_same_broker || (filter.is_none() && !has_extensions),
-            ConsumerEntry::Group(_) => false,
-        };
-        self.0
-            .lock()
-            .shared
-            .iter()
-            .filter(|(_, consumer)| is_stranded(consumer))
-            .map(|(name, _)| name.clone())
-            .collect()
+    /// The names of the durable consumers.
+    pub(crate) fn durable_consumers(&self) -> Vec<Arc<str>> {
+        let entries = self.0.lock();
+        let durable = entries.shared.iter().filter(|(_, consumer)| matches!(consumer, ConsumerEntry::Durable { .. }));
+        durable.map(|(name, _)| name.clone()).collect()
     }
 
     /// Records the filter that the access rules permit for a subscription, which may be the requested one.
@@ -147,7 +127,7 @@ impl ActiveSubscriptions {
     /// changed its filter.
     pub(crate) fn refused(&self, command: &Command) {
         let mut filters = self.0.lock();
-        if let Command::SubscribeDurably { name, .. } | Command::Join { name, .. } = command {
+        if let Command::Join { name, .. } = command {
             return drop(filters.shared.remove(name));
         }
         let (filters, name, refused) = match command {
@@ -161,7 +141,7 @@ impl ActiveSubscriptions {
     }
 
     /// The requests that restore the state, with the advertisements first.
-    pub(crate) fn restore_requests(&self, has_extensions: bool) -> VecDeque<Request> {
+    pub(crate) fn restore_requests(&self) -> VecDeque<Request> {
         let mut filters = self.0.lock();
         // The next broker may have other rules.
         filters.narrowed.clear();
@@ -171,7 +151,7 @@ impl ActiveSubscriptions {
             |(name, filter): (&Arc<str>, &Filter)| Command::Subscribe { name: name.clone(), filter: filter.clone() };
         let advertisements = filters.advertisements.iter().map(advertise);
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
-        let consumers = filters.shared.iter().filter_map(|(name, consumer)| consumer.request(name, has_extensions));
+        let consumers = filters.shared.iter().map(|(name, consumer)| consumer.request(name));
         commands.map(|command| Request::Restore { command: Box::new(command) }).chain(consumers).collect()
     }
 }
@@ -180,7 +160,6 @@ impl ActiveSubscriptions {
 fn subscription_of(command: &Command) -> Option<&Arc<str>> {
     match command {
         Command::Subscribe { name, .. }
-        | Command::SubscribeDurably { name, .. }
         | Command::Join { name, .. }
         | Command::Replay { name, .. }
         | Command::Unsubscribe { name } => Some(name),

@@ -2,11 +2,10 @@
 
 use super::request::Request;
 use super::request_queue::session_ended;
-use crate::client::unexpected;
 use crate::consume::handle::mismatch;
 use crate::publish::claim::{Claim, Stage};
 use crate::{ClientError, Response};
-use enroute_protocol::{BrokerId, Command, CommandExt, ProducerClaim, ProducerInfo, RejectionKind, Reply, ReplyExt};
+use enroute_protocol::{BrokerId, CommandExt, ProducerClaim, ProducerInfo, ReplyExt};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -26,16 +25,14 @@ impl Claiming {
         };
         self.claim.on_granted(self.broker, &granted);
         if self.claim.stage() == Stage::FailedOver {
-            self.call_if_supported(CommandExt::AllowSequenceGaps).await?;
+            self.call(CommandExt::AllowSequenceGaps).await?;
         }
         Ok(granted)
     }
 
     async fn restore(&self) -> Result<ProducerClaim, ClientError> {
         // Looking first spares a successor at a broker that would grant the claim.
-        if let Some(stored) = self.describe().await? {
-            self.claim.verify(self.broker, stored)?;
-        }
+        self.claim.verify(self.broker, self.describe().await?)?;
         let granted = self.request_claim().await?;
         self.claim.verify(self.broker, granted.stored)?;
         Ok(granted)
@@ -43,52 +40,22 @@ impl Claiming {
 
     async fn request_claim(&self) -> Result<ProducerClaim, ClientError> {
         let (name, token) = (self.claim.name.clone(), self.claim.token(self.broker));
-        match self.call_if_supported(CommandExt::ClaimProducer { name, token }).await? {
-            Some(Response::Data(ReplyExt::ProducerClaim(granted))) => Ok(*granted),
-            Some(response) => Err(mismatch(response)),
-            None => self.request_unfenced_claim().await,
+        match self.call(CommandExt::ClaimProducer { name, token }).await? {
+            Response::Data(ReplyExt::ProducerClaim(granted)) => Ok(*granted),
+            response => Err(mismatch(response)),
         }
     }
 
-    async fn request_unfenced_claim(&self) -> Result<ProducerClaim, ClientError> {
-        let command = Box::new(Command::Publisher { name: self.claim.name.clone() });
-        let last = match self.call(|answer| Request::Command { command, answer }).await? {
-            Reply::Publisher { last } => last,
-            reply => return Err(unexpected(reply)),
-        };
-        let digest = self.describe().await?.filter(|stored| stored.last == last).and_then(|stored| stored.digest);
-        let mut granted = ProducerClaim::default();
-        (granted.stored.last, granted.stored.digest) = (last, digest);
-        Ok(granted)
-    }
-
-    /// Returns `None` if the broker cannot describe producers.
-    async fn describe(&self) -> Result<Option<ProducerInfo>, ClientError> {
-        match self.call_if_supported(CommandExt::DescribeProducer { name: self.claim.name.clone() }).await? {
-            Some(Response::Data(ReplyExt::Producer(stored))) => Ok(Some(stored.unwrap_or_default())),
-            Some(response) => Err(mismatch(response)),
-            None => Ok(None),
+    async fn describe(&self) -> Result<ProducerInfo, ClientError> {
+        match self.call(CommandExt::DescribeProducer { name: self.claim.name.clone() }).await? {
+            Response::Data(ReplyExt::Producer(stored)) => Ok(stored.unwrap_or_default()),
+            response => Err(mismatch(response)),
         }
     }
 
-    async fn call_if_supported(&self, command: CommandExt) -> Result<Option<Response>, ClientError> {
-        match self.call(|answer| Request::Extension { command: Box::new(command), answer }).await {
-            Err(ClientError::Unsendable(_)) => Ok(None),
-            Err(ClientError::Refused(refusal))
-                if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::Unsupported) =>
-            {
-                Ok(None)
-            }
-            response => response.map(Some),
-        }
-    }
-
-    async fn call<T>(
-        &self,
-        request: impl FnOnce(oneshot::Sender<Result<T, ClientError>>) -> Request,
-    ) -> Result<T, ClientError> {
+    async fn call(&self, command: CommandExt) -> Result<Response, ClientError> {
         let (answer, reply) = oneshot::channel();
-        self.requests.send(request(answer)).map_err(|_| session_ended())?;
+        self.requests.send(Request::Extension { command: Box::new(command), answer }).map_err(|_| session_ended())?;
         reply.await.map_err(|_| session_ended())?
     }
 }

@@ -58,7 +58,7 @@ impl Eq for ProgressCounter {}
 pub struct Keepalive(Option<Interval>);
 
 impl Keepalive {
-    /// Creates the timer. It never fires unless `enabled` says that the peer understands heartbeats.
+    /// Creates the timer. It never fires unless it is `enabled`.
     pub fn new(enabled: bool) -> Keepalive {
         Keepalive(enabled.then(|| every(HEARTBEAT_INTERVAL)))
     }

@@ -39,15 +39,10 @@ use task::SessionState;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use writer::Writer;
 
-/// The feature that an error names if a broker knows no extension commands.
-pub(crate) const ANY_EXTENSION: &str = "this operation";
-
 /// The time limit for the broker's hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a closing session waits for outstanding replies.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
-/// A broker of the first release sends no heartbeats, but it pings the connection twice in this time.
-const OLD_BROKER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How a session detects a failed connection.
 #[derive(Clone)]
@@ -60,24 +55,15 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// The interval to request from a broker of this protocol version, which may have suggested one.
-    fn interval_for(&self, version: u16, suggested: Option<Duration>) -> Option<Duration> {
-        let interval = self
-            .interval
-            .or(suggested.filter(|_| self.needs_heartbeats))?
-            .clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end());
-        if !wire::supports_extensions(version) {
-            tracing::warn!("the broker is too old to change its heartbeat interval, so the default applies");
-            return None;
-        }
-        Some(interval)
+    /// The interval to request from a broker, which may have suggested one.
+    fn interval_for(&self, suggested: Option<Duration>) -> Option<Duration> {
+        let interval = self.interval.or(suggested.filter(|_| self.needs_heartbeats))?;
+        Some(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()))
     }
 
-    fn idle_timeout(self, version: u16, interval: Option<Duration>) -> IdleTimeout {
-        let has_heartbeats = wire::supports_keepalive(version);
-        let sees_pings = self.progress.as_ref().and_then(ProgressCounter::read).is_some();
-        let mut timeout = IdleTimeout::new(self.needs_heartbeats && (has_heartbeats || sees_pings));
-        if let Some(interval) = if has_heartbeats { interval } else { Some(OLD_BROKER_INTERVAL) } {
+    fn idle_timeout(self, interval: Option<Duration>) -> IdleTimeout {
+        let mut timeout = IdleTimeout::new(self.needs_heartbeats);
+        if let Some(interval) = interval {
             timeout.set_interval(interval);
         }
         if let Some(progress) = self.progress {
@@ -142,14 +128,6 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         self.replicas.is_some()
     }
 
-    pub(crate) fn has_extensions(&self) -> bool {
-        wire::supports_extensions(self.hello.version)
-    }
-
-    pub(crate) fn has_retry_choice(&self) -> bool {
-        wire::supports_retry_choice(self.hello.version)
-    }
-
     pub(crate) fn limits(&self) -> &Limits {
         &self.hello.limits
     }
@@ -177,15 +155,15 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 broker: self.hello.broker,
             });
         }
-        let ServerHello { version, broker, limits, .. } = self.hello;
+        let ServerHello { broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
-        let mut writer = Writer::new(write_half, broker, version, self.queue.is_none());
-        let interval = self.liveness.interval_for(version, self.suggested_interval);
+        let mut writer = Writer::new(write_half, broker, self.queue.is_none());
+        let interval = self.liveness.interval_for(self.suggested_interval);
         if let Some(interval) = interval {
             writer.set_keep_alive(interval)?;
         }
         let is_suggested = self.liveness.interval.is_none();
-        let mut idle = self.liveness.idle_timeout(version, interval);
+        let mut idle = self.liveness.idle_timeout(interval);
         if is_suggested && interval.is_some() {
             idle.shorten_first_check();
         }
@@ -242,7 +220,7 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
             let kind = frame.kind;
             return match ServerFrame::decode(frame.clone()).map_err(ClientError::protocol)? {
                 ServerFrame::Hello(hello) => Ok((hello, ReplicaHello::decode(&frame).map_err(ClientError::protocol)?)),
-                ServerFrame::HelloRefused(refused) => Err(ClientError::HelloRefused(refused)),
+                ServerFrame::HelloRefused(refused) => Err(ClientError::HelloRefused(wire::explain_old_broker(refused))),
                 ServerFrame::Goodbye(goodbye) => {
                     Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")))
                 }

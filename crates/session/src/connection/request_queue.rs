@@ -346,7 +346,7 @@ impl RequestQueue {
     }
 }
 
-/// Whether a publication may join a batch. Every protocol version can carry such an event.
+/// Whether a publication may join a batch.
 #[inline(always)]
 fn is_plain_and_short(purpose: Purpose, event: &Event) -> bool {
     purpose == Purpose::default() && event.as_bytes().len() <= MAX_SHORT_EVENT_BYTES

@@ -20,10 +20,6 @@ pub struct ConnectionStatus {
     /// The number of those gaps that have an end, and so are final.
     pub(crate) bounded_gaps: u64,
     pub(crate) delays: BTreeMap<BrokerId, SourceDelay>,
-    /// Whether the broker understands extension commands.
-    pub(crate) has_extensions: bool,
-    /// Whether the broker lets a rejection name a delay or give up.
-    pub(crate) has_retry_choice: bool,
     /// The broker's limits on events.
     pub(crate) limits: Limits,
 }
@@ -65,8 +61,6 @@ impl ConnectionStatus {
             last_gap: None,
             bounded_gaps: 0,
             delays: BTreeMap::new(),
-            has_extensions: false,
-            has_retry_choice: false,
             limits: Limits::default(),
         }
     }

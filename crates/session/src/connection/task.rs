@@ -14,7 +14,7 @@ use crate::publish::offline_buffer::OfflineBuffer;
 use crate::{ClientError, ConnectionState, ConnectionStatus, Notice, Options, Response, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, Gap, Refusal, RejectionKind, Reply};
-use enroute_wire::{RefusalCode, ServerFrame, WireError};
+use enroute_wire::{RefusalCode, ServerFrame};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,23 +57,17 @@ impl SessionState {
             status.state = ConnectionState::Connected;
             status.broker_name = connection.broker_name();
             status.broker = Some(connection.broker());
-            status.has_extensions = connection.has_extensions();
-            status.has_retry_choice = connection.has_retry_choice();
             status.limits = connection.limits().clone();
         });
     }
 
     /// Ends the durable consumers that cannot continue at `broker`. At any broker but their home, attaching would
     /// create a second subscription.
-    fn end_stranded_consumers(&self, broker: BrokerId, has_extensions: bool) {
-        let home = self.status.borrow().broker.unwrap_or(broker);
-        for name in self.requests.active.stranded(home == broker, has_extensions) {
-            let error = if home == broker {
-                ClientError::Unsendable(WireError::Older { what: "attaching without a filter" })
-            } else {
-                let message = format!("the home of '{name}' is broker {home}, but the client reconnected to {broker}");
-                RejectionKind::HomeUnreachable.refusal(message).into()
-            };
+    fn end_stranded_consumers(&self, broker: BrokerId) {
+        let Some(home) = self.status.borrow().broker.filter(|home| *home != broker) else { return };
+        for name in self.requests.active.durable_consumers() {
+            let message = format!("the home of '{name}' is broker {home}, but the client reconnected to {broker}");
+            let error = ClientError::from(RejectionKind::HomeUnreachable.refusal(message));
             self.end_consumer(&name, error.clone());
             self.notices.push(Notice::Resubscribed { name, result: Err(error) });
         }
@@ -212,11 +206,11 @@ where
                             break;
                         };
                         self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
-                        let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
+                        let mut first = self.session.requests.active.restore_requests();
                         let replays = self.session.inbox.durable.restore_commands();
                         first
                             .extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
-                        first.extend(self.session.gaps.restore_request().filter(|_| connection.has_extensions()));
+                        first.extend(self.session.gaps.restore_request());
                         first.extend(self.session.offline.take());
                         (connection, first)
                     }
@@ -299,7 +293,7 @@ where
             let error = tokio::select! {
                 result = attempt => match result {
                     Ok(connection) => {
-                        session.end_stranded_consumers(connection.broker(), connection.has_extensions());
+                        session.end_stranded_consumers(connection.broker());
                         session.connected_to(&connection);
                         return Some(connection);
                     }
@@ -383,7 +377,7 @@ fn on_restored(command: Command, reply: Reply, SessionState { inbox, notices, ..
             }
             notices.push(Notice::Resubscribed { name, result });
         }
-        Command::SubscribeDurably { name, .. } | Command::Join { name, .. } | Command::Replay { name, .. } => {
+        Command::Join { name, .. } | Command::Replay { name, .. } => {
             if let Some(error) = error {
                 inbox.durable.end(&name, error);
             }

@@ -9,9 +9,8 @@ use crate::consume::inbox::Inbox;
 use crate::publish::batch::PublishBatch;
 use crate::{ClientError, Keepalive};
 use bytes::BytesMut;
-use enroute_filter::Event;
-use enroute_protocol::{BrokerId, Purpose};
-use enroute_wire::{self as wire, ClientFrame, Goodbye, Kind, MAX_V1_ATTRIBUTES, WireError};
+use enroute_protocol::BrokerId;
+use enroute_wire::{self as wire, ClientFrame, Goodbye};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
@@ -24,8 +23,6 @@ const WRITE_THRESHOLD: usize = 60 << 10;
 /// The sending half of a connection.
 pub(super) struct Writer<S> {
     writer: WriteHalf<S>,
-    /// The negotiated protocol version.
-    version: u16,
     buffer: BytesMut,
     keepalive: Keepalive,
     gate: ProducerGate,
@@ -48,9 +45,9 @@ enum Progress {
 }
 
 impl<S: AsyncWrite> Writer<S> {
-    pub(super) fn new(writer: WriteHalf<S>, broker: BrokerId, version: u16, sends_heartbeats: bool) -> Writer<S> {
-        let keepalive = Keepalive::new(sends_heartbeats && wire::supports_keepalive(version));
-        Writer { writer, version, buffer: BytesMut::new(), keepalive, gate: ProducerGate::new(broker), closing: None }
+    pub(super) fn new(writer: WriteHalf<S>, broker: BrokerId, sends_heartbeats: bool) -> Writer<S> {
+        let keepalive = Keepalive::new(sends_heartbeats);
+        Writer { writer, buffer: BytesMut::new(), keepalive, gate: ProducerGate::new(broker), closing: None }
     }
 
     /// Changes the heartbeat interval, and asks the broker to do the same.
@@ -137,28 +134,21 @@ impl<S: AsyncWrite> Writer<S> {
             }
             let number = sent.next();
             let encoded = match &request {
-                Request::Publish(Outgoing { purpose, event, .. }) => check_publication(*purpose, event, self.version)
-                    .and_then(|()| wire::encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)),
+                Request::Publish(Outgoing { purpose, event, .. }) => {
+                    wire::encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)
+                }
                 Request::Command { command, .. } | Request::Restore { command } => {
-                    let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
-                    wire::check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
+                    ClientFrame::Request { request: number, command: (**command).clone() }.encode(&mut self.buffer)
                 }
-                Request::Extension { command, .. } | Request::Reattach { command }
-                    if wire::supports_extensions(self.version) =>
-                {
-                    wire::check_command_ext(self.version, command)
-                        .and_then(|()| wire::encode_command_ext(number, command, &mut self.buffer))
-                }
-                Request::Extension { .. } | Request::Reattach { .. } => {
-                    Err(WireError::Older { what: super::ANY_EXTENSION })
+                Request::Extension { command, .. } | Request::Reattach { command } => {
+                    wire::encode_command_ext(number, command, &mut self.buffer)
                 }
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)
                 }
-                Request::Status { event: Some(event), .. } if wire::supports_traces(self.version) => {
+                Request::Status { event: Some(event), .. } => {
                     ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
                 }
-                Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
                 Request::Close { .. } | Request::Claim { .. } | Request::Batch(_) => Ok(()),
             };
             match (request, encoded) {
@@ -214,18 +204,4 @@ async fn next_control_frame(keepalive: &mut Keepalive, inbox: &Inbox) -> ClientF
         deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
         () = keepalive.due() => ClientFrame::KeepAlive,
     }
-}
-
-/// Rejects a publication that would make an older broker close the connection: one with a delivery guarantee or with
-/// too many attributes.
-#[inline]
-fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
-    if purpose != Purpose::default() && !wire::supports_reliable(version) {
-        return Err(WireError::Older { what: "reliable events or requests" });
-    }
-    if wire::can_encode(version, event.as_bytes()) {
-        return Ok(());
-    }
-    let (kind, what) = (Kind::Publish, "attributes to a broker of an older version");
-    Err(WireError::TooMany { kind, what, found: event.attribute_count() as u64, limit: MAX_V1_ATTRIBUTES.into() })
 }

@@ -4,7 +4,6 @@ use super::handle::{mismatch, subscribed};
 use super::losses::{Loss, Losses};
 use crate::client::expect_stored;
 use crate::consumer::PublishTime;
-use crate::filter_set::explain_older_broker;
 use crate::mailbox::Mailbox;
 use crate::memory::Untaken;
 use crate::{Client, ClientError, Delivery, Response, Subscribed};
@@ -334,7 +333,7 @@ pub(crate) struct Attached {
     is_detached: AtomicBool,
 }
 
-/// Rejects a whole message, and ignores the confirmation. An ordinary rejection uses the command that every broker has.
+/// Rejects a whole message, and ignores the confirmation. An ordinary rejection has a shorter command.
 pub(crate) fn send_nack(client: &Client, name: Arc<str>, nack: Nack) {
     if nack.retry == Retry::Backoff {
         client.command_nowait(Command::Refuse { name, at: nack.at, reason: nack.reason.into() });
@@ -418,7 +417,7 @@ impl Attached {
                         // The names that have succeeded may be repeated, but must not become a dead letter early.
                         let retry = if nack.retry == Retry::Never { Retry::Backoff } else { nack.retry };
                         send_nack(&client, name, Nack::new(nack.at, &nack.reason, retry));
-                        return Err(explain_older_broker(error));
+                        return Err(error);
                     }
                 }
             }

@@ -93,7 +93,7 @@ impl Gaps {
         });
     }
 
-    /// The request with which a new connection continues the delays. A broker before release 0.1.4 refuses it.
+    /// The request with which a new connection continues the delays.
     pub(crate) fn restore_request(&self) -> Option<Request> {
         let starts: Vec<EventId> = self.lock().state.awaited.values().copied().collect();
         let command = (!starts.is_empty()).then(|| Box::new(CommandExt::AwaitSources(starts)))?;
@@ -139,7 +139,7 @@ impl Client {
     /// this client all of its events, apart from those in other gaps. Some of them may still be buffered.
     ///
     /// A second gap reports the loss if the source is retired, or if a client with a plain subscription reconnects during
-    /// the delay. The source then stays incomplete. A broker before release 0.1.4 never reports a source as complete.
+    /// the delay. The source then stays incomplete.
     pub async fn source_complete(&self, sources: &[BrokerId]) -> Option<BrokerId> {
         let find = |status: &ConnectionStatus| sources.iter().copied().find(|it| !status.delays.contains_key(it));
         let are_lost = |status: &ConnectionStatus| {

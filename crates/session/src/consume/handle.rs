@@ -1,15 +1,13 @@
 //! Operations on one durable subscription at its home.
 
 use super::attached::{Attached, Kind, StartRequest};
-use super::listing::info_from_status;
 use crate::client::{Shared, expect_stored, unexpected};
 use crate::{Client, ClientError, Response, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{
     Attachment, Command, CommandExt, ConsumerLimits, DurableCommand, DurableInfo, DurableOptions, EventId,
-    FilterChange, Refusal, RejectionKind, ReplyExt, StartPosition,
+    FilterChange, ReplyExt, StartPosition,
 };
-use enroute_wire::WireError;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -28,8 +26,8 @@ use std::time::Duration;
 /// # }
 /// ```
 ///
-/// Every method fails with [`ClientError::Disconnected`] if the connection is lost, with [`ClientError::Refused`] if
-/// the broker refuses, and with [`ClientError::Unsendable`] if the broker is too old for the operation.
+/// Every method fails with [`ClientError::Disconnected`] if the connection is lost, and with [`ClientError::Refused`]
+/// if the broker refuses.
 #[derive(Clone, Debug)]
 pub struct DurableHandle {
     home: Client,
@@ -90,9 +88,8 @@ impl DurableHandle {
         self
     }
 
-    /// Limits the unacknowledged events that the broker sends to [`consume`](DurableHandle::consume), which are 4,096
-    /// by default. Replies wait behind those events, so a consumer that needs few finishes sooner on a slow link.
-    /// Brokers of release 0.1.1 keep the default.
+    /// Limits the unacknowledged events that the broker sends to a consumer that is not shared, which are 4,096 by
+    /// default. Replies wait behind those events, so a consumer that needs few finishes sooner on a slow link.
     #[must_use]
     #[doc(hidden)]
     pub fn prefetch(mut self, events: u16) -> DurableHandle {
@@ -111,36 +108,19 @@ impl DurableHandle {
     }
 
     /// Creates the subscription without consuming it. If it exists with the same filter and options, nothing changes.
-    /// If it exists with others, the broker refuses with [`RejectionKind::AlreadyExists`].
+    /// If it exists with others, the broker refuses with
+    /// [`AlreadyExists`](enroute_protocol::RejectionKind::AlreadyExists).
     pub async fn create(
         &self,
         filter: Filter,
         start: StartPosition,
         options: DurableOptions,
     ) -> Result<Subscribed, ClientError> {
-        if self.home.has_extensions() || start != StartPosition::End || options != DurableOptions::default() {
-            return subscribed(self.send(DurableCommand::Create { filter, start, options }).await?);
-        }
-        // An older broker creates a subscription only for a consumer.
-        match self.show().await {
-            Ok(info) if info.filter == format!("{filter:#}") => Ok(Subscribed::InForce { brokers: 0 }),
-            Ok(info) => {
-                let message = format!("'{}' exists with the filter {}", self.name, info.filter);
-                Err(RejectionKind::AlreadyExists.refusal(message).into())
-            }
-            Err(ClientError::Refused(Refusal::UnknownName { .. })) => {
-                let request = self.subscribe_durably(filter, None);
-                Attached::new(self.home.clone(), self.name.clone(), Kind::Exclusive).start(request).await
-            }
-            Err(error) => Err(error),
-        }
+        subscribed(self.send(DurableCommand::Create { filter, start, options }).await?)
     }
 
     /// Returns the subscription's configuration and state.
     pub async fn show(&self) -> Result<DurableInfo, ClientError> {
-        if !self.home.has_extensions() {
-            return info_from_status(&self.home, &self.name).await;
-        }
         match self.send(DurableCommand::Show).await? {
             Response::Data(ReplyExt::Durable(info)) => Ok(*info),
             response => Err(mismatch(response)),
@@ -148,13 +128,14 @@ impl DurableHandle {
     }
 
     /// Changes the filter, if one is given, and the options that are set. Without [`force`](DurableHandle::force), the
-    /// broker refuses a change that would discard events with [`RejectionKind::FilterChange`].
+    /// broker refuses a change that would discard events with
+    /// [`FilterChange`](enroute_protocol::RejectionKind::FilterChange).
     pub async fn update(&self, filter: Option<Filter>, options: DurableOptions) -> Result<Subscribed, ClientError> {
         subscribed(self.send(DurableCommand::Update { filter, options, change: self.change() }).await?)
     }
 
     /// Moves the subscription to another position. Without [`force`](DurableHandle::force), the broker refuses with
-    /// [`RejectionKind::InUse`] while a consumer is attached.
+    /// [`InUse`](enroute_protocol::RejectionKind::InUse) while a consumer is attached.
     pub async fn seek(&self, to: StartPosition) -> Result<(), ClientError> {
         match self.send(DurableCommand::Seek { to, force: self.force }).await? {
             Response::Reply(reply) => expect_stored(reply),
@@ -189,7 +170,6 @@ impl DurableHandle {
     /// Deletes the subscription and its backlog, and ends the consumers of other sessions. A consumer in this handle's
     /// session receives nothing more but does not end, so drop it.
     pub async fn delete(&self) -> Result<(), ClientError> {
-        // `Forget` is the same operation, and brokers of every release know it.
         expect_stored(self.home.command(Command::Forget { name: self.name.clone() }).await?)
     }
 
@@ -202,48 +182,21 @@ impl DurableHandle {
         Attached::new(self.home.clone(), self.name.clone(), kind)
     }
 
-    pub(crate) fn subscribe_durably(&self, filter: Filter, shared: Option<ConsumerLimits>) -> StartRequest {
-        StartRequest::Command(Command::SubscribeDurably { name: self.name.clone(), filter, shared })
-    }
-
     /// The request that attaches a consumer.
-    pub(crate) async fn start_request(
+    pub(crate) fn start_request(
         &self,
         filter: Option<Filter>,
         shared: Option<ConsumerLimits>,
         key: Option<Arc<str>>,
-    ) -> Result<StartRequest, ClientError> {
-        if self.home.has_extensions() {
-            let mut attachment = Attachment::default();
-            attachment.must_exist = filter.is_none();
-            attachment.filter = filter;
-            attachment.max_in_flight = self.prefetch.filter(|_| shared.is_none());
-            attachment.shared = shared;
-            attachment.key = key;
-            attachment.change = self.change();
-            return Ok(StartRequest::Extension(self.command(DurableCommand::Attach(attachment))));
-        }
-        if key.is_some() {
-            return Err(ClientError::Unsendable(WireError::Older { what: "ordering keys of durable subscriptions" }));
-        }
-        Ok(self.subscribe_durably(self.filter_for_older_broker(filter).await?, shared))
-    }
-
-    /// An older broker needs a filter and accepts any change of it, so the client does the checking.
-    async fn filter_for_older_broker(&self, filter: Option<Filter>) -> Result<Filter, ClientError> {
-        let parse = |info: &DurableInfo| info.filter.parse::<Filter>().map_err(ClientError::protocol);
-        let Some(filter) = filter else { return parse(&self.show().await?) };
-        // The lookup fails for a new subscription, and for a client that may not read the status.
-        if !self.force
-            && let Ok(info) = self.show().await
-            && (info.waiting > 0 || info.consumers > 0)
-            && info.filter != format!("{filter:#}")
-            && !parse(&info).is_ok_and(|current| covers(&filter, &current))
-        {
-            let message = format!("'{}' has the filter {}; changing it may discard events", self.name, info.filter);
-            return Err(RejectionKind::FilterChange.refusal(message).into());
-        }
-        Ok(filter)
+    ) -> StartRequest {
+        let mut attachment = Attachment::default();
+        attachment.must_exist = filter.is_none();
+        attachment.filter = filter;
+        attachment.max_in_flight = self.prefetch.filter(|_| shared.is_none());
+        attachment.shared = shared;
+        attachment.key = key;
+        attachment.change = self.change();
+        StartRequest::Extension(self.command(DurableCommand::Attach(attachment)))
     }
 
     fn change(&self) -> FilterChange {
@@ -257,10 +210,6 @@ impl DurableHandle {
     async fn send(&self, command: DurableCommand) -> Result<Response, ClientError> {
         self.home.command_ext(self.command(command)).await
     }
-}
-
-pub(crate) fn covers(wider: &Filter, narrower: &Filter) -> bool {
-    narrower.conjunctions().iter().all(|part| wider.conjunctions().iter().any(|wide| wide.covers(part)))
 }
 
 pub(crate) fn subscribed(response: Response) -> Result<Subscribed, ClientError> {

@@ -2,14 +2,11 @@
 
 use super::handle::mismatch;
 use crate::{Client, ClientError, Response};
-use enroute_protocol::{BrokerId, CommandExt, DurableInfo, DurableSubscriptionStatus, Home, Refusal, ReplyExt};
-use enroute_wire::WireError;
+use enroute_protocol::{BrokerId, CommandExt, DurableInfo, Home, Refusal, ReplyExt};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// The most durable subscriptions in a broker's status.
-const STATUS_LIMIT: usize = 1_000;
 /// The most brokers that are asked concurrently.
 const MAX_CONNECTIONS: usize = 16;
 
@@ -43,10 +40,7 @@ impl Client {
     /// Also returns the unreachable brokers that are known to have subscriptions.
     async fn list_with_absent_homes(&self) -> (DurableListing, Vec<BrokerId>) {
         let mut subscriptions = Vec::new();
-        let listed = match self.has_extensions() {
-            true => self.list_pages(&mut subscriptions).await,
-            false => list_from_status(self, &mut subscriptions).await.map(|()| Vec::new()),
-        };
+        let listed = self.list_pages(&mut subscriptions).await;
         let absent_homes = listed.clone().unwrap_or_default();
         let error = listed.err().filter(|error| *error != ClientError::Refused(Refusal::NothingStored));
         let broker_name = self.connection().borrow().broker_name.clone();
@@ -123,41 +117,4 @@ impl Client {
 
 fn no_route(address: String) -> ClientError {
     ClientError::Unreachable { address, reason: "the other brokers have no route to it".into() }
-}
-
-/// Reads the subscriptions of an older broker from its status.
-async fn list_from_status(client: &Client, subscriptions: &mut Vec<DurableInfo>) -> Result<(), ClientError> {
-    let status = client.status().await?.broker;
-    subscriptions.extend(status.durable.subscriptions.into_iter().map(|listed| convert(&status.id, listed)));
-    if subscriptions.len() >= STATUS_LIMIT {
-        return Err(ClientError::Unsendable(WireError::Older { what: "lists of more than 1,000 subscriptions" }));
-    }
-    Ok(())
-}
-
-/// Reads one subscription of an older broker from its status.
-pub(crate) async fn info_from_status(client: &Client, name: &Arc<str>) -> Result<DurableInfo, ClientError> {
-    let mut subscriptions = Vec::new();
-    let listed = list_from_status(client, &mut subscriptions).await;
-    let found = subscriptions.into_iter().find(|info| info.name == **name);
-    found.ok_or_else(|| listed.err().unwrap_or_else(|| Refusal::UnknownName { name: name.clone() }.into()))
-}
-
-fn convert(broker: &str, listed: DurableSubscriptionStatus) -> DurableInfo {
-    let mut info = DurableInfo::default();
-    info.name = listed.name;
-    info.broker = broker.to_owned();
-    info.filter = listed.filter;
-    // Older brokers have these values built in.
-    info.max_attempts = 16;
-    info.backoff_ms = 100;
-    info.max_backoff_ms = 60_000;
-    info.waiting = listed.waiting;
-    info.oldest_seconds = listed.oldest_seconds;
-    info.consumers = listed.takers;
-    info.in_flight = listed.in_hand;
-    info.retrying = listed.again;
-    info.acked_per_minute = listed.per_minute;
-    info.dead_letters = listed.given_up;
-    info
 }

@@ -2,7 +2,7 @@
 
 use crate::consume::attached::{Attached, Kind, send_nack};
 use crate::{ClientError, Delivery};
-use enroute_protocol::{BrokerId, Nack, NameHash, Position, RejectionKind, Retry};
+use enroute_protocol::{BrokerId, Nack, NameHash, Position, Retry};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -85,21 +85,7 @@ impl AckHandle {
         self.reject(reason, Retry::Backoff);
     }
 
-    /// Checks that a rejection can ask for this retry.
-    ///
-    /// # Errors
-    /// [`ClientError::Refused`] if the delay is too long, or if the broker is too old.
-    pub fn check_retry(&self, retry: Retry) -> Result<(), ClientError> {
-        retry.check()?;
-        if retry != Retry::Backoff && !self.attached.client.has_retry_choice() {
-            let message =
-                "this broker does not let a nack name a delay or give up; upgrade it to release 0.1.6 or later";
-            return Err(RejectionKind::Unsupported.refusal(message).into());
-        }
-        Ok(())
-    }
-
-    /// Like [`nack`](AckHandle::nack), with a retry that the caller has [checked](AckHandle::check_retry).
+    /// Like [`nack`](AckHandle::nack), with a retry that the caller has [checked](Retry::check).
     pub fn nack_with(mut self, reason: &str, retry: Retry) {
         self.reject(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)], retry);
     }
@@ -129,7 +115,7 @@ impl AckHandle {
         self.nack_names_with(delivery, names, reason, Retry::Backoff)
     }
 
-    /// Like [`nack_names`](AckHandle::nack_names), with a retry that the caller has [checked](AckHandle::check_retry).
+    /// Like [`nack_names`](AckHandle::nack_names), with a retry that the caller has [checked](Retry::check).
     pub fn nack_names_with<N: AsRef<str>>(
         mut self,
         delivery: &Delivery,

@@ -7,7 +7,6 @@ use crate::filter_set::FilterSet;
 use crate::{Client, ClientError, DurableHandle};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, ConsumerLimits, DurableOptions, EventId, MemberOptions};
-use enroute_wire::WireError;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -260,14 +259,11 @@ impl Options {
 
     async fn attach(&self, mut handle: DurableHandle, filter: Option<Filter>) -> Result<Consumer, ClientError> {
         if let Some(messages) = self.max_in_flight.filter(|_| !self.is_shared) {
-            if !handle.client().has_extensions() {
-                return Err(ClientError::Unsendable(WireError::Older { what: "max_in_flight() without shared()" }));
-            }
             handle = handle.prefetch(messages);
         }
         let at_once = self.max_in_flight.unwrap_or(ConsumerLimits::default().at_once);
         let limits = self.is_shared.then_some(ConsumerLimits { at_once, within: self.ack_wait });
-        let request = handle.start_request(filter, limits, self.key.clone()).await?;
+        let request = handle.start_request(filter, limits, self.key.clone());
         let kind = if self.is_shared { Kind::Shared } else { Kind::Exclusive };
         Consumer::attach(handle.attached(kind), request, !self.ignores_losses).await
     }

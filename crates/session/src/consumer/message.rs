@@ -130,8 +130,8 @@ impl Message {
     /// the event a dead letter immediately.
     ///
     /// # Errors
-    /// As `nack`. Also [`ClientError::Refused`] if the delay exceeds [`Retry::MAX_DELAY`], or if the broker is older
-    /// than release 0.1.6. The event is then rejected with the usual backoff.
+    /// As `nack`. Also [`ClientError::Refused`] if the delay exceeds [`Retry::MAX_DELAY`]. The event is then rejected
+    /// with the usual backoff.
     pub fn nack_with(self, reason: &str, retry: Retry) -> Result<(), ClientError> {
         check_retry_or_nack(self.into_rejectable()?, reason, retry)?.nack_with(reason, retry);
         Ok(())
@@ -142,8 +142,7 @@ impl Message {
     /// [`ack`](Message::ack). Await the future, which resolves when the broker has stored the outcome.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if the message lacks one of the names, or if the broker is older than release 0.1.4.
-    /// After any error, all names may be retried.
+    /// [`ClientError::Refused`] if the message lacks one of the names. After any error, all names may be retried.
     pub fn nack_names<N: AsRef<str>>(
         self,
         failed: &[N],
@@ -208,9 +207,9 @@ impl Message {
 
 /// Returns the handle if the retry is possible. Otherwise dropping it would reject the event without the caller's reason.
 fn check_retry_or_nack(handle: AckHandle, reason: &str, retry: Retry) -> Result<AckHandle, ClientError> {
-    if let Err(error) = handle.check_retry(retry) {
+    if let Err(refusal) = retry.check() {
         handle.nack(reason);
-        return Err(error);
+        return Err(refusal.into());
     }
     Ok(handle)
 }

@@ -31,7 +31,7 @@ impl Consumer {
     }
 
     /// Attaches to a durable subscription, or joins a group.
-    pub(crate) async fn attach(
+    pub(super) async fn attach(
         attached: Attached,
         request: StartRequest,
         reports_losses: bool,

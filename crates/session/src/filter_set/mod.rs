@@ -19,7 +19,6 @@ mod replace;
 pub use enroute_protocol::{FilterPage, NamedFilter, RefusedFilter};
 pub use replace::ReplaceReport;
 
-use crate::connection::ANY_EXTENSION;
 use crate::consume::handle::{count, mismatch, subscribed};
 use crate::consumer::ConsumerBuilder;
 use crate::{Client, ClientError, DurableHandle, Response, Subscribed};
@@ -99,12 +98,7 @@ impl FilterSet {
     /// Creates the set without options for a user of a gateway, who may read only some events.
     #[doc(hidden)]
     pub async fn open_within(&self, readable: Filter) -> Result<Subscribed, ClientError> {
-        match self.send(SetCommand::Open { readable: readable.clone() }).await {
-            Err(error) if is_unknown_command(&error, "`open`") => {
-                self.create(Some(readable), DurableOptions::default()).await
-            }
-            response => subscribed(response?),
-        }
+        subscribed(self.send(SetCommand::Open { readable }).await?)
     }
 
     /// Adds a filter, or replaces the one of this name, which has 1 to 255 bytes. Returns when the filter is stored and
@@ -175,8 +169,7 @@ impl FilterSet {
     /// Sends a command now, so that commands keep their order.
     fn send(&self, command: SetCommand) -> impl Future<Output = Result<Response, ClientError>> + Send + use<> {
         let command = CommandExt::FilterSet { name: self.name().into(), command: Box::new(command) };
-        let reply = self.0.client().command_ext_pipelined(command);
-        async move { reply.await.map_err(explain_older_broker) }
+        self.0.client().command_ext_pipelined(command)
     }
 }
 
@@ -208,23 +201,4 @@ fn checked_size(named: &NamedFilter) -> Result<usize, Refusal> {
     // The filter may have been parsed with higher limits than a broker accepts.
     Filter::from_bytes(&encoded).map_err(|error| RejectionKind::InvalidArgument.refusal(error))?;
     Ok(named.name.len() + encoded.len())
-}
-
-/// Since release 0.1.2, a broker names the command that it does not know.
-fn is_unknown_command(error: &ClientError, quoted: &str) -> bool {
-    let ClientError::Refused(refusal) = error else { return false };
-    refusal.rejection().is_some_and(|it| it.kind == RejectionKind::Unsupported && it.message.contains(quoted))
-}
-
-pub(crate) fn explain_older_broker(error: ClientError) -> ClientError {
-    let lacks_extensions =
-        matches!(error, ClientError::Unsendable(enroute_wire::WireError::Older { what: ANY_EXTENSION }));
-    let message = if lacks_extensions || is_unknown_command(&error, "`filter_set`") {
-        "this broker does not support filter sets; upgrade it to release 0.1.3 or later"
-    } else if is_unknown_command(&error, "variant `fail`") {
-        "this broker cannot retry single names, so it retries the whole message; upgrade it to release 0.1.4 or later"
-    } else {
-        return error;
-    };
-    RejectionKind::Unsupported.refusal(message).into()
 }

@@ -70,7 +70,6 @@ impl Intake {
     pub(super) async fn named(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
         let since = options.since;
         let mut intake = Intake::private(client, options).await?;
-        // Earlier releases do not report their age.
         match (since, broker_age(client).await) {
             (None, Ok((_, true))) => intake.table.set_horizon(Duration::ZERO),
             (Some(since), Ok((age, _))) if since < age => intake.table.set_horizon(since),

@@ -4,7 +4,6 @@ use super::intake::{Arrival, EVENTS_PER_TURN};
 use super::unique_name;
 use crate::connection::request_queue::session_ended;
 use crate::connection::state::SourceDelay;
-use crate::consume::handle::covers;
 use crate::consumer::{Consumer, ConsumerBuilder, Message};
 use crate::{Client, ClientError, ConnectionStatus, ResumeToken, WhenFull};
 use enroute_filter::{Filter, Limits};
@@ -211,4 +210,8 @@ impl SubscriptionFeed {
             }
         }));
     }
+}
+
+fn covers(wider: &Filter, narrower: &Filter) -> bool {
+    narrower.conjunctions().iter().all(|part| wider.conjunctions().iter().any(|wide| wide.covers(part)))
 }

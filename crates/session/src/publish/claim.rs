@@ -4,8 +4,8 @@
 //! events. Two checks prevent that:
 //!
 //! 1. The broker refuses a fencing token that a later claim has replaced.
-//! 2. The client verifies that the broker's events are its own. This covers the brokers that have no token of it: those
-//!    before release 0.1.4, and those that it reaches by a failover.
+//! 2. The client verifies that the broker's events are its own. This covers the brokers that it reaches by a failover,
+//!    which have no token of it.
 
 use crate::ClientError;
 use enroute_filter::Event;
@@ -109,9 +109,7 @@ impl Claim {
             Stage::Home(home) if home != broker => state.stage = Stage::FailedOver,
             Stage::Home(_) | Stage::FailedOver | Stage::Replaced => {}
         }
-        // A replica of an earlier release issues no token, and its successor still expects the previous one.
-        let at = state.brokers.entry(broker).or_default();
-        at.token = granted.token.or(at.token);
+        state.brokers.entry(broker).or_default().token = granted.token;
     }
 
     pub(crate) fn on_sent(&self, broker: BrokerId, number: u64, event: &Event) {

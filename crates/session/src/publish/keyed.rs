@@ -31,7 +31,6 @@ impl Client {
     /// # Errors
     /// [`ClientError::Disconnected`] if the connection was lost; call it again with the same key.
     /// [`RejectionKind::KeyReused`](enroute_protocol::RejectionKind::KeyReused) if the key was used for another event.
-    /// [`ClientError::Unsendable`] if the broker is older than release 0.1.2.
     pub fn publish_once(
         &self,
         key: &str,

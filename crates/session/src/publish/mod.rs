@@ -75,7 +75,7 @@ impl Client {
     /// Like [`Client::publish`], with a delivery guarantee: `client.publish_as(Mode::Reliable, event)`.
     ///
     /// # Errors
-    /// As [`Client::publish`], and [`ClientError::Unsendable`] if the broker does not support the mode.
+    /// As [`Client::publish`].
     pub async fn publish_as(&self, mode: Mode, event: Event) -> Result<Receipt, ClientError> {
         self.publish_as_nowait(mode, event).await?.await
     }

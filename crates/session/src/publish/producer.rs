@@ -123,16 +123,13 @@ impl Publisher {
     /// The [`chain_digest`](crate::chain_digest) of all events that the broker has stored under the producer id.
     ///
     /// Before you resume, compare it with the digest of the events that you skip, to detect a different input. It is
-    /// `None` if the broker does not know it, as for events that a release before 0.1.2 has stored.
+    /// `None` if the broker does not know it, because its log has no digests of those events.
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`].
     pub async fn digest(&self) -> Result<Option<u64>, ClientError> {
-        match self.client.describe_producer(&self.claim.name).await {
-            Ok(info) => Ok(info.map_or(Some(0), |info| info.digest)),
-            Err(ClientError::Unsendable(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let info = self.client.describe_producer(&self.claim.name).await?;
+        Ok(info.map_or(Some(0), |info| info.digest))
     }
 
     /// Some numbers up to [`Publisher::last`], each with the digest of the events up to it. Only this project's program

@@ -180,7 +180,7 @@ pub struct ClientStatus {
     pub slow_subscriber: String,
     /// Events written to its connection.
     pub delivered: u64,
-    /// Events dropped because the queue was full, or because they have more attributes than an old client accepts.
+    /// Events dropped because the queue was full.
     pub dropped: u64,
     /// Events in its queue.
     pub waiting: u64,

@@ -1,6 +1,6 @@
 //! The complete status of a broker: the released [`NodeStatus`] and the members that were added beside it.
 
-use crate::status::health::{Health, HealthMonitor};
+use crate::status::health::Health;
 use crate::{Client, ClientError, ClientStatus, NodeStatus, ReplicaSetStatus, Resources};
 use enroute_filter::Event;
 use enroute_protocol::software::Software;
@@ -20,7 +20,7 @@ pub struct StatusReport {
     pub status: NodeStatus,
     /// Whether the broker is healthy, and its problems if it is not.
     pub health: Health,
-    /// Further counters and the state of the durable subscriptions, or `None` if the broker is older than 0.1.2.
+    /// Further counters and the state of the durable subscriptions. Every broker reports them.
     pub extension: Option<StatusExt>,
     /// The events dropped from full queues.
     pub dropped: DroppedEvents,
@@ -35,7 +35,7 @@ pub struct StatusReport {
     pub mqtt: Option<MqttStatus>,
     /// The compression of each link, by [`LinkQueueStatus::link`](crate::LinkQueueStatus::link).
     pub link_compression: BTreeMap<u64, LinkCompression>,
-    /// The CPU time, memory and disk space, or `None` if the broker is older than 0.1.2.
+    /// The CPU time, memory and disk space. Every broker reports them.
     pub resources: Option<Resources>,
     /// The roles and the lag of the replicas, or `None` if the broker is not replicated.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,7 @@ pub struct StatusReport {
 #[serde(default)]
 #[non_exhaustive]
 pub struct LinkCompression {
-    /// The mode that the two brokers have negotiated: `auto`, `on` or `off`. It is `off` with an older neighbour.
+    /// The mode that the two brokers have negotiated: `auto`, `on` or `off`.
     pub mode: String,
     /// Whether this broker would compress a burst of events now.
     pub active: bool,
@@ -104,7 +104,7 @@ pub struct LinkTraffic {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Additions {
-    health: Option<Health>,
+    health: Health,
     extension: Option<StatusExt>,
     dropped: DroppedEvents,
     link_traffic: BTreeMap<u64, LinkTraffic>,
@@ -119,22 +119,15 @@ struct Additions {
 impl StatusReport {
     /// Parses the result of [`Client::status_json`].
     ///
-    /// Brokers older than 0.1.2 do not report their health, so it is derived from their status. They do not say when a
-    /// loss happened either, so every loss since their start counts.
-    ///
     /// # Errors
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
         let additions: Additions = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let (health, dropped) = match additions.health {
-            Some(health) => (health, additions.dropped),
-            None => HealthMonitor::assess_snapshot(&status),
-        };
         Ok(StatusReport {
-            health,
+            health: additions.health,
             extension: additions.extension,
-            dropped,
+            dropped: additions.dropped,
             client_addresses: additions.client_addresses,
             link_compression: additions.link_compression,
             link_traffic: additions.link_traffic,
@@ -184,7 +177,7 @@ impl From<NodeStatus> for StatusReport {
 impl ClientStatus {
     /// Returns the client's display name.
     ///
-    /// A client whose software is `enroute 0.1.2 as billing` is named `billing`. Any other client is named by its
+    /// A client whose software is `enroute 0.2.0 as billing` is named `billing`. Any other client is named by its
     /// software, which for gateway clients includes the user and the MQTT client id.
     pub fn name(&self) -> &str {
         Software::parse_client(&self.software).name.unwrap_or(&self.software)
@@ -192,7 +185,7 @@ impl ClientStatus {
 }
 
 impl Client {
-    /// Returns the broker's status and health. It works with brokers of every release.
+    /// Returns the broker's status and health.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -222,13 +215,13 @@ mod tests {
     use super::*;
     use enroute_protocol::Problem;
 
-    fn client(client: u64, software: &str, dropped: u64) -> ClientStatus {
-        ClientStatus { client, software: software.into(), dropped, ..ClientStatus::default() }
+    fn client(client: u64, software: &str) -> ClientStatus {
+        ClientStatus { client, software: software.into(), ..ClientStatus::default() }
     }
 
     #[test]
-    fn old_and_new_readers_parse_a_report() {
-        let clients = vec![client(7, "enroute 0.1.2 as billing", 0), client(8, "mqtt5 this as that", 0)];
+    fn a_report_is_read_as_a_whole_and_as_a_status() {
+        let clients = vec![client(7, "enroute 0.2.0 as billing"), client(8, "mqtt5 this as that")];
         let mut report = StatusReport::from(NodeStatus { clients, ..NodeStatus::default() });
         report.health = Health::new(vec![Problem::new("from_a_later_release", "a cause", "a remedy")]);
         report.extension = Some(StatusExt::default());
@@ -242,20 +235,5 @@ mod tests {
         assert!(json.contains(r#""health":{"state":"degraded","problems":[{"kind":"#), "{json}");
         assert_eq!(StatusReport::from_json(&json).unwrap(), report);
         assert_eq!(serde_json::from_str::<NodeStatus>(&json).unwrap(), report.status);
-    }
-
-    #[test]
-    fn the_health_of_an_old_broker_is_derived_from_its_status() {
-        let read = |status: &NodeStatus| StatusReport::from_json(&serde_json::to_string(status).unwrap()).unwrap();
-        let mut status = NodeStatus::default();
-        assert!(read(&status).health.is_healthy());
-
-        status.broker.counters.gaps = 1;
-        status.clients = vec![client(7, "reader", 5)];
-        let report = read(&status);
-        let kinds: Vec<&str> = report.health.problems.iter().map(|problem| &*problem.kind).collect();
-        assert_eq!(kinds, ["gap", "slow_client"]);
-        assert!(report.health.problems.iter().all(|problem| !problem.cause.contains("ago")), "the time is unknown");
-        assert_eq!((report.metrics()["healthy"], report.dropped.clients, report.extension), (0, 5, None));
     }
 }

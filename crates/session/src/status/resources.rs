@@ -20,7 +20,7 @@ pub struct Resources {
     pub disk: Option<DiskUsage>,
     /// The connections that were refused or had to wait because of the process's limit of open files.
     pub connections_turned_away: u64,
-    /// The limits on memory, and its use by owner. Brokers before release 0.1.4 do not report it.
+    /// The limits on memory, and its use by owner.
     pub memory: Option<MemoryUsage>,
 }
 

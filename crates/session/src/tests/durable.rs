@@ -62,7 +62,7 @@ async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
     broker.deliver_at((9, 5), 1).await;
     let first = message(&mut all).await;
     drop(broker);
-    let mut broker = Broker::accept_as(BrokerId(2), CLIENT_VERSIONS.max, streams.recv().await.unwrap(), 4).await;
+    let mut broker = Broker::accept_as(BrokerId(2), streams.recv().await.unwrap(), 4).await;
     let reason = end_of(&mut all).await;
     let ClientError::Refused(refusal) = &reason else { panic!("{reason:?}") };
     assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::HomeUnreachable));

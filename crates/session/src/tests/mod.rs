@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::{BrokerId, Command, EventId, Position, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, Frame, FrameReader, Goodbye, ServerFrame, ServerHello, ShortText, Traffic,
+    CLIENT_VERSIONS, ClientFrame, Frame, FrameReader, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello,
+    ShortText, Traffic,
 };
 use futures::FutureExt;
 use std::future::{Ready, ready};
@@ -29,16 +30,13 @@ struct Broker {
 impl Broker {
     /// Accepts a session that may have `max_requests` outstanding.
     async fn accept(stream: DuplexStream, max_requests: u32) -> Broker {
-        Broker::accept_in(CLIENT_VERSIONS.max, stream, max_requests).await
+        Broker::accept_as(BrokerId(1), stream, max_requests).await
     }
 
-    async fn accept_in(version: u16, stream: DuplexStream, max_requests: u32) -> Broker {
-        Broker::accept_as(BrokerId(1), version, stream, max_requests).await
-    }
-
-    async fn accept_as(id: BrokerId, version: u16, stream: DuplexStream, max_requests: u32) -> Broker {
+    async fn accept_as(id: BrokerId, stream: DuplexStream, max_requests: u32) -> Broker {
         let mut broker = Broker { stream, frames: FrameReader::new(Traffic::FromClient), credit: 0 };
         assert!(matches!(broker.next().await, ClientFrame::Hello(_)));
+        let version = CLIENT_VERSIONS.max;
         let (limits, software) = (Limits::default(), ShortText::clip("a test"));
         broker.send(&ServerFrame::Hello(ServerHello { version, broker: id, max_requests, limits, software })).await;
         broker
@@ -339,17 +337,17 @@ async fn the_error_names_every_unreachable_broker() {
 }
 
 /// Like [`start`], for a reconnecting session over a network.
-async fn start_remote(version: u16) -> (Client, Broker, Streams) {
+async fn start_remote() -> (Client, Broker, Streams) {
     let (pipe, mut streams) = pipes();
     let (connect, options) = (move |_| pipe(), reconnecting());
-    let accept = async { Broker::accept_in(version, streams.recv().await.unwrap(), 8).await };
+    let accept = async { Broker::accept(streams.recv().await.unwrap(), 8).await };
     let (client, broker) = tokio::join!(Client::start_remote(1, connect, options, Settings::default()), accept);
     (client.unwrap(), broker, streams)
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_a_broker_without_heartbeats_times_out() {
-    let (client, mut broker, mut streams) = start_remote(2).await;
+    let (client, mut broker, mut streams) = start_remote().await;
     let mut heartbeats = 0;
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_secs(5)).await; // sleep: the time is virtual
@@ -366,20 +364,8 @@ async fn only_a_broker_without_heartbeats_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn version_1_has_no_heartbeats_in_either_direction() {
-    let (client, mut broker, _streams) = start_remote(1).await;
-    assert!(matches!(broker.next().await, ClientFrame::Credit { .. }));
-    let said = tokio::time::timeout(Duration::from_secs(3_600), broker.next()).await;
-    assert!(said.is_err(), "{said:?}");
-    let publication = client.publish_nowait(event()).await.unwrap();
-    let request = broker.next_publication().await;
-    broker.answer(request, 1, 5).await;
-    assert_eq!(publication.await, Ok(receipt(5)));
-}
-
-#[tokio::test(start_paused = true)]
 async fn subscription_changes_while_disconnected_apply_on_reconnect() {
-    let (client, mut broker, mut streams) = start_remote(2).await;
+    let (client, mut broker, mut streams) = start_remote().await;
     for name in ["kept", "withdrawn"] {
         let subscribing = client.subscribe(name, Filter::always());
         let answer = async {
@@ -420,7 +406,7 @@ async fn subscription_changes_while_disconnected_apply_on_reconnect() {
 
 #[tokio::test]
 async fn an_unsubscribe_counts_even_if_its_reply_comes_first() {
-    let (client, mut broker, mut streams) = start_remote(2).await;
+    let (client, mut broker, mut streams) = start_remote().await;
     let (placing, withdrawing) = (client.subscribe("late", Filter::always()), client.unsubscribe("late"));
     let answers = async {
         let (first, _) = broker.next_command().await;
@@ -438,24 +424,29 @@ async fn an_unsubscribe_counts_even_if_its_reply_comes_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn losses_are_reported_and_unsupported_requests_are_not_sent() {
-    let (client, mut broker, mut streams) = start_remote(2).await;
+async fn losses_are_reported_until_the_session_ends() {
+    let (client, mut broker, _streams) = start_remote().await;
     let mut lost = client.lost();
     broker.send(&ServerFrame::Lost { events: 3 }).await;
     lost.wait_for(|lost| *lost == 3).await.unwrap();
-    drop(broker);
-    let mut broker = Broker::accept_in(1, streams.recv().await.unwrap(), 4).await;
-    client.connected().await.unwrap();
-    let attributes = (0..257).map(|n| format!("a{n}"));
-    let wide = attributes.fold(Event::builder(), |event, name| event.attribute(name, 1)).build().unwrap();
-    let error = client.publish(wide).await.unwrap_err().to_string();
-    assert!(error.contains("257 attributes") && error.contains("older version"), "{error}");
-    let error = client.subscribe("late", Filter::parse("arr > dep").unwrap()).await.unwrap_err().to_string();
-    assert!(error.contains("an older release, which does not support filters with expressions"), "{error}");
-    let (published, _) = tokio::join!(client.publish_nowait(event()), broker.next_publication());
-    published.unwrap();
     drop(client);
     assert!(lost.changed().await.is_err(), "it ends with the session");
+}
+
+#[tokio::test]
+async fn a_broker_that_is_too_old_is_reported_with_the_remedy() {
+    let (connect, mut streams) = pipes();
+    let refuse = async {
+        let stream = streams.recv().await.unwrap();
+        let mut broker = Broker { stream, frames: FrameReader::new(Traffic::FromClient), credit: 0 };
+        broker.next_frame().await;
+        let text = "no common protocol version: this side speaks 7, the other 1 to 6; upgrade the older of the two";
+        broker.send(&ServerFrame::HelloRefused(HelloRefused::new(RefusalCode::Version, text))).await;
+    };
+    let error = tokio::join!(Client::start(connect, Options::default()), refuse).0.unwrap_err();
+    let text = error.to_string();
+    assert!(text.contains("the broker is too old") && text.ends_with("upgrade it to 0.1.7 or later"), "{text}");
+    assert_eq!(error.hint(), None);
 }
 
 #[tokio::test(start_paused = true)]

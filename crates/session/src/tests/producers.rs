@@ -1,7 +1,7 @@
-//! Idempotent producers across reconnections, at brokers of each release.
+//! Idempotent producers across reconnections.
 
 use super::*;
-use enroute_protocol::{CommandExt, ProducerClaim, ProducerInfo, Purpose, RejectionKind, ReplyExt, chain_digest};
+use enroute_protocol::{CommandExt, ProducerClaim, ProducerInfo, Purpose, ReplyExt, chain_digest};
 use enroute_wire::{ClientFrameExt, ServerFrameExt};
 
 const TOKEN: Position = Position { incarnation: 1, number: 3 };
@@ -55,26 +55,15 @@ impl Broker {
         self.send(&ServerFrame::Reply { request, reply: Reply::Refused(refusal) }).await;
     }
 
-    async fn grant_as_0_1_1(&mut self, last: u64) {
-        let (request, Command::Publisher { .. }) = self.next_command().await else { panic!("no claim") };
-        self.send(&ServerFrame::Reply { request, reply: Reply::Publisher { last } }).await;
-    }
-
-    async fn grant_as_0_1_3(&mut self, stored: ProducerInfo) {
-        self.refuse_claim(RejectionKind::Unsupported.refusal("unknown")).await;
-        self.grant_as_0_1_1(stored.last).await;
-        self.describe(stored).await;
-    }
-
     /// Checks that the client has sent nothing further, and still publishes plain events.
     async fn expect_silence(&mut self, client: &Client) {
         drop(client.publish_nowait(event()).await.unwrap());
         self.next_publication().await;
     }
 
-    async fn reconnect_in(self, version: u16, streams: &mut Streams) -> Broker {
+    async fn reconnect(self, streams: &mut Streams) -> Broker {
         drop(self);
-        Broker::accept_in(version, streams.recv().await.unwrap(), 4).await
+        Broker::accept(streams.recv().await.unwrap(), 4).await
     }
 }
 
@@ -114,29 +103,29 @@ async fn a_producer_that_was_refused_never_claims_again() {
         if is_connected {
             broker.send(&ServerFrame::Reply { request, reply: Reply::Refused(taken_over()) }).await;
         } else {
-            broker = broker.reconnect_in(CLIENT_VERSIONS.max, &mut streams).await;
+            broker = broker.reconnect(&mut streams).await;
             broker.describe(stored(0, None)).await;
             broker.refuse_claim(taken_over()).await;
         }
         assert_eq!(publication.await, Err(taken_over().into()));
-        let mut broker = broker.reconnect_in(CLIENT_VERSIONS.max, &mut streams).await;
+        let mut broker = broker.reconnect(&mut streams).await;
         assert_eq!(publisher.publish(event()).await, Err(taken_over().into()));
         broker.expect_silence(&client).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_0_1_3_gets_a_claim_again_only_if_it_has_no_foreign_events() {
+async fn a_claim_is_restored_only_at_a_broker_without_foreign_events() {
     let own = chain_digest(5, event().as_bytes());
     for (last, digest, is_own) in [(7, 5, true), (8, own, true), (7, 6, false), (8, 6, false), (9, own, false)] {
         let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
-        let claimed = tokio::join!(client.publisher("meter"), broker.grant_as_0_1_3(stored(7, Some(5))));
+        let claimed = tokio::join!(client.publisher("meter"), broker.grant(stored(7, Some(5))));
         let publication = claimed.0.unwrap().publish_nowait(event()).await.unwrap();
         broker.next_numbered().await;
-        let mut broker = broker.reconnect_in(4, &mut streams).await;
+        let mut broker = broker.reconnect(&mut streams).await;
         broker.describe(stored(last, Some(digest))).await;
         if is_own {
-            broker.grant_as_0_1_3(stored(last, Some(digest))).await;
+            broker.grant(stored(last, Some(digest))).await;
             assert_eq!(broker.next_numbered().await.1, 8);
         } else {
             assert_eq!(publication.await, Err(taken_over().into()));
@@ -146,11 +135,11 @@ async fn release_0_1_3_gets_a_claim_again_only_if_it_has_no_foreign_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_0_1_1_must_not_have_more_events_than_were_sent() {
+async fn a_broker_without_a_digest_must_not_have_more_events_than_were_sent() {
     let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut publisher = tokio::join!(client.publisher("meter"), broker.grant(stored(7, None))).0.unwrap();
-    let mut broker = broker.reconnect_in(2, &mut streams).await;
-    assert_eq!(tokio::join!(publisher.publish(event()), broker.grant_as_0_1_1(8)).0, Err(taken_over().into()));
+    let mut broker = broker.reconnect(&mut streams).await;
+    assert_eq!(tokio::join!(publisher.publish(event()), broker.describe(stored(8, None))).0, Err(taken_over().into()));
     broker.expect_silence(&client).await;
 }
 
@@ -162,7 +151,7 @@ async fn a_failover_does_not_continue_after_foreign_events() {
     let publication = publisher.publish_nowait(event()).await.unwrap();
     broker.next_numbered().await;
     drop(broker);
-    let mut other = Broker::accept_as(BrokerId(2), CLIENT_VERSIONS.max, streams.recv().await.unwrap(), 4).await;
+    let mut other = Broker::accept_as(BrokerId(2), streams.recv().await.unwrap(), 4).await;
     other.describe(stored(8, None)).await;
     assert_eq!(publication.await, Err(taken_over().into()));
 }
@@ -174,7 +163,7 @@ async fn a_second_producer_replaces_the_first_only_when_its_claim_is_granted() {
     let cut = async {
         broker.next_extension().await;
         broker.expect_silence(&client).await;
-        broker.reconnect_in(CLIENT_VERSIONS.max, &mut streams).await
+        broker.reconnect(&mut streams).await
     };
     let (second, mut broker) = tokio::join!(client.publisher("other"), cut);
     assert!(matches!(second, Err(ClientError::Disconnected { .. })));

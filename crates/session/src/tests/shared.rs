@@ -78,7 +78,7 @@ async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
 
 #[tokio::test(start_paused = true)]
 async fn an_impossible_retry_is_an_error_and_an_ordinary_rejection() {
-    let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
+    let (client, mut broker, _streams) = start(reconnecting(), 8).await;
     let handle = tokio::join!(client.durable_handle("all"), broker.confirm()).0.unwrap();
     let subscribing = handle.consumer(None).shared().into_future();
     let mut all = tokio::join!(subscribing, broker.answer_attachment(Reply::InForce { brokers: 0 })).0.unwrap();
@@ -86,12 +86,4 @@ async fn an_impossible_retry_is_an_error_and_an_ordinary_rejection() {
     let error = message(&mut all).await.nack_with("busy", Retry::After(2 * Retry::MAX_DELAY)).unwrap_err();
     assert!(error.to_string().contains("24 hours"), "{error}");
     assert_eq!(broker.confirm().await, refuse(1, "busy"));
-
-    drop(broker);
-    let mut older = Broker::accept_in(6, streams.recv().await.unwrap(), 8).await;
-    older.answer_attachment(Reply::InForce { brokers: 0 }).await;
-    older.deliver_at((1, 2), 2).await;
-    let error = message(&mut all).await.nack_with("invalid", Retry::Never).unwrap_err();
-    assert!(error.to_string().contains("upgrade it"), "{error}");
-    assert_eq!(older.confirm().await, refuse(2, "invalid"));
 }

@@ -8,14 +8,12 @@ impl Broker {
     pub(super) async fn confirm(&mut self) -> Command {
         let (request, command) = self.next_command().await;
         let reply = match command {
-            Command::Subscribe { .. }
-            | Command::Advertise { .. }
-            | Command::SubscribeDurably { .. }
-            | Command::Join { .. }
-            | Command::Replay { .. } => Reply::InForce { brokers: 0 },
+            Command::Subscribe { .. } | Command::Advertise { .. } | Command::Join { .. } | Command::Replay { .. } => {
+                Reply::InForce { brokers: 0 }
+            }
             Command::Unsubscribe { .. } | Command::Unadvertise { .. } => Reply::Withdrawn,
             Command::Acknowledge { .. } | Command::Refuse { .. } | Command::Forget { .. } => Reply::Stored,
-            Command::Publisher { .. } => Reply::Publisher { last: 7 },
+            Command::Publisher { .. } | Command::SubscribeDurably { .. } => panic!("{command:?}"),
             Command::ReloadAccess => Reply::Reloaded { rules: 0 },
             Command::FindDurable { .. } => Reply::Home(None),
         };
@@ -152,7 +150,7 @@ async fn unread_events_cause_backpressure_only_on_request() {
 
 #[tokio::test(start_paused = true)]
 async fn subscriptions_survive_a_reconnect_and_end_with_the_session_or_a_refusal() {
-    let (client, mut broker, mut streams) = start_remote(2).await;
+    let (client, mut broker, mut streams) = start_remote().await;
     let mut kept = subscription(&client, &mut broker, "kept", WhenFull::DropOldest).await;
     let mut refused = subscription(&client, &mut broker, "refused", WhenFull::DropOldest).await;
     broker.deliver(1, &["kept"]).await;

@@ -214,7 +214,7 @@ fn goodbyes() -> Vec<(&'static str, Goodbye)> {
 
 fn client_frames() -> Vec<(&'static str, ClientFrame)> {
     let client_hello = |slow_subscriber| {
-        let (versions, software) = (VersionRange { min: 1, max: 2 }, ShortText::clip("enroute 0.1.0"));
+        let (versions, software) = (VersionRange { min: 1, max: 7 }, ShortText::clip("enroute 0.1.7"));
         ClientFrame::Hello(ClientHello { versions, slow_subscriber, software, invitation: None })
     };
     let request = |command| ClientFrame::Request { request: RequestId(300), command };
@@ -260,15 +260,14 @@ fn client_frames() -> Vec<(&'static str, ClientFrame)> {
 
 fn server_frames() -> Vec<(&'static str, ServerFrame)> {
     let server_hello = ServerHello {
-        version: 1,
+        version: 7,
         broker: BrokerId(0x0102030405060708),
         max_requests: 1024,
-        // The recorded broker has the limits on texts of release 0.1.0.
         limits: Limits::default()
             .lowered(Limit::Payload, 4096)
             .lowered(Limit::FilterText, 16 << 10)
             .lowered(Limit::Tokens, 1_000),
-        software: ShortText::clip("enroute 0.1.0"),
+        software: ShortText::clip("enroute 0.1.7"),
     };
     let reply = |reply| ServerFrame::Reply { request: RequestId(300), reply };
     let refused = |refusal| reply(Reply::Refused(refusal));

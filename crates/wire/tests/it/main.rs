@@ -6,7 +6,6 @@ mod forwarding;
 mod golden;
 mod hostile;
 mod properties;
-mod recorded;
 mod sample;
 mod signed;
 mod strategies;

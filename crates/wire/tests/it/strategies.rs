@@ -9,8 +9,8 @@ use enroute_broker::{
 };
 use enroute_filter::{Filter, Limit, Limits};
 use enroute_wire::{
-    BROKER_VERSIONS, ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, Goodbye, Hello, HelloAck,
-    HelloRefused, RefusalCode, SIGNATURE, ServerFrame, ServerHello, ShortText, SlowSubscriber, VersionRange,
+    BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, Goodbye, Hello,
+    HelloAck, HelloRefused, RefusalCode, SIGNATURE, ServerFrame, ServerHello, ShortText, SlowSubscriber, VersionRange,
     seal_link_state, seal_scope,
 };
 use proptest::collection::{btree_set, vec};
@@ -61,6 +61,10 @@ fn event_id() -> impl Strategy<Value = EventId> {
 }
 
 /// Ranges with a version in common with this crate's.
+fn client_versions() -> impl Strategy<Value = VersionRange> {
+    (0..=CLIENT_VERSIONS.max, CLIENT_VERSIONS.max..).prop_map(|(min, max)| VersionRange { min, max })
+}
+
 fn versions() -> impl Strategy<Value = VersionRange> {
     (0..=BROKER_VERSIONS.max, BROKER_VERSIONS.max..).prop_map(|(min, max)| VersionRange { min, max })
 }
@@ -268,7 +272,7 @@ fn client() -> impl Strategy<Value = ClientFrame> {
     ];
     let publish_as = |(request, purpose, event)| ClientFrame::PublishAs { request, purpose, event };
     prop_oneof![
-        (versions(), policy, short_text()).prop_map(|(versions, slow_subscriber, software)| ClientFrame::Hello(
+        (client_versions(), policy, short_text()).prop_map(|(versions, slow_subscriber, software)| ClientFrame::Hello(
             ClientHello { versions, slow_subscriber, software, invitation: None }
         )),
         (request(), command()).prop_map(|(request, command)| ClientFrame::Request { request, command }),
@@ -303,7 +307,7 @@ fn server_hello() -> impl Strategy<Value = ServerHello> {
         |(broker, max_requests, maxima, software)| {
             let limits = Limit::ALL.into_iter().zip(maxima);
             let limits = limits.fold(Limits::default(), |limits, (limit, most)| limits.lowered(limit, most.into()));
-            ServerHello { version: 1, broker, max_requests, limits, software }
+            ServerHello { version: CLIENT_VERSIONS.max, broker, max_requests, limits, software }
         },
     )
 }

@@ -2,11 +2,11 @@
 
 use crate::sample::Sample;
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::{BrokerId, Command, Denial, Refusal, Right};
-use enroute_filter::{Event, Filter};
+use enroute_broker::BrokerId;
 use enroute_wire::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ControlFrame, DataFrame, Frame, Hello, HelloAck, HelloRefused, Kind,
-    MAX_TEXT, RefusalCode, ServerFrame, Traffic, VersionRange, WireError, can_encode, check_command, refusal_for,
+    BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ClientHello, ControlFrame, DataFrame, Frame, Hello, HelloAck,
+    HelloRefused, Kind, MAX_TEXT, RefusalCode, ServerFrame, ShortText, Traffic, VersionRange, WireError,
+    explain_old_broker, refuse_old_client,
 };
 
 fn hello(versions: VersionRange) -> Hello {
@@ -29,17 +29,6 @@ fn the_highest_common_version_is_spoken() {
     assert_eq!(theirs.highest_common(ours), Err(WireError::NoCommonVersion { ours: theirs, theirs: ours }));
 }
 
-#[test]
-fn events_of_many_attributes_are_carried_from_version_2_on() {
-    let event = |attributes: usize| {
-        let names = (0..attributes).map(|number| format!("a{number}"));
-        names.fold(Event::builder(), |event, name| event.attribute(name, 1)).build().unwrap().as_bytes().clone()
-    };
-    let carried = [256, 257, 1_024].map(|attributes| [1, 2, 3].map(|version| can_encode(version, &event(attributes))));
-    assert_eq!(carried, [[true; 3], [false, true, true], [false, true, true]]);
-    assert!(can_encode(1, &[]));
-}
-
 /// A future hello may contain anything after its range, so only the range may be decoded.
 #[test]
 fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
@@ -53,7 +42,7 @@ fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
     let refused = HelloRefused::from(&broker);
     assert_eq!(refused.code, RefusalCode::Version);
     let reason =
-        "no common protocol version: this side speaks 70 to 90, the other 1 to 2; upgrade the older of the two";
+        "no common protocol version: this side speaks 70 to 90, the other 2 to 3; upgrade the older of the two";
     assert_eq!(refused.text.as_str(), reason);
     let sample = Sample::Control(ControlFrame::HelloRefused(refused));
     assert_eq!(Sample::from_bytes(Traffic::Control, &sample.to_bytes()), Ok(sample));
@@ -118,7 +107,7 @@ fn an_answer_must_choose_the_highest_common_version() {
 #[test]
 fn a_broker_with_more_limits_than_are_known_is_understood() {
     let mut content = BytesMut::new();
-    content.put_u16_le(1);
+    content.put_u16_le(CLIENT_VERSIONS.max);
     content.put_u64_le(77);
     content.put_u32_le(8);
     content.put_u8(200);
@@ -168,69 +157,42 @@ fn slots_and_extensions_are_skipped() {
     assert_eq!(event.event.as_ref(), b"event");
 }
 
-/// An older broker would end the connection.
-#[test]
-fn expressions_are_not_sent_to_version_1() {
-    let subscribe = |text: &str| Command::Subscribe { name: "s".into(), filter: Filter::parse(text).unwrap() };
-    assert_eq!(check_command(1, &subscribe("kind = 'flight' AND a > 60 * 24")), Ok(()));
-    let error = check_command(1, &subscribe("kind = 'flight' OR a > b")).unwrap_err().to_string();
-    assert!(error.starts_with("the broker runs an older release"), "{error}");
-    assert_eq!(check_command(2, &subscribe("a > b")), Ok(()));
+fn client_hello(max: u16, software: &str) -> Frame {
+    let versions = VersionRange { min: 1, max };
+    let hello = ClientHello { versions, slow_subscriber: None, software: ShortText::clip(software), invitation: None };
+    let mut bytes = BytesMut::new();
+    ClientFrame::Hello(hello).encode(&mut bytes).unwrap();
+    frame(Kind::ClientHello, &bytes[5..])
 }
 
 #[test]
-fn new_tests_are_not_sent_below_version_3() {
-    let (name, filter) = (std::sync::Arc::<str>::from("s"), Filter::parse("n = 1 OR 'a' IN tags").unwrap());
-    let commands = [
-        Command::Subscribe { name: name.clone(), filter: filter.clone() },
-        Command::Advertise { name: name.clone(), filter: filter.clone() },
-        Command::SubscribeDurably { name: name.clone(), filter: filter.clone(), shared: None },
-        Command::Replay { name, filter, since: std::time::Duration::ZERO, after: Vec::new() },
-    ];
-    for command in commands {
-        for version in [1, 2] {
-            assert!(check_command(version, &command).unwrap_err().to_string().contains("array tests"));
-        }
-        assert_eq!(check_command(3, &command), Ok(()));
+fn an_old_client_is_named_and_told_to_upgrade() {
+    let refused = refuse_old_client(&client_hello(6, "enroute 0.1.5")).unwrap();
+    let text = "the client (enroute 0.1.5) is too old: it speaks protocol version 6, and this broker needs version 7; \
+                upgrade it to 0.1.7 or later";
+    assert_eq!(refused, HelloRefused::new(RefusalCode::Version, text));
+    assert_eq!(refuse_old_client(&client_hello(7, "enroute 0.1.7")), None);
+
+    let refused = refuse_old_client(&client_hello(1, &"€\n".repeat(MAX_TEXT))).unwrap();
+    let text = refused.text.as_str();
+    assert!(text.ends_with("or later") && !text.contains('\n'), "{text}");
+}
+
+#[test]
+fn only_the_refusal_of_an_old_broker_is_reworded() {
+    let refusal = |range: &str| {
+        let text =
+            format!("no common protocol version: this side speaks 7, the other {range}; upgrade the older of the two");
+        HelloRefused::new(RefusalCode::Version, text)
+    };
+    for (range, version) in [("1", 1), ("1 to 6", 6)] {
+        let text = format!(
+            "the broker is too old: it speaks protocol version {version}, and this client needs version 7; upgrade it \
+             to 0.1.7 or later"
+        );
+        assert_eq!(explain_old_broker(refusal(range)), HelloRefused::new(RefusalCode::Version, text));
     }
-}
-
-#[test]
-fn a_denial_reaches_version_2_without_new_tests() {
-    let may = Filter::parse("n = 1 AND SIZE(tags) > 2").unwrap();
-    let denial = Denial::new("client".into(), None, Right::Subscribe).with_permitted(may.clone(), Some(may));
-    let refusal = Refusal::NotPermitted(denial.into());
-    assert_eq!(refusal_for(3, refusal.clone()), refusal);
-    let Refusal::NotPermitted(denial) = refusal_for(2, refusal) else { panic!("the kind of refusal has changed") };
-    assert_eq!((denial.may.encoding(), denial.may.conjunctions()[0].constraints().len(), denial.instead), (1, 2, None));
-}
-
-#[test]
-fn words_need_version_5() {
-    let filter = Filter::parse("text CONTAINS WORD 'flood'").unwrap();
-    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
-    assert!(check_command(4, &command).unwrap_err().to_string().contains("CONTAINS WORD"));
-    assert_eq!(check_command(5, &command), Ok(()));
-    assert_eq!([4, 5].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 4]);
-}
-
-#[test]
-fn casts_need_version_6() {
-    let filter = Filter::parse("ANY(i IN items WHERE CAST(i.price AS DOUBLE) > 20)").unwrap();
-    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
-    let query = enroute_protocol::CommandExt::FindRetained(enroute_protocol::RetainedQuery::new(filter.clone(), None));
-    assert!(check_command(5, &command).unwrap_err().to_string().contains("CAST"));
-    assert_eq!(enroute_wire::check_command_ext(5, &query), check_command(5, &command));
-    assert_eq!([5, 6].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 5]);
-}
-
-#[test]
-fn nested_filters_need_version_6() {
-    let filter = Filter::parse(&Vec::from_iter((0..12).map(|it| format!("(a{it} OR b{it})"))).join(" AND ")).unwrap();
-    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
-    let query = enroute_protocol::CommandExt::FindRetained(enroute_protocol::RetainedQuery::new(filter.clone(), None));
-    assert!(check_command(5, &command).unwrap_err().to_string().contains("exceptions"));
-    assert_eq!(enroute_wire::check_command_ext(5, &query), check_command(5, &command));
-    assert_eq!(check_command(6, &command).and(enroute_wire::check_command_ext(6, &query)), Ok(()));
-    assert_eq!([5, 6].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 5]);
+    for other in [refusal("8 to 9"), HelloRefused::new(RefusalCode::Busy, "too many clients")] {
+        assert_eq!(explain_old_broker(other.clone()), other);
+    }
 }

@@ -262,7 +262,7 @@ impl Consumer {
         }
         for Nack { number, names, retry, .. } in nacks {
             let Some(Received { delivery, handle: Some(handle), .. }) = self.unsettled.get(number) else { continue };
-            handle.check_retry(*retry)?;
+            retry.check().map_err(ClientError::from)?;
             if let Some(names) = names {
                 handle.check_names(delivery, names).map_err(|error| conflict("not_matched", error.to_string()))?;
             }

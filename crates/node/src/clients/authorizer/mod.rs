@@ -15,8 +15,7 @@ use crate::queues::outbox::INTERNAL_REQUEST;
 use crate::security::access::{Principal, Rights};
 use enroute_broker::{Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
-use enroute_session::{NodeStatus, RefusedStatus};
-use enroute_wire::{ServerFrame, filter_for, refusal_for, supports_narrowing};
+use enroute_wire::ServerFrame;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subscriptions::{Kind, Subscription, SubscriptionTable};
@@ -34,8 +33,6 @@ pub(crate) enum Authorized {
 pub(crate) struct ClientAuthorizer {
     context: Arc<ClientContext>,
     entry: Arc<ClientEntry>,
-    /// The client's protocol version.
-    pub(crate) version: u16,
     pub(crate) rights: Rights,
     /// The number of this client's events that can never leave the broker.
     stranded: u64,
@@ -54,16 +51,10 @@ pub(crate) struct ClientAuthorizer {
 }
 
 impl ClientAuthorizer {
-    pub(crate) fn new(
-        context: &Arc<ClientContext>,
-        entry: &Arc<ClientEntry>,
-        version: u16,
-        rights: Rights,
-    ) -> ClientAuthorizer {
+    pub(crate) fn new(context: &Arc<ClientContext>, entry: &Arc<ClientEntry>, rights: Rights) -> ClientAuthorizer {
         ClientAuthorizer {
             context: context.clone(),
             entry: entry.clone(),
-            version,
             rights,
             stranded: 0,
             subscriptions: SubscriptionTable::default(),
@@ -140,16 +131,7 @@ impl ClientAuthorizer {
     pub(crate) fn status(&self, request: RequestId) -> bool {
         let Err(denial) = self.rights.permit.admin() else { return true };
         self.context.access.audit.denied(&denial, self.entry.id.0, None, None);
-        if refusal_for(self.version, Refusal::Reserved) == Refusal::Reserved {
-            self.refuse(request, Refusal::NotPermitted(denial.into()));
-        } else {
-            // Protocol version 1 has no refusal for this request, so the reply is a status that lists only the denial.
-            let refused =
-                vec![RefusedStatus { peer_id: self.rights.principal.peer_id().into(), reason: denial.to_string() }];
-            let status = NodeStatus { refused, ..NodeStatus::default() };
-            let json = serde_json::to_string(&status).unwrap_or_default();
-            self.send(ServerFrame::Status { request, json });
-        }
+        self.refuse(request, Refusal::NotPermitted(denial.into()));
         false
     }
 
@@ -300,7 +282,7 @@ impl ClientAuthorizer {
     /// The filter that the rule grants, and the same without forbidden dead letters. Only the first counts as
     /// narrowing, since the client's rule is not about dead letters.
     fn grant(&self, requested: &Filter) -> Result<(Filter, Filter), Refusal> {
-        let granted = self.permitted(self.filter_for(requested), Some(requested))?;
+        let granted = self.permitted(self.rights.permit.subscribe(requested), Some(requested))?;
         let effective = self.permitted(self.rights.permit.guard(&granted), Some(requested))?;
         Ok((granted, effective))
     }
@@ -319,15 +301,6 @@ impl ClientAuthorizer {
             self.context.access.audit.denied_name(&self.rights.permit.denial(Right::Operate), self.entry.id.0, name);
             RejectionKind::NotOwner.refusal(message)
         })
-    }
-
-    /// The filter that the client is granted. It is never narrowed for a client whose protocol cannot report that.
-    fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
-        if supports_narrowing(self.version) {
-            self.rights.permit.subscribe(filter)
-        } else {
-            self.rights.permit.subscribe_exact(filter)
-        }
     }
 
     fn permitted<T>(&self, result: Result<T, Denial>, filter: Option<&Filter>) -> Result<T, Refusal> {
@@ -357,15 +330,9 @@ impl ClientAuthorizer {
         }
     }
 
-    /// Notifies the client that a subscription was narrowed or ended. A client whose protocol lacks this notice is
-    /// disconnected instead, and learns the reason when it reconnects and subscribes again.
+    /// Notifies the client that a subscription was narrowed or ended.
     fn notify_filter_change(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
-        if supports_narrowing(self.version) {
-            let left = left.map(|it| filter_for(self.version, it)).map_err(|it| refusal_for(self.version, it));
-            self.send(ServerFrame::Judged { name: name.clone(), left, again });
-        } else if let Err(refusal) = left {
-            self.entry.dismiss(&refusal.to_string());
-        }
+        self.send(ServerFrame::Judged { name: name.clone(), left, again });
     }
 
     fn send(&self, frame: ServerFrame) {

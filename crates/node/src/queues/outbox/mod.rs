@@ -14,19 +14,15 @@ pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
-use enroute_broker::{
-    Delivery, EventId, FilterPage, Gap, Handles, MatchedSubscriptions, NamedFilter, RejectionKind, Reply, ReplyExt,
-    RequestId,
-};
+use enroute_broker::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
 use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_session::memory::Untaken;
 use enroute_wire::{
-    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
-    encode_age, encode_delivery, encode_handle_delivery, filter_for, handle_delivery_size, refusal_for, supports_ages,
-    supports_handles, supports_loss_reports, supports_reliable,
+    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, decode_reply_ext, encode_age,
+    encode_delivery, encode_handle_delivery, handle_delivery_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use replays::ReplayQueues;
@@ -52,8 +48,6 @@ const MAX_BLOCK_TIME: Duration = Duration::from_secs(10);
 /// Filled by the event loop, emptied by the client's writer.
 pub(crate) struct Outbox {
     state: Mutex<State>,
-    /// The client's protocol version.
-    pub(crate) version: u16,
     /// The size limit of this queue while the total is below its limit.
     max_bytes: usize,
     budget: Arc<Budget>,
@@ -104,15 +98,13 @@ impl WriteBatch {
         self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
     }
 
-    fn encode_shared(mut self, version: u16) -> Result<WriteBatch, WireError> {
+    fn encode_shared(mut self) -> Result<WriteBatch, WireError> {
         let shared = std::mem::take(&mut self.shared);
         self.deliveries.reserve(shared.iter().map(|delivery| delivery.size).sum());
         let mut now = None;
         // The references are released afterwards, because each atomic operation would wait for the copy before it.
         for delivery in &shared {
-            if let (id, _, Some(published)) = &*delivery.event
-                && supports_ages(version)
-            {
+            if let (id, _, Some(published)) = &*delivery.event {
                 encode_age(*id, published.age_at(*now.get_or_insert_with(PublishTime::now)), &mut self.deliveries);
             }
             encode_shared(delivery, &mut self.deliveries)?;
@@ -131,7 +123,7 @@ pub(crate) struct OutboxCounts {
 }
 
 impl Outbox {
-    pub(crate) fn new(version: u16, policy: SlowSubscriber, max_events: usize, max_bytes: usize) -> Outbox {
+    pub(crate) fn new(policy: SlowSubscriber, max_events: usize, max_bytes: usize) -> Outbox {
         let state = State {
             replies: ReplyQueue::default(),
             deliveries: Backlog::new(policy, max_events, max_bytes),
@@ -150,7 +142,7 @@ impl Outbox {
             writer: None,
             inbox: None,
         };
-        Outbox { state: Mutex::new(state), version, max_bytes, budget: Arc::default() }
+        Outbox { state: Mutex::new(state), max_bytes, budget: Arc::default() }
     }
 
     /// Makes this queue count towards the total of all clients.
@@ -165,7 +157,6 @@ impl Outbox {
         if request == INTERNAL_REQUEST {
             return false;
         }
-        let reply = if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
         self.state.lock().push_reply(ServerFrame::Reply { request, reply })
     }
 
@@ -219,8 +210,7 @@ impl Outbox {
     /// Queues a replay's bookmark behind the deliveries that it covers. Returns whether to wake the writer.
     pub(crate) fn push_bookmark(&self, replay: &str, frame: ServerFrame) -> bool {
         let mut state = self.state.lock();
-        enroute_wire::supports_extensions(self.version)
-            && state.replays.hold_for(replay, frame).is_some_and(|frame| state.push_reply(frame))
+        state.replays.hold_for(replay, frame).is_some_and(|frame| state.push_reply(frame))
     }
 
     fn finish_as_forbidden(&self) {
@@ -282,14 +272,9 @@ impl Outbox {
         self.state.lock().permit = permit.readable().map(|_| permit.clone());
     }
 
-    /// Queues a gap notification for reliable events that are no longer available. Returns whether to wake the writer.
-    pub(crate) fn push_gap(&self, gap: Gap) -> bool {
-        supports_reliable(self.version) && self.state.lock().push_notice(ServerFrame::Gap(gap))
-    }
-
-    /// Queues the notice that a source is complete again, with the limit of gaps. Returns whether to wake the writer.
-    pub(crate) fn push_end_of_delay(&self, frame: ServerFrame) -> bool {
-        enroute_wire::supports_extensions(self.version) && self.state.lock().push_notice(frame)
+    /// Queues a gap, or the notice that a source is complete again. Returns whether to wake the writer.
+    pub(crate) fn push_notice(&self, frame: ServerFrame) -> bool {
+        self.state.lock().push_notice(frame)
     }
 
     /// Queues another client's response to a request of this one. It is dropped if responses have reached the queue's
@@ -329,22 +314,6 @@ impl Outbox {
         self.wake();
     }
 
-    /// Queues a page of a filter set. A client that cannot decode one of its filters gets a refusal, because it might
-    /// store a widened copy in place of the original.
-    pub(crate) fn send_filter_page(&self, request: RequestId, page: FilterPage) -> bool {
-        let is_unreadable = |it: &&NamedFilter| filter_for(self.version, it.filter.clone()) != it.filter;
-        if let Some(NamedFilter { name, .. }) = page.filters.iter().find(is_unreadable) {
-            let message = format!("this client is too old to read the filter '{name}'; upgrade it");
-            return self.reply(request, Reply::Refused(RejectionKind::Unsupported.refusal(message)));
-        }
-        self.send(ServerFrameExt::Reply { request, reply: ReplyExt::FilterPage(page) }.into())
-    }
-
-    /// Whether the client understands deliveries with handles.
-    pub(crate) fn supports_handles(&self) -> bool {
-        supports_handles(self.version)
-    }
-
     /// Queues an event that has no other recipient, subject to the client's policy. It needs one copy in any case, so
     /// it is encoded immediately if possible.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
@@ -354,9 +323,7 @@ impl Outbox {
             let names = MatchedSubscriptions::Names(delivery.subscriptions.clone());
             return self.put_unencoded(&mut state, delivery.id, &delivery.event, names);
         }
-        self.put(&mut state, can_encode(self.version, &delivery.event), size, |backlog| {
-            backlog.events.push(size, |out| encode_delivery(delivery, out))
-        })
+        self.put(&mut state, size, |backlog| backlog.events.push(size, |out| encode_delivery(delivery, out)))
     }
 
     /// As [`Outbox::deliver`], with handles in place of the delivery's names.
@@ -368,7 +335,7 @@ impl Outbox {
         state.definitions.add_to(&mut handles);
         let size = handle_delivery_size(event, &handles);
         let mut is_encoded = false;
-        let queued = self.put(&mut state, can_encode(self.version, event), size, |backlog| {
+        let queued = self.put(&mut state, size, |backlog| {
             backlog
                 .events
                 .push(size, |out| encode_handle_delivery(id, event, &handles, out))
@@ -423,11 +390,10 @@ impl Outbox {
         if let MatchedSubscriptions::Handles(handles) = &mut subscriptions {
             state.definitions.add_to(handles);
         }
-        let is_readable = can_encode(self.version, event.1.as_bytes());
         let delivery = shared_delivery(event, subscriptions);
         let size = delivery.size;
         let mut rejected = Some(delivery);
-        let queued = self.put(state, is_readable, size, |backlog| {
+        let queued = self.put(state, size, |backlog| {
             // The names may exceed the limit of a frame, and the writer could no longer drop the delivery.
             if let Some(huge) = rejected.as_ref().filter(|_| size > MAX_DELIVERY_NAMES / 2) {
                 encode_shared(huge, &mut BytesMut::new())?;
@@ -441,21 +407,12 @@ impl Outbox {
         queued
     }
 
-    /// Queues the delivery that `push` adds, if the client can read it. `size` is its approximate length.
+    /// Queues the delivery that `push` adds. `size` is its approximate length.
     #[inline(always)]
-    fn put(
-        &self,
-        state: &mut State,
-        is_readable: bool,
-        size: usize,
-        push: impl FnOnce(&mut Backlog) -> Result<(), WireError>,
-    ) -> Queued {
+    fn put(&self, state: &mut State, size: usize, push: impl FnOnce(&mut Backlog) -> Result<(), WireError>) -> Queued {
         // A client that leaves was not too slow for these, so they do not count as dropped.
         if state.deliveries.finished {
             return Queued::NOTHING;
-        }
-        if !is_readable {
-            return state.deliveries.drop_new();
         }
         self.apply_limits(state, size);
         let mut queued = state.deliveries.put_with(size, push);
@@ -532,7 +489,7 @@ impl Outbox {
     /// # Errors
     /// A reply cannot be encoded, which is a bug in the core. That reply is discarded.
     pub(crate) async fn take(&self) -> Result<Option<WriteBatch>, WireError> {
-        poll_fn(|context| self.poll_take(context)).await?.map(|batch| batch.encode_shared(self.version)).transpose()
+        poll_fn(|context| self.poll_take(context)).await?.map(WriteBatch::encode_shared).transpose()
     }
 
     /// As [`Outbox::take`], without encoding the shared deliveries.
@@ -540,9 +497,7 @@ impl Outbox {
         let mut state = self.state.lock();
         state.writer = None;
         direct::prepare_take(&mut state, context.waker());
-        if supports_loss_reports(self.version) {
-            state.report_drops();
-        }
+        state.report_drops();
         let batch = state.take_batch()?;
         state.after_take(&self.budget.total);
         if batch.is_some() || (state.deliveries.finished && state.goodbye.is_none()) {

@@ -11,7 +11,7 @@ fn delivery(sequence: u64) -> Delivery {
 
 #[test]
 fn events_that_must_not_be_dropped_count_as_delivered_too() {
-    let outbox = Outbox::new(2, SlowSubscriber::DropOldest, 2, 1 << 20);
+    let outbox = Outbox::new(SlowSubscriber::DropOldest, 2, 1 << 20);
     let (at, age) = (EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 }.into(), Duration::ZERO);
     outbox.send(ServerFrame::DurableDelivery { at, delivery: delivery(1), durable: true, age, tries: 0 });
     assert_eq!(outbox.deliver(&delivery(2)).outcome, PushOutcome::Done);
@@ -22,7 +22,7 @@ fn events_that_must_not_be_dropped_count_as_delivered_too() {
 
 #[test]
 fn a_large_reply_holds_its_permit_until_it_is_taken() {
-    let (outbox, one) = (Outbox::new(1, SlowSubscriber::DropOldest, 2, 1 << 20), Arc::new(Semaphore::new(1)));
+    let (outbox, one) = (Outbox::new(SlowSubscriber::DropOldest, 2, 1 << 20), Arc::new(Semaphore::new(1)));
     let permit = Arc::clone(&one).try_acquire_owned().unwrap();
     let status = ServerFrame::Status { request: enroute_broker::RequestId(1), json: "{}".into() };
     outbox.push_with_permit(status, permit);
@@ -33,7 +33,7 @@ fn a_large_reply_holds_its_permit_until_it_is_taken() {
 
 /// Queues deliveries 1 to 5 in an outbox that holds two.
 fn filled(policy: SlowSubscriber) -> (Outbox, Vec<PushOutcome>) {
-    let outbox = Outbox::new(1, policy, 2, usize::MAX);
+    let outbox = Outbox::new(policy, 2, usize::MAX);
     let outcomes = (1..=5).map(|sequence| outbox.deliver(&delivery(sequence)).outcome).collect();
     (outbox, outcomes)
 }
@@ -47,12 +47,14 @@ fn sent(outbox: &Outbox) -> Vec<ServerFrame> {
     std::iter::from_fn(|| frames.next_frame().unwrap()).map(|frame| ServerFrame::decode(frame).unwrap()).collect()
 }
 
+/// The sequence numbers of the deliveries, and 0 for any other frame except a report of drops.
 fn sequences(frames: &[ServerFrame]) -> Vec<u64> {
     let sequence = |frame: &ServerFrame| match frame {
-        ServerFrame::Delivery(delivery) => delivery.id.sequence,
-        _ => 0,
+        ServerFrame::Delivery(delivery) => Some(delivery.id.sequence),
+        ServerFrame::Lost { .. } => None,
+        _ => Some(0),
     };
-    frames.iter().map(sequence).collect()
+    frames.iter().filter_map(sequence).collect()
 }
 
 #[test]
@@ -97,7 +99,7 @@ const MIB: usize = 1 << 20;
 /// Outboxes of 1 MiB each, with 3 MiB for all.
 fn with_budget<const N: usize>(policy: SlowSubscriber) -> (Arc<Budget>, [Outbox; N]) {
     let budget = Arc::new(Budget::new(3 * MIB));
-    let outboxes = [(); N].map(|()| Outbox::new(2, policy, usize::MAX, MIB).with_budget(&budget));
+    let outboxes = [(); N].map(|()| Outbox::new(policy, usize::MAX, MIB).with_budget(&budget));
     (budget, outboxes)
 }
 
@@ -172,7 +174,7 @@ fn writers_are_woken_earlier_under_a_ceiling() {
 #[test]
 fn the_estimated_frame_size_is_exact() {
     let delivery = Delivery { subscriptions: ["all".into(), "cheap".into()].into(), ..delivery(1) };
-    let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 2, usize::MAX);
+    let outbox = Outbox::new(SlowSubscriber::DropOldest, 2, usize::MAX);
     assert_eq!(outbox.deliver(&delivery).outcome, PushOutcome::Done);
     assert_eq!(outbox.counts().waiting_bytes, frame_size(&delivery));
 }
@@ -181,7 +183,8 @@ fn the_estimated_frame_size_is_exact() {
 fn replies_overtake_deliveries_without_credit() {
     let (outbox, _) = filled(SlowSubscriber::DropOldest);
     assert!(outbox.reply(RequestId(1), Reply::Withdrawn));
-    assert_eq!(sent(&outbox), [ServerFrame::Reply { request: RequestId(1), reply: Reply::Withdrawn }]);
+    let reply = ServerFrame::Reply { request: RequestId(1), reply: Reply::Withdrawn };
+    assert_eq!(sent(&outbox), [reply, ServerFrame::Lost { events: 3 }]);
     outbox.add_credit(1);
     assert_eq!(sequences(&sent(&outbox)), [4]);
     assert_eq!(outbox.counts().waiting, 1);
@@ -189,7 +192,7 @@ fn replies_overtake_deliveries_without_credit() {
 
 #[test]
 fn a_writer_is_not_woken_needlessly() {
-    let outbox = Outbox::new(1, SlowSubscriber::PushBack, 4, usize::MAX);
+    let outbox = Outbox::new(SlowSubscriber::PushBack, 4, usize::MAX);
     let wake_up = |sequence| outbox.deliver(&delivery(sequence)).wake_up;
     assert_eq!(wake_up(1), WakeUp::NotNeeded, "a client without credit is woken by new credit");
     outbox.add_credit(3);
@@ -201,7 +204,7 @@ fn a_writer_is_not_woken_needlessly() {
 
 #[test]
 fn consecutive_receipts_are_merged() {
-    let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 2, 1 << 20);
+    let outbox = Outbox::new(SlowSubscriber::DropOldest, 2, 1 << 20);
     let receipt = |sequence, destinations| Receipt { id: delivery(sequence).id, destinations, complete: true };
     let published = [(1, 1, 11, 0), (2, 2, 12, 0), (4, 1, 14, 7), (5, 1, 15, 7), (6, 1, 17, 7), (8, 1, 18, 7)];
     let wake_up = published.map(|(request, count, sequence, destinations)| {
@@ -228,25 +231,10 @@ fn consecutive_receipts_are_merged() {
 }
 
 #[test]
-fn drops_are_reported_once_if_the_protocol_supports_it() {
-    for (version, expected) in [(1, vec![]), (2, vec![ServerFrame::Lost { events: 3 }])] {
-        let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 2, usize::MAX);
-        assert!((1..=5).all(|sequence| outbox.deliver(&delivery(sequence)).outcome == PushOutcome::Done));
-        assert_eq!(sent(&outbox), expected, "without credit");
-        assert_eq!(sent(&outbox), []);
-    }
-}
-
-#[test]
-fn events_that_would_end_the_session_are_withheld_and_counted() {
-    let names = (0..257).map(|number| format!("a{number}"));
-    let wide = names.fold(enroute_filter::Event::builder(), |event, name| event.attribute(name, 1));
-    let wide = Delivery { event: wide.build().unwrap().as_bytes().clone(), ..delivery(1) };
-    for (version, taken) in [(1, 0), (2, 1)] {
-        let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 2, usize::MAX);
-        assert_eq!(outbox.deliver(&wide).outcome, PushOutcome::Done);
-        assert_eq!((outbox.counts().waiting, outbox.counts().dropped), (taken, 1 - taken as u64));
-    }
+fn drops_are_reported_once() {
+    let (outbox, _) = filled(SlowSubscriber::DropOldest);
+    assert_eq!(sent(&outbox), [ServerFrame::Lost { events: 3 }], "without credit");
+    assert_eq!(sent(&outbox), []);
 }
 
 #[test]
@@ -264,7 +252,7 @@ fn the_goodbye_comes_last() {
 #[test]
 fn a_memory_limit_does_not_grow_with_the_queues() {
     let budget = Arc::new(Budget::fixed(MIB));
-    let outboxes = [(); 2].map(|()| Outbox::new(2, SlowSubscriber::DropOldest, usize::MAX, MIB).with_budget(&budget));
+    let outboxes = [(); 2].map(|()| Outbox::new(SlowSubscriber::DropOldest, usize::MAX, MIB).with_budget(&budget));
     fill(&outboxes[0], MIB);
     fill(&outboxes[1], MIB / 4);
     budget.review(outboxes.iter());
@@ -274,7 +262,7 @@ fn a_memory_limit_does_not_grow_with_the_queues() {
 
 #[test]
 fn a_consumer_is_disconnected_only_if_it_takes_nothing() {
-    let outboxes = [(); 2].map(|()| Outbox::new(2, SlowSubscriber::DropOldest, 2, MIB));
+    let outboxes = [(); 2].map(|()| Outbox::new(SlowSubscriber::DropOldest, 2, MIB));
     let (start, [stalled, slow]) = (Instant::now(), &outboxes);
     for (outbox, sequence) in outboxes.iter().flat_map(|outbox| (0..4_000).map(move |sequence| (outbox, sequence))) {
         let (delivery, age) = (delivery(sequence), Duration::ZERO);
@@ -294,7 +282,7 @@ fn a_consumer_is_disconnected_only_if_it_takes_nothing() {
 #[test]
 fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
     let policies = [SlowSubscriber::DropOldest, SlowSubscriber::DropOldest, SlowSubscriber::PushBack];
-    let outboxes = policies.map(|policy| Outbox::new(2, policy, usize::MAX, 4 * MIB));
+    let outboxes = policies.map(|policy| Outbox::new(policy, usize::MAX, 4 * MIB));
     let (start, [stalled, slow, blocking]) = (Instant::now(), &outboxes);
     let offer = |outbox: &Outbox| (0..4_000).for_each(|sequence| _ = outbox.deliver(&delivery(sequence)));
     let read_one = |outbox: &Outbox| {
@@ -321,7 +309,7 @@ fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
 #[test]
 fn an_event_that_waits_for_many_replays_counts_once() {
     let budget = Arc::new(Budget::fixed(6 * MIB));
-    let new = |()| Outbox::new(2, SlowSubscriber::DropOldest, usize::MAX, 64 * MIB).with_budget(&budget);
+    let new = |()| Outbox::new(SlowSubscriber::DropOldest, usize::MAX, 64 * MIB).with_budget(&budget);
     let outboxes = [(); 4].map(new);
     // The first eight fill the replay's window.
     for sequence in 1..=12 {
@@ -336,32 +324,15 @@ fn an_event_that_waits_for_many_replays_counts_once() {
 }
 
 #[tokio::test]
-async fn only_a_client_of_version_6_gets_the_age_of_a_plain_delivery() {
+async fn the_age_of_a_plain_delivery_precedes_it() {
     let (event, age) = (Event::builder().build().unwrap(), Duration::from_hours(72));
     let event = Arc::new((delivery(1).id, event, Some(PublishTime::ago(age))));
-    for version in [5, 6] {
-        let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 10, 1 << 20);
-        outbox.add_credit(1);
-        let _ = outbox.deliver_shared(shared_delivery(event.clone(), MatchedSubscriptions::Names([].into())));
-        let bytes = outbox.take().await.unwrap().unwrap().deliveries;
-        let mut frames = FrameReader::with_bytes(Traffic::ToClient, bytes);
-        let mut next = || frames.next_frame().unwrap().unwrap();
-        if version == 6 {
-            assert!(enroute_wire::decode_age(&next()).unwrap().unwrap().1 >= age);
-        }
-        assert!(matches!(ServerFrame::decode(next()), Ok(ServerFrame::Delivery(_))));
-    }
-}
-
-#[tokio::test]
-async fn a_client_that_cannot_decode_a_listed_filter_gets_a_refusal() {
-    for (version, filter, is_refused) in
-        [(5, "n > 1", false), (5, "CAST(n AS DOUBLE) > 1", true), (6, "CAST(n AS DOUBLE) > 1", false)]
-    {
-        let (outbox, mut page) = (Outbox::new(version, SlowSubscriber::DropOldest, 10, 1 << 20), FilterPage::default());
-        page.filters.push(NamedFilter::new("a", filter.parse().unwrap()));
-        outbox.send_filter_page(RequestId(1), page);
-        let bytes = outbox.take().await.unwrap().unwrap().replies;
-        assert_eq!(String::from_utf8_lossy(&bytes).contains("too old to read the filter 'a'"), is_refused);
-    }
+    let outbox = Outbox::new(SlowSubscriber::DropOldest, 10, 1 << 20);
+    outbox.add_credit(1);
+    let _ = outbox.deliver_shared(shared_delivery(event.clone(), MatchedSubscriptions::Names([].into())));
+    let bytes = outbox.take().await.unwrap().unwrap().deliveries;
+    let mut frames = FrameReader::with_bytes(Traffic::ToClient, bytes);
+    let mut next = || frames.next_frame().unwrap().unwrap();
+    assert!(enroute_wire::decode_age(&next()).unwrap().unwrap().1 >= age);
+    assert!(matches!(ServerFrame::decode(next()), Ok(ServerFrame::Delivery(_))));
 }

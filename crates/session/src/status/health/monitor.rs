@@ -152,23 +152,9 @@ pub struct HealthMonitor {
     links: Drops,
     link_failures: BTreeMap<String, LinkFailures>,
     identity_conflicts: Episode,
-    /// Whether all losses come from one status, which does not say when they happened.
-    is_snapshot: bool,
 }
 
 impl HealthMonitor {
-    /// Computes the health of a broker that does not report it.
-    pub(crate) fn assess_snapshot(status: &NodeStatus) -> (Health, DroppedEvents) {
-        let (mut monitor, now) = (HealthMonitor { is_snapshot: true, ..HealthMonitor::default() }, Duration::ZERO);
-        for client in &status.clients {
-            monitor.record_drops(QueueKind::Client, &HealthMonitor::client_label(client), client.dropped, now);
-        }
-        for link in &status.link_queues {
-            monitor.record_drops(QueueKind::Link, &link.neighbour, link.events_dropped, now);
-        }
-        (monitor.assess(status, &StatusExt::default(), &[], now), monitor.dropped())
-    }
-
     /// Returns the text by which problems refer to a client.
     pub fn client_label(client: &ClientStatus) -> String {
         format!("client {} ({})", client.client, client.name())
@@ -239,13 +225,13 @@ impl HealthMonitor {
         if self.identity_conflicts.is_recent(now) {
             problems.push(Problem::new(
                 "identity_in_use",
-                format!("another broker is using this broker's identity{}", self.age(self.identity_conflicts, now)),
+                format!("another broker is using this broker's identity{}", Self::age(self.identity_conflicts, now)),
                 "if the data directory was copied, restart one of the two brokers with an empty one",
             ));
         }
         for (counter, (_, episode)) in LOSS_COUNTERS.iter().zip(self.losses) {
             if episode.is_recent(now) {
-                let (lost, age) = (counted(episode.count, counter.unit), self.age(episode, now));
+                let (lost, age) = (counted(episode.count, counter.unit), Self::age(episode, now));
                 let sources = match &extension.sources_of_losses[..] {
                     sources @ [_, ..] if counter.kind == "gap" => format!("; the source is broker {}", list(sources)),
                     _ => String::new(),
@@ -272,7 +258,7 @@ impl HealthMonitor {
         }
         let recent = drops.receivers.iter().filter(|(_, last)| now.saturating_sub(**last) < LOSS_WINDOW);
         let receivers = list(&recent.map(|(name, _)| name.clone()).collect::<Vec<_>>());
-        let (events, age) = (counted(drops.episode.count, "event"), self.age(drops.episode, now));
+        let (events, age) = (counted(drops.episode.count, "event"), Self::age(drops.episode, now));
         Some(format!("the broker dropped {events} for {receivers}, which did not keep up{age}"))
     }
 
@@ -295,9 +281,8 @@ impl HealthMonitor {
     }
 
     /// Returns the end of a sentence that says when an episode last grew.
-    fn age(&self, episode: Episode, now: Duration) -> String {
+    fn age(episode: Episode, now: Duration) -> String {
         match now.saturating_sub(episode.last).as_secs() / 60 {
-            _ if self.is_snapshot => String::new(),
             0 => " (last seen less than a minute ago)".to_owned(),
             minutes => format!(" (last seen {} ago)", counted(minutes, "minute")),
         }

@@ -37,8 +37,6 @@ pub(in crate::mqtt) struct LocalSessions {
     records: Mutex<HashMap<Arc<str>, Arc<Record>>>,
     /// Whether the broker has durable subscriptions.
     has_log: bool,
-    /// The guarantee with which the broker accepts a message that has to last.
-    pub(in crate::mqtt) mode: Mode,
     pub(in crate::mqtt) retained: Arc<RetainedCopy>,
     alarms: mpsc::UnboundedSender<Arc<str>>,
     due: tokio::sync::Mutex<mpsc::UnboundedReceiver<Arc<str>>>,
@@ -96,17 +94,15 @@ pub(in crate::mqtt) enum Then {
 
 impl LocalSessions {
     pub(in crate::mqtt) async fn start(app: &App, has_log: bool) -> Result<LocalSessions, ClientError> {
-        // A leaf of release 0.1.1 accepts no durable events.
-        let is_leaf = app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
-        let mode = if has_log && !is_leaf { Mode::Durable } else { Mode::BestEffort };
         let retained = RetainedCopy::start(app).await?;
         let (alarms, due) = mpsc::unbounded_channel();
-        Ok(LocalSessions { records: Mutex::default(), has_log, mode, retained, alarms, due: due.into() })
+        Ok(LocalSessions { records: Mutex::default(), has_log, retained, alarms, due: due.into() })
     }
 
     /// Publishes a message that has to last. If it is retained, the next subscription here sees it.
     pub(in crate::mqtt) async fn publish(&self, client: &Client, event: Event) -> Result<(), ClientError> {
-        client.publish_as(self.mode, event.clone()).await?;
+        let mode = if self.has_log { Mode::Durable } else { Mode::BestEffort };
+        client.publish_as(mode, event.clone()).await?;
         self.retained.put(&event);
         Ok(())
     }
