@@ -4,6 +4,7 @@ use super::connection::Connection;
 use super::feed::{Arrival, Cause};
 use super::lifetime::Age;
 use super::message;
+use super::migrate;
 use super::outgoing::Source;
 use super::packet::{Publish, PublishProperties, QoS};
 use super::subscription::{Selection, Subscription};
@@ -120,9 +121,9 @@ impl Connection {
     fn copies(&self, event: &Event, cause: &Cause) -> (Option<Publish>, Vec<Publish>) {
         let mut matching = match cause {
             _ if !self.caller.may_read(event) => Vec::new(),
-            // Release 0.1.2 queued retained messages with QoS 0, but a client does not expect those that it has missed.
             Cause::Queued { sequence: Some(_), age, .. }
-                if self.offline_backlog > 0 && qos(event, cause) == QoS::AtMostOnce && *age > self.since.elapsed() =>
+                if self.offline_backlog > 0
+                    && migrate::is_missed_qos_0(qos(event, cause), *age, self.since.elapsed()) =>
             {
                 Vec::new()
             }

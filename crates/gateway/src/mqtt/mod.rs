@@ -16,13 +16,13 @@
 //! | `message.rs` | conversion between messages and events |
 //! | `subscription.rs`, `shared.rs` | topic filters and views as filters; shared subscriptions |
 //! | `session.rs`, `stored.rs` | access to a session, and its stored format |
-//! | `compat/` | the substitute for a broker that stores no sessions; the conversion from release 0.1.1 |
+//! | `local/` | the sessions and retained messages of a gateway that may not store them at its broker |
+//! | `migrate.rs` | the sessions that earlier releases have stored |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `overtaken.rs`, `system.rs` | retained messages and their order; the `$SYS` topics |
 //! | `unconfirmed.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
-mod compat;
 mod connection;
 mod delivery;
 mod expiry;
@@ -33,8 +33,10 @@ mod incoming;
 mod layout;
 mod lifecycle;
 mod lifetime;
+mod local;
 mod losses;
 mod message;
+mod migrate;
 mod outgoing;
 mod overtaken;
 mod packet;

@@ -1,6 +1,6 @@
 //! Lookups of retained messages. The broker stores them, so the gateway has no copy and nothing to write.
 
-use super::compat::local::RetainedCopy;
+use super::local::RetainedCopy;
 use super::message;
 use crate::access::Caller;
 use crate::app::App;

@@ -1,9 +1,9 @@
 //! State shared by all MQTT connections.
 
-use super::compat::local::LocalSessions;
-use super::compat::migration::{self, Unconverted};
 use super::expiry;
+use super::local::LocalSessions;
 use super::losses::log_losses;
+use super::migrate::{self, Unconverted};
 use super::packet::{Publish, QoS};
 use super::retained::Retained;
 use super::session::{Session, Sessions};
@@ -42,7 +42,7 @@ impl Service {
         let has_log = app.has_log().await;
         let (sessions, retained, unconverted) = match app.own().list_sessions(Some(LAST_NAME)).await {
             Ok(_) => {
-                let unconverted = migration::migrate(app.own(), &policy.get()).await?;
+                let unconverted = migrate::convert_sessions(app.own(), &policy.get()).await?;
                 (Sessions::Stored, Retained::start(&app).await?, unconverted)
             }
             Err(error @ ClientError::Refused(Refusal::NotPermitted(_))) => {

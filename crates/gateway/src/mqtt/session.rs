@@ -1,8 +1,8 @@
 //! Access to a client's session, which the broker stores. For a broker that cannot, [`super::local`] has a substitute.
 
-use super::compat::local::{LocalSession, LocalSessions, Then};
 use super::connection::CloseReason;
 use super::feed::{Arrival, queued};
+use super::local::{LocalSession, LocalSessions, Then};
 use super::stored::ClientEntry;
 use enroute_session::{
     Client, ClientError, OpenMode, OpenSession, SessionChange, SessionEvent, SessionState, StoredSession,

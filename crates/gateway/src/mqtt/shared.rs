@@ -103,7 +103,7 @@ pub(super) async fn join(
     // A queue has one filter. A member that may not or does not want to read all of it would lose messages that others
     // want, so each distinct filter has its own queue.
     let own = Some(&selection.filter).filter(|_| selection.is_narrowed).map(|filter| format!("{filter:#}"));
-    // The guards are not part of the name, because release 0.1.2 stored its queues without them.
+    // The guards are not part of the name, which must stay that of the stored queue.
     let permitted = if has_guards { member.narrowed(filter).await? } else { client.narrowed(group) };
     let permitted = permitted.map(|filter| format!("{filter:#}"));
     let name = shared_queue_name(group, own.as_deref(), permitted.as_deref(), &selection.denials);

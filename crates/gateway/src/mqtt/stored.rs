@@ -10,12 +10,13 @@
 //! | `retained/FILTER` | the time of a subscription that has not received all its retained messages |
 //! | `in/ID` | nothing; the client has not released this QoS 2 message |
 //! | `out/ID` | a number that orders these entries, then the unacknowledged PUBLISH, or nothing after PUBREC |
-//! | `incomplete` | nothing; the session was converted from release 0.1.1, and its client has not subscribed since |
+//! | `incomplete` | nothing; the session was [converted](migrate), and its client has not subscribed since |
 //! | `lost` | the number of lost messages that have been logged |
 //!
 //! Numbers are big-endian in binary values, and decimal in keys. These entries are in the log, so readers must keep
 //! accepting them.
 
+use super::migrate;
 use super::packet::{self, Publish, QoS};
 use super::will::Will;
 use crate::auth::FormerClient;
@@ -182,9 +183,7 @@ fn read_will(value: &[u8], entries: &[(Arc<str>, Bytes)]) -> Option<Will> {
 
 fn read_will_token(will: &[u8], entries: &[(Arc<str>, Bytes)]) -> Option<TokenId> {
     let (_, value) = entries.iter().find(|(key, _)| **key == *WILL_TOKEN)?;
-    let (token, will_digest) = value.split_first_chunk()?;
-    // A gateway of an earlier release replaces a will, and leaves the token of the previous one.
-    (*will_digest == digest(will).to_be_bytes()).then_some(TokenId(*token))
+    migrate::token_of_will(will, value)
 }
 
 fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {

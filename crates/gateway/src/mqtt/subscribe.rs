@@ -1,8 +1,8 @@
 //! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once the subscription has reached all brokers, or after a few seconds.
 //! If that takes long, other packets are processed meanwhile.
 
-use super::compat::migration;
 use super::connection::{CloseReason, Connection};
+use super::migrate;
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
@@ -244,7 +244,7 @@ impl Connection {
                 }
                 Some(name) if !self.is_at_home => {
                     let (own, owner) = (self.service.app.own().clone(), self.owner.clone());
-                    spawn(async move { migration::import(&own, &owner, &[(subscription, name)]).await });
+                    spawn(async move { migrate::import(&own, &owner, &[(subscription, name)]).await });
                 }
                 name => change.adopt.extend(name.map(Arc::from)),
             }

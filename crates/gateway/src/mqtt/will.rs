@@ -24,7 +24,7 @@ pub(super) struct Will {
     pub(super) sender: Option<i64>,
     /// The time since its client was last heard.
     pub(super) silence: Duration,
-    /// The configured token with which it was registered. Releases before 0.1.6 have stored none.
+    /// The configured token with which it was registered.
     pub(super) token: Option<TokenId>,
 }
 

@@ -7,11 +7,11 @@
 //! | --- | --- |
 //! | `mqtt "USER" "CLIENT"` | a client's session; an anonymous user is empty |
 //! | `mqtt "USER" "CLIENT" as "STATED"` | the same, with a user name that was not authenticated |
-//! | either of them, then ` "FILTER"` | the durable subscription for one topic filter in release 0.1.1 |
+//! | either of them, then ` "FILTER"` | the durable subscription for one topic filter of a session that the broker does not store |
 //! | `mqtt DIGEST` | the SHA-256 of any name above that exceeds 256 bytes, in hexadecimal |
 //! | `GROUP $share DIGEST` | the queue of a shared subscription |
 
-mod escaped;
+mod migrate;
 mod quoting;
 #[cfg(test)]
 mod tests;
@@ -43,7 +43,7 @@ impl SessionName<'_> {
         shorten(self.in_full())
     }
 
-    /// Returns the name of the durable subscription in which release 0.1.1 stored the messages for a topic filter.
+    /// Returns the name of the durable subscription for one topic filter of a session that the broker does not store.
     pub fn encode_subscription(&self, topic_filter: &str) -> String {
         shorten(format!("{} {}", self.in_full(), Quoted(topic_filter)))
     }

@@ -1,6 +1,6 @@
 //! The quoting of the parts of a name, which keeps one client from forging the name of another.
 
-use super::escaped::is_escaped;
+use super::migrate::is_escaped;
 use std::fmt::{self, Write};
 
 /// Displays a string in double quotes, with escape sequences.

@@ -2,6 +2,7 @@
 
 mod cover;
 mod deliveries;
+mod migrate;
 mod source;
 
 use crate::access::Caller;

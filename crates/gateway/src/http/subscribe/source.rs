@@ -5,6 +5,7 @@
 //! to resume from: the last durable event of each broker, and the stream's start for all other brokers.
 
 use super::cover::cover;
+use super::migrate;
 use crate::access::Caller;
 use crate::http::input::parse_duration;
 use crate::http::output::missing;
@@ -19,12 +20,10 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 /// A resumed stream replays this much extra, because another gateway's clock may differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
-/// The same for the ids of earlier releases, which hold the time of writing and so miss the events in flight.
-const OLD_ID_MARGIN: Duration = Duration::from_secs(10);
 /// Maximum brokers in an id, which must fit a request header. The events of further ones are repeated.
 pub(super) const MAX_ID_BROKERS: usize = 100;
 
@@ -102,7 +101,6 @@ impl ReplayStart {
         if let Some(start) = ReplayStart::from_id(text) {
             return Some(ReplayStart { is_required: true, ..start });
         }
-        // Earlier releases accepted a sign.
         let since = parse_duration(text.strip_prefix('+').unwrap_or(text))?;
         (since <= MAX_REPLAY_AGE).then(|| required(ResumeToken::ago(since)))
     }
@@ -115,14 +113,11 @@ impl ReplayStart {
         Some(ReplayStart { delayed: delayed.collect::<Option<_>>()?, ..start })
     }
 
-    /// Earlier releases wrote `EVENT@MILLISECONDS`.
     fn from_position(id: &str) -> Option<ReplayStart> {
-        let Some((event, written)) = id.split_once('@') else {
-            return Some(ReplayStart { margin: CLOCK_MARGIN, ..ReplayStart::at(id.parse().ok()?) });
-        };
-        let written =
-            UNIX_EPOCH.checked_add(Duration::from_millis(written.parse().ok()?).saturating_sub(OLD_ID_MARGIN))?;
-        Some(ReplayStart::at(ResumeToken::at(written).after(event.parse().ok()?)))
+        match id.parse() {
+            Ok(position) => Some(ReplayStart { margin: CLOCK_MARGIN, ..ReplayStart::at(position) }),
+            Err(_) => migrate::position_of(id).map(ReplayStart::at),
+        }
     }
 
     /// Returns the position after the events that a source has returned. Its start stays the same, so that the margin
@@ -228,6 +223,7 @@ fn named(delivery: Delivery, filters: &[Filter]) -> Delivery {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::UNIX_EPOCH;
 
     #[test]
     fn replay_starts_are_parsed() {

@@ -1,4 +1,4 @@
-//! The characters that a quoted string escapes.
+//! The characters that a quoted string escapes, so that the sessions of all releases keep their names.
 //!
 //! Releases before 0.1.3 quoted with `{:?}`, which escapes the characters that are unprintable, unassigned or combining
 //! in the compiler's version of Unicode. This table records the result for Rust 1.95. It is part of a stored format, so

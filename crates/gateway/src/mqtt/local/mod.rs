@@ -1,13 +1,13 @@
-//! Sessions and retained messages in the gateway's memory, for a broker that cannot store them.
+//! Sessions and retained messages in the gateway's memory, for a gateway that may not store them at its broker.
 //!
-//! An application can run the gateway in front of a remote broker of release 0.1.1, or without the admin right. The
-//! gateway then does what it did in that release. A session ends with the gateway, and its client id is unique only
-//! there. Its QoS 1 and 2 messages wait in durable subscriptions, which [`super::migration`] converts after an upgrade.
+//! An application can run the gateway in front of a remote broker without the admin right. A session then ends with the
+//! gateway, and its client id is unique only there. Its QoS 1 and 2 messages wait in durable subscriptions, which
+//! [`super::migrate`] converts once a gateway has that right.
 
 mod queue;
 mod retained;
 
-pub(in crate::mqtt) use retained::RetainedCopy;
+pub(super) use retained::RetainedCopy;
 
 use crate::app::App;
 use crate::mqtt::feed::Arrival;
@@ -33,11 +33,11 @@ const MAX_SESSIONS: usize = 100_000;
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// All sessions of a gateway.
-pub(in crate::mqtt) struct LocalSessions {
+pub(super) struct LocalSessions {
     records: Mutex<HashMap<Arc<str>, Arc<Record>>>,
     /// Whether the broker has durable subscriptions.
     has_log: bool,
-    pub(in crate::mqtt) retained: Arc<RetainedCopy>,
+    pub(super) retained: Arc<RetainedCopy>,
     alarms: mpsc::UnboundedSender<Arc<str>>,
     due: tokio::sync::Mutex<mpsc::UnboundedReceiver<Arc<str>>>,
 }
@@ -66,10 +66,10 @@ struct State {
 }
 
 /// An open session.
-pub(in crate::mqtt) struct LocalSession {
+pub(super) struct LocalSession {
     holder: Arc<Holder>,
     /// The session as it was when it was opened.
-    pub(in crate::mqtt) opened: SessionState,
+    pub(super) opened: SessionState,
 }
 
 /// Dropping it releases the session.
@@ -86,21 +86,21 @@ struct Holder {
 
 /// The step that follows a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::mqtt) enum Then {
+pub(super) enum Then {
     Keep,
     Release,
     Delete,
 }
 
 impl LocalSessions {
-    pub(in crate::mqtt) async fn start(app: &App, has_log: bool) -> Result<LocalSessions, ClientError> {
+    pub(super) async fn start(app: &App, has_log: bool) -> Result<LocalSessions, ClientError> {
         let retained = RetainedCopy::start(app).await?;
         let (alarms, due) = mpsc::unbounded_channel();
         Ok(LocalSessions { records: Mutex::default(), has_log, retained, alarms, due: due.into() })
     }
 
     /// Publishes a message that has to last. If it is retained, the next subscription here sees it.
-    pub(in crate::mqtt) async fn publish(&self, client: &Client, event: Event) -> Result<(), ClientError> {
+    pub(super) async fn publish(&self, client: &Client, event: Event) -> Result<(), ClientError> {
         let mode = if self.has_log { Mode::Durable } else { Mode::BestEffort };
         client.publish_as(mode, event.clone()).await?;
         self.retained.put(&event);
@@ -108,7 +108,7 @@ impl LocalSessions {
     }
 
     /// Takes a session from its holder, or creates it.
-    pub(in crate::mqtt) async fn open(
+    pub(super) async fn open(
         self: &Arc<Self>,
         client: &Client,
         owner: &ClientEntry,
@@ -153,11 +153,7 @@ impl LocalSessions {
     }
 
     /// Opens a session that has no holder. Its idle time keeps running.
-    pub(in crate::mqtt) fn maintain(
-        self: &Arc<Self>,
-        client: &Client,
-        name: &str,
-    ) -> Result<LocalSession, ClientError> {
+    pub(super) fn maintain(self: &Arc<Self>, client: &Client, name: &str) -> Result<LocalSession, ClientError> {
         let holder = self.holder(client, name, ClientEntry::default(), false)?;
         let turn = Arc::clone(&holder.record.turn).try_lock_owned().map_err(|_| holder.taken_over())?;
         *holder.turn.lock() = Some(turn);
@@ -165,7 +161,7 @@ impl LocalSessions {
     }
 
     /// Waits until a session has had no holder for the time of its alarm.
-    pub(in crate::mqtt) async fn due(&self) -> Vec<Arc<str>> {
+    pub(super) async fn due(&self) -> Vec<Arc<str>> {
         self.due.lock().await.recv().await.into_iter().collect()
     }
 
@@ -196,11 +192,7 @@ impl LocalSessions {
 
 impl LocalSession {
     /// Applies a change. Only one that publishes, deletes or concerns a subscription needs its future to be polled.
-    pub(in crate::mqtt) fn change(
-        &self,
-        change: SessionChange,
-        then: Then,
-    ) -> BoxFuture<'static, Result<(), ClientError>> {
+    pub(super) fn change(&self, change: SessionChange, then: Then) -> BoxFuture<'static, Result<(), ClientError>> {
         let holder = Arc::clone(&self.holder);
         let keys = change.put.iter().map(|(key, _)| key).chain(&change.remove);
         if then == Then::Keep && change.publish.is_none() && keys.into_iter().all(|key| pattern(key).is_none()) {
@@ -222,12 +214,12 @@ impl LocalSession {
     }
 
     /// Waits for the next event. Cancel safe.
-    pub(in crate::mqtt) async fn next(&self) -> Arrival {
+    pub(super) async fn next(&self) -> Arrival {
         poll_fn(|context| self.holder.record.state.lock().queue.poll_next(context)).await
     }
 
     /// Waits until another connection claims the session, or a backlog ends. Cancel safe.
-    pub(in crate::mqtt) async fn interrupted(&self) -> SessionEvent {
+    pub(super) async fn interrupted(&self) -> SessionEvent {
         let Record { claim, state, .. } = &*self.holder.record;
         let claimed = async { claim.subscribe().wait_for(Option::is_some).await.is_ok_and(|it| *it == Some(true)) };
         // The end of a backlog wakes the task through `next`.

@@ -1,4 +1,7 @@
-//! Converts the persistent sessions of release 0.1.1, which stored one durable subscription for each topic filter.
+//! Reads the sessions that earlier releases have stored.
+//!
+//! Release 0.1.1 stored one durable subscription for each topic filter of a persistent session, as [`super::local`]
+//! does. A start converts those.
 //!
 //! The name of such a subscription has the user, the client id and the topic filter, and its filter has the `$where`
 //! conditions. The release stored no options, so a converted subscription has QoS 1, which every client that has one
@@ -9,10 +12,12 @@
 
 use crate::access::Caller;
 use crate::config::View;
+use crate::mqtt::packet::QoS;
 use crate::mqtt::shared::with_qos;
-use crate::mqtt::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, seconds};
+use crate::mqtt::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, digest, seconds};
 use crate::mqtt::subscription::{Selection, Subscription};
 use crate::policy::Policy;
+use crate::token::TokenId;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_protocol::attribute::MQTT_QOS;
@@ -21,6 +26,7 @@ use enroute_wire::session_name::SessionName;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 /// Maximum sessions that are converted at a time. They share one scan of the log.
 const MAX_CONCURRENT: usize = 4_096;
@@ -32,24 +38,24 @@ const MAX_ATTEMPTS: usize = 3;
 /// The durable subscriptions whose clients are unknown, because their names are digests. Each is converted when its
 /// client subscribes again.
 #[derive(Default)]
-pub(in crate::mqtt) struct Unconverted(Mutex<HashSet<String>>);
+pub(super) struct Unconverted(Mutex<HashSet<String>>);
 
 impl Unconverted {
     /// Returns whether there is an unconverted durable subscription for a topic filter.
-    pub(in crate::mqtt) fn contains(&self, owner: &ClientEntry, pattern: &str) -> bool {
+    pub(super) fn contains(&self, owner: &ClientEntry, pattern: &str) -> bool {
         let names = self.0.lock();
         !names.is_empty() && names.contains(&owner.name().encode_subscription(pattern))
     }
 
     /// Returns the name of the unconverted durable subscription for a topic filter, if there is one, only once.
-    pub(in crate::mqtt) fn take(&self, owner: &ClientEntry, pattern: &str) -> Option<String> {
+    pub(super) fn take(&self, owner: &ClientEntry, pattern: &str) -> Option<String> {
         let mut names = self.0.lock();
         if names.is_empty() { None } else { names.take(&owner.name().encode_subscription(pattern)) }
     }
 }
 
 /// Converts the sessions at this broker.
-pub(in crate::mqtt) async fn migrate(client: &Client, policy: &Policy) -> Result<Unconverted, ClientError> {
+pub(super) async fn convert_sessions(client: &Client, policy: &Policy) -> Result<Unconverted, ClientError> {
     let listing = client.list_durable().await;
     if let Some(error) = listing.error {
         return Err(error);
@@ -82,7 +88,7 @@ pub(in crate::mqtt) async fn migrate(client: &Client, policy: &Policy) -> Result
 }
 
 /// Adds subscriptions to the client's session at this broker, each with the backlog of the named durable subscription.
-pub(in crate::mqtt) async fn import(client: &Client, owner: &ClientEntry, subscriptions: &[(Subscription, String)]) {
+pub(super) async fn import(client: &Client, owner: &ClientEntry, subscriptions: &[(Subscription, String)]) {
     for attempt in 1..=MAX_ATTEMPTS {
         match try_import(client, owner, subscriptions).await {
             Ok(()) => return,
@@ -133,4 +139,17 @@ fn subscription(pattern: &str, filter: &str, views: &[View]) -> Option<Subscript
     }
     let selection = Selection::of(pattern, &options.conditions, &anybody, views).ok()?;
     Some(Subscription::new(pattern.to_owned(), options, selection))
+}
+
+/// Returns the token in the entry `will-token`, if that belongs to this will. Releases before 0.1.6 stored wills
+/// without a token, and left the entry of the previous will in place.
+pub(super) fn token_of_will(will: &[u8], entry: &[u8]) -> Option<TokenId> {
+    let (token, will_digest) = entry.split_first_chunk()?;
+    (*will_digest == digest(will).to_be_bytes()).then_some(TokenId(*token))
+}
+
+/// Whether a message of an offline backlog has QoS 0 and is older than the connection. Release 0.1.2 queued such
+/// messages if they were retained, but a client does not expect those that it has missed.
+pub(super) fn is_missed_qos_0(qos: QoS, age: Duration, connected_for: Duration) -> bool {
+    qos == QoS::AtMostOnce && age > connected_for
 }
