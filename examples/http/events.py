@@ -44,7 +44,7 @@ class Enroute:
             return urllib.request.urlopen(urllib.request.Request(self.url + path, body, self.headers))
         except urllib.error.HTTPError as error:
             problem = json.load(error)
-            raise RuntimeError(f"{problem['detail']} ({problem.get('cure', problem['kind'])})") from None
+            raise RuntimeError(f"{problem['detail']} ({problem.get('hint', problem['kind'])})") from None
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ let token = null;
 async function request(path, options) {
   const headers = token ? { Authorization: "Bearer " + token } : {};
   const answer = await fetch(path, { ...options, headers, cache: "no-store" });
-  // What is wrong comes as an object with `status`, `detail` and `cure`.
+  // What is wrong comes as an object with `status`, `detail` and `hint`.
   if (!answer.ok) throw await answer.json();
   return answer;
 }

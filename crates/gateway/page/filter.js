@@ -39,12 +39,12 @@ async function explainFilter() {
 const warningsOf = ({ warnings }) => warnings.map((warning) => html("p", { class: "small" }, warning.message));
 
 /** The span of a problem counts bytes. */
-function problemOf({ detail, cure, span }, text) {
+function problemOf({ detail, hint, span }, text) {
   const bytes = new TextEncoder().encode(text);
   const piece = (from, to) => new TextDecoder().decode(bytes.slice(from, to));
   const [from, to] = span ?? [];
   const place = span && html("code", {}, piece(0, from), html("mark", {}, piece(from, to) || "\u2007"), piece(to));
-  return [html("p", { class: "bad" }, detail), cure && html("p", { class: "small" }, cure), place].filter(Boolean);
+  return [html("p", { class: "bad" }, detail), hint && html("p", { class: "small" }, hint), place].filter(Boolean);
 }
 
 /** What is tried: all events, or of a large network those that come here anyway, and those that match. */

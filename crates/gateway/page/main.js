@@ -102,7 +102,7 @@ function explainSilence(problem) {
   if (isNew)
     setText(
       byId("problem"),
-      [problem.detail ?? "The broker does not respond.", problem.cure].filter(Boolean).join(". "),
+      [problem.detail ?? "The broker does not respond.", problem.hint].filter(Boolean).join(". "),
     );
 }
 

@@ -92,7 +92,7 @@ impl Problem {
     /// Adds a suggested remedy.
     #[must_use]
     pub(crate) fn hint(self, hint: impl Into<String>) -> Problem {
-        // `cure` is the name under which earlier releases sent the hint.
+        // The API documents both names.
         let hint = hint.into();
         self.with("hint", hint.clone()).with("cure", hint)
     }
