@@ -84,7 +84,7 @@ impl Rates<'_> {
         now.saturating_sub(before) as f64 / self.seconds
     }
 
-    /// Returns the line about CPU, memory and disk with a line break before it, or nothing for an older broker.
+    /// Returns the line about CPU, memory and disk with a line break before it, or nothing if a report lacks them.
     fn resources(&self, report: &StatusReport) -> String {
         let Some((now, before)) = report.resources.zip(self.resources_before) else { return String::new() };
         let usage = resource_usage(&now, Some((&before, self.seconds)));

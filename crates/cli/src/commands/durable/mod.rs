@@ -10,9 +10,7 @@ use crate::output::{EventFormat, EventLine, Output, tell};
 use crate::table::counted;
 use crate::values::{self, Position};
 use clap::{Args, Subcommand};
-use enroute_client::{
-    Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed, WireError,
-};
+use enroute_client::{Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed};
 use enroute_filter::Filter;
 use std::time::Duration;
 
@@ -328,9 +326,6 @@ pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure
     let failure = Failure::new(what).because(error);
     let refusal = match error {
         ClientError::Refused(refusal) => refusal,
-        ClientError::Unsendable(WireError::Older { .. }) => {
-            return failure.hint("upgrade the broker that stores the subscription");
-        }
         ClientError::Address { .. } | ClientError::Unreachable { .. } => {
             return failure.hint(
                 "start the home with --listen 0.0.0.0:PORT, and behind NAT or in a container also with --announce \

@@ -68,13 +68,8 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 fn print(json: &str, options: &Options) -> Result<(), Failure> {
     let report = StatusReport::from_json(json).map_err(no_status)?;
     let mut output = Output::new();
-    let printed = match (options.json, &report.extension) {
-        // A newer broker may report members that this program does not know.
-        (true, Some(_)) => output.line(json),
-        // An older broker does not report its health.
-        (true, None) => output.json(&report),
-        (false, _) => output.line(render(&report, options.details)),
-    };
+    // A newer broker may report members that this program does not know.
+    let printed = if options.json { output.line(json) } else { output.line(render(&report, options.details)) };
     let printed = printed.and_then(|()| output.flush());
     // This comes first, because a closed pipe counts as success.
     if options.check && !report.health.is_healthy() {
@@ -118,7 +113,7 @@ mod tests {
     use enroute_client::{ClientStatus, Health, NodeStatus};
 
     fn report() -> StatusReport {
-        let mut status = NodeStatus { software: "enroute-node 0.1.2 on hub".into(), ..NodeStatus::default() };
+        let mut status = NodeStatus { software: "enroute-node 0.2.0 on hub".into(), ..NodeStatus::default() };
         status.broker.id = "00ff".into();
         status.into()
     }

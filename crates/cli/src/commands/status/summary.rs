@@ -73,16 +73,9 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
             lines.add("most expensive", text.replace(char::is_control, " "));
         }
     }
-    let (subscriptions, backlog) = match &report.extension {
-        Some(extension) => (extension.durable_subscriptions, extension.durable_waiting),
-        None => {
-            let all = &broker.durable.subscriptions;
-            (all.len() as u64, all.iter().map(|subscription| subscription.waiting).sum())
-        }
-    };
-    if subscriptions > 0 {
-        let subscriptions = counted(subscriptions, "subscription", "subscriptions");
-        lines.add("durable", format!("{subscriptions}, backlog {}", count(backlog)));
+    if let Some(extension) = report.extension.as_ref().filter(|extension| extension.durable_subscriptions > 0) {
+        let subscriptions = counted(extension.durable_subscriptions, "subscription", "subscriptions");
+        lines.add("durable", format!("{subscriptions}, backlog {}", count(extension.durable_waiting)));
     }
     if let Some(mqtt) = &report.mqtt {
         lines.add("MQTT", super::devices_summary(mqtt));

@@ -196,19 +196,12 @@ pub(crate) fn client_address(report: &StatusReport, client: &ClientStatus) -> St
 
 /// Lists the durable subscriptions, largest backlog first.
 pub(crate) fn durable_table(report: &StatusReport) -> Table {
-    let mut rows: Vec<(&str, u64, Option<u64>, [u64; 3])> = match &report.extension {
-        Some(extension) => (extension.durable.iter())
-            .map(|it| (&*it.name, it.waiting, it.oldest_seconds, [it.consumers, it.in_flight, it.dead_letters]))
-            .collect(),
-        None => (report.status.broker.durable.subscriptions.iter())
-            .map(|it| (&*it.name, it.waiting, it.oldest_seconds, [it.takers, it.in_hand, it.given_up]))
-            .collect(),
-    };
-    rows.sort_by_key(|(_, backlog, ..)| Reverse(*backlog));
+    let mut subscriptions: Vec<_> = report.extension.iter().flat_map(|extension| &extension.durable).collect();
+    subscriptions.sort_by_key(|it| Reverse(it.waiting));
     let mut table = Table::new(&["name", "backlog", "oldest", "consumers", "in flight", "dead letters"]);
-    for (name, backlog, oldest, counts) in rows {
-        let first = [name.to_owned(), count(backlog), oldest.map_or("-".to_owned(), span)];
-        table.row(first.into_iter().chain(counts.map(count)));
+    for it in subscriptions {
+        let first = [it.name.clone(), count(it.waiting), it.oldest_seconds.map_or("-".to_owned(), span)];
+        table.row(first.into_iter().chain([it.consumers, it.in_flight, it.dead_letters].map(count)));
     }
     table
 }
