@@ -121,12 +121,7 @@
 //! | `chrono`, `jiff` | no | conversions from the time types of these crates |
 //! | `quic`, `mdns` | no | experimental: QUIC, and discovery of brokers on the local network |
 
-// Every name of earlier releases stays at the root. New types go into modules, where they cannot collide with the names
-// of a program that imports `enroute::*`.
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use enroute_client::*;
-
+// New types go into modules, where they cannot collide with the names of a program that imports `enroute::*`.
 #[cfg(feature = "client")]
 #[doc(inline)]
 pub use enroute_client::{
@@ -163,8 +158,8 @@ pub mod connection {
 pub mod status {
     pub use enroute_client::{
         BrokerTrace, ClientStatus, DiskUsage, DroppedEvents, Health, HealthState, LinkCompression, LinkQueueStatus,
-        LinkReason, LinkTraffic, MemberStatus, MemoryUsage, NodeStatus, PeerStatus, RefusedStatus, ReplicaRole,
-        ReplicaSetStatus, ReplicaStatus, Resources, StatusReport, SubscriptionTrace, Trace, Verdict,
+        LinkReason, LinkTraffic, MemberStatus, MemoryUsage, NO_PUBLISHERS, NodeStatus, PeerStatus, RefusedStatus,
+        ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport, SubscriptionTrace, Trace, Verdict,
     };
 }
 
@@ -188,13 +183,25 @@ pub mod status {
 /// ```
 #[cfg(feature = "node")]
 pub mod node {
-    #[cfg_attr(feature = "client", doc(hidden))]
-    pub use enroute_node::*;
     pub use enroute_node::{
-        AccessRules, AccessStatus, Advertisement, BackupReport, Compression, DataDir, Denial, FullLink, Interested,
-        Invitation, Invited, LinkProfile, LogDamage, LogReport, LostRange, MemoryLimit, Node, NodeBuilder, NodeConfig,
-        NodeError, Options, Permit, Problem, REVOCATION, RetentionPolicy, RevocationInfo, Right, Settings, Signatures,
-        StatusExt, StopReason, backup, check_log, parse_who, read_invitation, read_keypair, repair_log, revoke,
+        AccessRules, AccessStatus, Advertisement, BackupReport, ClientIds, Compression, DataDir, Denial, FullLink,
+        Interested, Invitation, Invited, LinkProfile, LogDamage, LogReport, LostRange, MemoryLimit, Node, NodeBuilder,
+        NodeConfig, NodeError, Options, Permit, Problem, REVOCATION, RetainedMessages, RetentionPolicy, RevocationInfo,
+        Right, Settings, Signatures, StatusExt, StopReason, backup, check_log, parse_who, read_invitation,
+        read_keypair, repair_log, revoke,
+    };
+
+    // The client's types, for a program without the feature `client`.
+    #[cfg_attr(feature = "client", doc(hidden))]
+    pub use enroute_node::{
+        AddressError, Answers, BrokerId, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
+        ConnectionStatus, DiskUsage, DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Event,
+        EventBuilder, EventId, Filter, FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Health, HealthState,
+        KeyedReceipt, Keypair, LinkCompression, LinkQueueStatus, LinkReason, LinkTraffic, MemberStatus, Mode,
+        Multiaddr, NodeStatus, Notice, PeerId, PeerStatus, Presence, ProducerInfo, Publication, Publisher, Receipt,
+        Refusal, RefusedStatus, Rejection, RejectionKind, RequestError, Resources, SlowSubscriber, Standing,
+        StartPosition, StatusReport, SubscriptionTrace, Timestamp, Trace, TraceContext, Value, ValueRef, Verdict,
+        WaitingEvent, chain_digest, consumer, filter, filter_set, live, parse_address, parse_peer_id,
     };
 }
 
