@@ -47,8 +47,6 @@ export function isExpired(error: unknown): error is NotFoundError {
 }
 
 export class Attachment {
-  /** Whether the gateway lets a nack name a delay or give up. Its refusal would fail a whole settlement. */
-  hasRetryChoice = false;
   readonly #transport: Transport;
   readonly #path: string;
   readonly #scope: Scope;

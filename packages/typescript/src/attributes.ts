@@ -1,21 +1,6 @@
 /** The attributes of received events. The gateway sends only those that an event's document may lack. */
 
-import { isUnknownOption } from "./errors.js";
 import type { JsonObject } from "./json.js";
-
-/** Makes a call that asks for attributes. An older gateway refuses that before it acts, and is then asked for none. */
-export async function withAttributes<T>(send: (asks: boolean) => Promise<T>): Promise<T> {
-  try {
-    return await send(true);
-  } catch (error) {
-    if (!isUnknownOption(error, "attributes")) throw error;
-    return send(false);
-  }
-}
-
-export function attributesQuery(query: [string, string][], asks: boolean): [string, string][] {
-  return asks ? [...query, ["attributes", ""]] : query;
-}
 
 /** Lists the values of a document under dotted names. A null is not an attribute. */
 function* flatten(document: JsonObject, prefix: string): Generator<[string, JsonObject[string]]> {

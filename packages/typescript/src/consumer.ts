@@ -2,7 +2,6 @@
 
 import { type Abortable, Condition, Scope, abortable, onAbort } from "./async.js";
 import { Attachment, type Fetched, type NackFields, type NumberedEvent, isExpired } from "./attachment.js";
-import { withAttributes } from "./attributes.js";
 import { ConnectionError, InvalidInputError, checkOptions, closedError } from "./errors.js";
 import {
   type Delivery,
@@ -52,7 +51,7 @@ export interface DurableMessage<T = JsonObject> extends Delivery<T> {
   ack(options?: Abortable): Promise<boolean>;
 }
 
-/** The choice of a rejected event's next attempt. It needs a broker of release 0.1.6 or later. */
+/** The choice of a rejected event's next attempt. */
 export interface NackOptions extends Abortable {
   /**
    * The milliseconds until the next attempt, instead of the backoff. The delay is at most 24 hours, and a restart of
@@ -115,7 +114,7 @@ function reasonText(reason: unknown): string | undefined {
   return String(printable).slice(0, MAX_REASON_LENGTH).replace(/\p{Surrogate}/gu, "\ufffd");
 }
 
-function retryFields(options: NackOptions, attachment: Attachment): NackFields {
+function retryFields(options: NackOptions): NackFields {
   if (typeof options !== "object" || "dead_letter" in options) {
     const hint = "pass `{ delay }` or `{ deadLetter: true }`";
     throw new InvalidInputError("option", "these are not the options of a nack", hint);
@@ -127,10 +126,6 @@ function retryFields(options: NackOptions, attachment: Attachment): NackFields {
   }
   if (delay !== undefined && delay > MAX_NACK_DELAY) {
     throw new InvalidInputError("option", `delay is ${delay}`, `pass at most ${MAX_NACK_DELAY}, which is 24 hours`);
-  }
-  if (!attachment.hasRetryChoice) {
-    const hint = "upgrade the broker to this package's release";
-    throw new InvalidInputError("unsupported", "this broker does not let a nack name a delay or give up", hint);
   }
   return deadLetter ? { dead_letter: true } : { delay: durationText("delay", delay) };
 }
@@ -149,7 +144,7 @@ function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Targ
     ack: ({ signal } = {}) => abortable(jobs.settle(message, sendAck), signal),
     async nack(reason, options = {}) {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be rejected", "use shared()");
-      const fields = retryFields(options, attachment);
+      const fields = retryFields(options);
       return abortable(jobs.settle(message, () => attachment.nack(number, reasonText(reason), fields)), options.signal);
     },
     release() {
@@ -271,26 +266,21 @@ export class Consumer<T> implements Receiver<Message<T>> {
       max_in_flight: maxInFlight,
       ack_wait: durationText("ackWait", ackWait),
       document: true,
+      attributes: true,
     };
     type Created = { id: string; missing: string[]; warnings: string[] };
-    let hasAttributes = false;
-    const { body: created, headers } = await withAttributes((asks) => {
-      hasAttributes = asks;
-      return this.#transport.jsonWithHeaders<Created>({
-        method: "POST",
-        path: "v1/consumers",
-        body: stringify(asks ? { ...definition, attributes: true } : definition),
-        isIdempotent: true,
-        retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
-        isEstablished: !isFirst,
-        signal: this.#scope.signal,
-      });
+    const { body: created, headers } = await this.#transport.jsonWithHeaders<Created>({
+      method: "POST",
+      path: "v1/consumers",
+      body: stringify(definition),
+      isIdempotent: true,
+      retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
+      isEstablished: !isFirst,
+      signal: this.#scope.signal,
     });
     if (isFirst) [this.warnings, this.unconfirmedBrokers] = [created.warnings, created.missing];
     this.#lost = 0;
     this.#attachment = new Attachment(this.#transport, created.id, ackWait, (error) => this.#onDetached(error));
-    // The two options came in the same release.
-    this.#attachment.hasRetryChoice = hasAttributes;
     this.#transport.keepLease(headers, this.#attachment.signal);
   }
 

@@ -1,7 +1,6 @@
 /** Administration of durable subscriptions. */
 
 import type { Abortable } from "./async.js";
-import { attributesQuery, withAttributes } from "./attributes.js";
 import { InvalidInputError, checkOptions } from "./errors.js";
 import { type Delivery, type WireEvent, deliveryOf } from "./event.js";
 import { type Filter, type Params, filterFields } from "./filter.js";
@@ -122,12 +121,10 @@ export class DurableHandle {
   /** Returns the oldest unacknowledged events without consuming them. */
   async peek<T = JsonObject>(options: Abortable & { count?: number } = {}): Promise<PeekedEvent<T>[]> {
     checkOptions(options, ["signal", "count"]);
-    const query: [string, string][] = [["document", ""]];
+    const query: [string, string][] = [["document", ""], ["attributes", ""]];
     if (options.count !== undefined) query.push(["count", String(options.count)]);
     type Peeked = { events: (WireEvent & { age_ms: number })[] };
-    const { events } = await withAttributes((asks) =>
-      this.#call<Peeked>("GET", "/events", { query: attributesQuery(query, asks), signal: options.signal }),
-    );
+    const { events } = await this.#call<Peeked>("GET", "/events", { query, signal: options.signal });
     return events.map((event) => Object.assign(deliveryOf<T>(event), { ageMs: event.age_ms }));
   }
 

@@ -123,12 +123,6 @@ export function errorOf(problem: Problem): EnrouteError {
   return error;
 }
 
-/** Whether a gateway has refused a call because it does not know this parameter or field. */
-export function isUnknownOption(error: unknown, name: string): boolean {
-  if (!(error instanceof EnrouteError) || !["unknown_parameter", "options"].includes(error.kind)) return false;
-  return /unknown (?:parameter|field) ["`](\w+)/.exec(error.message)?.[1] === name;
-}
-
 /** Refuses options that would have no effect, such as misspelt ones in code without type checks. */
 export function checkOptions<T extends object>(options: T, known: readonly (keyof T & string)[]): void {
   if (typeof options !== "object" || options === null) {

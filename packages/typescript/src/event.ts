@@ -18,11 +18,11 @@ export interface Content<T = JsonObject> extends TraceContext {
   data: T;
   /** The body of an MQTT message or of `publishTopic`. */
   payload?: Uint8Array;
-  /** The MQTT topic, if the event has one that agrees with its levels. A broker before 0.1.6 does not send it. */
+  /** The MQTT topic, if the event has one that agrees with its levels. */
   topic?: string;
   /**
    * The values that filters see, under dotted names. They include those that a JSON payload lacks, such as the
-   * `enroute.reason` of a dead letter. A broker before 0.1.6 omits them if the event has a payload.
+   * `enroute.reason` of a dead letter.
    */
   attributes?: JsonObject;
 }

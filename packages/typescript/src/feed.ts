@@ -12,7 +12,6 @@
  */
 
 import { Condition, Scope, sleep } from "./async.js";
-import { attributesQuery, withAttributes } from "./attributes.js";
 import { ConnectionError, InvalidInputError } from "./errors.js";
 import { type FilterRequest, sendFilters } from "./filter.js";
 import { EventStream, type StreamItem } from "./stream.js";
@@ -195,17 +194,13 @@ export class Feed {
     const retryTimeout = isEstablished ? Infinity : this.#transport.retryTimeout;
     const request: FilterRequest = {
       paths: { get: "v1/events", post: "v1/subscribe" },
-      query,
+      query: [...query, ["attributes", ""]],
       filters: subscriptions.map(({ filter }) => ["filter", filter]),
       body: { filters: subscriptions.map(({ filter }) => filter) },
       expanded: subscriptions.map(({ expanded }) => ["filter", expanded]),
     };
     const rest = { headers, isIdempotent: true, isEstablished, retryTimeout, signal: this.#scope.signal };
-    return withAttributes((asks) =>
-      sendFilters({ ...request, query: attributesQuery(query, asks) }, (call) =>
-        EventStream.open(this.#transport, { ...call, ...rest }),
-      ),
-    );
+    return sendFilters(request, (call) => EventStream.open(this.#transport, { ...call, ...rest }));
   }
 
   #startReading(stream: EventStream, subscriptions: QueuedSubscription[], held: StreamItem[] | null): Source {

@@ -124,7 +124,7 @@ export function filterFields(filter: string | Filter | undefined, params: Params
   return { filter: first?.text, params: first?.params, narrowed_by: others.length > 0 ? others : undefined };
 }
 
-/** Returns filters as a query of release 0.1.2, unless they need more or their parameters conflict. */
+/** Returns filters as a query, unless they need a body or their parameters conflict. */
 function queryOf(filters: [string, WireFilter][]): [string, string][] | undefined {
   const query: [string, string][] = [];
   const bound = new Map<string, WireScalar>();
@@ -156,7 +156,7 @@ export interface FilterRequest {
   expanded?: [string, string][];
 }
 
-/** Sends short and simple filters in the URL, and others in a body if the gateway and its proxy accept one. */
+/** Sends short and simple filters in the URL, and others in a body if the gateway's proxy accepts one. */
 export async function sendFilters<T>(request: FilterRequest, send: (call: FilterCall) => Promise<T>): Promise<T> {
   const { paths, query, filters, body, expanded } = request;
   const get = (more: [string, string][]): Promise<T> =>
@@ -167,14 +167,11 @@ export async function sendFilters<T>(request: FilterRequest, send: (call: Filter
     return await send({ method: "POST", path: paths.post, query, body: stringify(body) });
   } catch (error) {
     if (!(error instanceof EnrouteError)) throw error;
-    const isOldGateway = ["no_such_page", "method"].includes(error.kind);
     // A browser names its own origin only in a POST, which fails if a proxy replaces the host.
     const isBlocked = ["http_status", "origin"].includes(error.kind) && [403, 404, 405].includes(error.status ?? 0);
     const fallback = inQuery ?? expanded;
-    if (fallback && (isOldGateway || isBlocked)) return get(fallback);
-    if (!isOldGateway) throw error;
-    const hint = "upgrade the broker to this package's release";
-    throw new InvalidInputError("unsupported", "this broker does not accept arrays, dates or allOf()", hint, error);
+    if (fallback && isBlocked) return get(fallback);
+    throw error;
   }
 }
 

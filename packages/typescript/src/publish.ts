@@ -1,7 +1,6 @@
 /** Publishing and requests. */
 
 import { type Abortable, Semaphore } from "./async.js";
-import { attributesQuery, withAttributes } from "./attributes.js";
 import { EnrouteError, InvalidInputError, checkOptions } from "./errors.js";
 import { type Content, type TraceContext, type WireEvent, contentOf } from "./event.js";
 import { randomId, stringifyEvent } from "./json.js";
@@ -171,8 +170,6 @@ export class Publisher {
   readonly #publications = new Semaphore(() => MAX_CONCURRENT_PUBLICATIONS);
   /** In a browser, requests leave one connection free, which a responder on the same page needs for its reply. */
   readonly #requests: Semaphore;
-  /** False once an older gateway has refused the option, so that not every request is sent twice. */
-  #asksForAttributes = true;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -230,43 +227,26 @@ export class Publisher {
     checkOptions(options, ["signal", "traceparent", "tracestate", "timeout"]);
     const { signal, traceparent, tracestate, timeout = DEFAULT_REQUEST_TIMEOUT } = options;
     const { text, query } = eventQuery(event);
-    query.push(["timeout", durationText("timeout", timeout) ?? ""]);
+    query.push(["timeout", durationText("timeout", timeout) ?? ""], ["attributes", ""]);
     if (wantsAll) query.push(["all", ""]);
     const headers = { "content-type": "application/json", traceparent, tracestate };
     const call: Call = { method: "POST", path: "v1/requests", query, headers, body: text, isIdempotent: false };
-    const send = (asks: boolean): Promise<{ replies: WireEvent[]; complete: boolean }> => {
-      this.#asksForAttributes &&= asks;
-      return this.#transport.json({ ...call, query: attributesQuery(query, asks), signal, wait: timeout });
-    };
     const { replies, complete } = await this.#requests.run(signal, () =>
-      this.#asksForAttributes ? withAttributes(send) : send(false),
+      this.#transport.json<{ replies: WireEvent[]; complete: boolean }>({ ...call, signal, wait: timeout }),
     );
     return { replies: replies.map((reply) => contentOf<T>(reply)), complete };
   }
 
   /** Sends a chunk in parts. Its events get the same keys as if it were sent whole. */
   async *#postParts(chunk: Chunk, options: PublishOptions): AsyncGenerator<Published, void> {
-    let parts = splitBySize(chunk.lines);
-    if (options.key && parts.length > 1 && !(await this.#acceptsParts(options))) parts = [chunk.lines];
     let offset = 0;
-    for (const lines of parts) {
+    for (const lines of splitBySize(chunk.lines)) {
       const position: [string, string][] = offset > 0 ? [["key_offset", String(offset)]] : [];
       offset += lines.length;
       if (offset < chunk.lines.length) position.push(["key_continues", ""]);
       // The gateway warns about a timestamp that no event of a call has.
       const times = new Set([...chunk.times].filter((name) => lines.some((line) => mayHaveValue(line, name))));
       yield (await this.#postChunk({ lines, times }, options, options.key ? position : [])).body;
-    }
-  }
-
-  /** Asks without events, because release 0.1.2 can reset the connection when it refuses a large body. */
-  async #acceptsParts(options: PublishOptions): Promise<boolean> {
-    try {
-      await this.#postChunk({ lines: ["[]"], times: new Set() }, options, [["key_continues", ""]]);
-      return true;
-    } catch (error) {
-      if (error instanceof EnrouteError && error.kind === "unknown_parameter") return false;
-      throw error;
     }
   }
 

@@ -19,7 +19,7 @@ export interface SubscribeOptions extends ReceiveOptions {
   since?: Date | string | undefined;
   /**
    * Receives the id of a broker that a gap has reported as `unreachable`, once its events have arrived. Some may still
-   * be queued. It needs a gateway of release 0.1.4 or later. If it throws, `next` throws that error.
+   * be queued. If it throws, `next` throws that error.
    */
   onComplete?: (source: string) => void;
 }

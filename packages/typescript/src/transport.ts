@@ -310,13 +310,11 @@ export class Transport {
       return response;
     } catch (error) {
       if (this.#hasSocketWorked || !(error instanceof HandshakeError)) throw error;
-      // The same request over HTTP reveals the cause, such as an older broker.
+      // The same request over HTTP reveals the cause.
       const cause = errorOf(await problemOf(await this.#send(HANDSHAKE, headers, signal)));
       // A healthy gateway gives this answer too, so the failure may have been transient.
       if (cause.kind === "no_websocket" && !isRepeated) return this.#send(call, headers, signal, true);
-      if (cause.kind !== "no_such_page") throw cause;
-      const hint = "upgrade the broker to this package's release, or omit `transport`";
-      throw new InvalidInputError("unsupported", "this broker has no WebSocket transport", hint, cause);
+      throw cause;
     }
   }
 

@@ -52,9 +52,10 @@ test("filters on one stream keep their text and their own parameters", async (t)
   assert.deepEqual(await Promise.all(all.map((each) => take(each, 1))), [[1], [2]]);
 });
 
-test("a gateway without filters in bodies gets them in the URL", async (t) => {
-  const older = (url, options) => fetch(url.href.replace("v1/subscribe", "v1/unknown"), options);
-  const client = (await Broker.start(t)).connect({ maxWaitingConnections: 1, fetch: older });
+test("filters go in the URL if a proxy refuses them in a body", async (t) => {
+  const proxy = async (url, options) =>
+    url.href.includes("v1/subscribe") ? new Response("Forbidden", { status: 403 }) : fetch(url, options);
+  const client = (await Broker.start(t)).connect({ maxWaitingConnections: 1, fetch: proxy });
   const subscribe = (n) => client.subscribe("n = :n", { params: { n }, onGap: () => undefined });
   const all = [await subscribe(1), await subscribe(2)];
   await client.publishBatch([{ n: 1 }, { n: 2 }]);

@@ -1,15 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { topic } from "enroute-pubsub";
-import { Broker, LONG } from "./support.mjs";
-
-/** A `fetch` to a gateway that does not know the option `attributes`. It renames the option for the real one. */
-async function olderGateway(url, options) {
-  const rename = (text) => text.replace("attributes", "unheard_of");
-  const body = typeof options.body === "string" ? rename(options.body) : options.body;
-  const response = await fetch(rename(url.href), { ...options, body });
-  return response.ok ? response : new Response((await response.text()).replace("unheard_of", "attributes"), response);
-}
+import { Broker } from "./support.mjs";
 
 /** Publishes a JSON message, and returns it as each kind of receiver sees it. */
 async function receiveEverywhere(client) {
@@ -51,15 +43,6 @@ test("the attributes of a document are those of the gateway's flat view", async 
   assert.equal(message.topic, undefined, "a topic without its levels may be forged");
   message.attributes = { own: true };
   assert.deepEqual(message.attributes, { own: true });
-});
-
-test("an older gateway still delivers, and a nack with a choice is refused", async (t) => {
-  const client = (await Broker.start(t)).connect({ fetch: olderGateway });
-  const messages = await receiveEverywhere(client);
-  for (const { data, attributes } of messages) assert.deepEqual([data, attributes], [{ fuel: 61 }, undefined]);
-  await assert.rejects(messages[0].nack("no", { deadLetter: true }), { kind: "unsupported" });
-  assert.equal(await messages[0].ack(), true);
-  await assert.rejects(client.request({ n: 1 }, { timeout: LONG }), { kind: "no_responders" });
 });
 
 test("an invalid retry leaves the message unsettled", async (t) => {

@@ -155,16 +155,15 @@ test("filters see a large event, and its receipt names only the hidden values", 
   assert.deepEqual([await take(alerts, 1), warnings.map((warning) => warning.includes('"a.b"'))], [[1], [true]]);
 });
 
-test("a batch stays below 1 MiB per call, with the keys of a gateway that needs whole chunks", async (t) => {
+test("a batch stays below 1 MiB per call, and its keys identify each event", async (t) => {
   const broker = await Broker.start(t);
   const events = numbers(60).map((n) => ({ n, text: "é".repeat(20_000) }));
   const sizes = [];
   const spy = (url, options) => (sizes.push(Buffer.byteLength(options.body)), fetch(url, options));
-  const older = (url, options) => spy(url.href.replace("key_", "unknown_"), options);
   const { ids } = await broker.connect({ fetch: spy }).publishBatch(events, { key: "import" });
   assert.ok(Math.max(...sizes) < 1 << 20);
-  assert.deepEqual((await broker.connect({ fetch: older }).publishBatch(events, { key: "import" })).ids, ids);
-  assert.deepEqual([Math.max(...sizes) > 1 << 20, new Set(ids).size], [true, 60]);
+  assert.deepEqual((await broker.connect().publishBatch(events, { key: "import" })).ids, ids);
+  assert.equal(new Set(ids).size, 60);
 });
 
 test("a topic combines with a filter, and a durable event has an age", async (t) => {
