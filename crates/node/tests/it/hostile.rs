@@ -81,7 +81,7 @@ async fn an_unknown_version_is_refused_and_both_ranges_are_named() {
     let hello = hello_of(&peer, newer);
     let refused = refused_hello(&mut peer, hello).await;
     let text = refused.text.as_str();
-    assert!(refused.code == RefusalCode::Version && text.contains("98 to 99") && text.contains('1'), "{text}");
+    assert!(refused.code == RefusalCode::Version && text.contains("98 to 99") && text.contains("2 to 3"), "{text}");
 
     let mut stream = peer.open(CLIENT_PROTOCOL, &encode_client(&[client_hello(newer)])).await;
     let frames = frames_to_the_end(&mut stream, Traffic::ToClient).await;

@@ -26,12 +26,14 @@ fn cases() -> Vec<(String, Sample)> {
     let mut cases = Vec::new();
     let mut add = |name: &str, sample| cases.push((name.to_string(), sample));
     add("hello", Sample::Control(ControlFrame::Hello(hello())));
-    add("hello-ack", Sample::Control(ControlFrame::HelloAck(HelloAck { version: 2, hello: hello() })));
+    // An answer must choose the highest common version, which is 2 with a broker of 0.1.7.
+    let answer = || Hello { versions: VersionRange { min: 1, max: 2 }, ..hello() };
+    add("hello-ack", Sample::Control(ControlFrame::HelloAck(HelloAck { version: 2, hello: answer() })));
     add("hello-spare", Sample::Control(ControlFrame::Hello(Hello { spare: true, ..hello() })));
     let invitation = Some(Bytes::from_static(b"invitation"));
     add("hello-invited", Sample::Control(ControlFrame::Hello(Hello { invitation, ..hello() })));
     add("hello-leaf", Sample::Control(ControlFrame::Hello(Hello { role: Role::Leaf, ..hello() })));
-    let parent = Hello { role: Role::Parent, ..hello() };
+    let parent = Hello { role: Role::Parent, ..answer() };
     add("hello-ack-parent", Sample::Control(ControlFrame::HelloAck(HelloAck { version: 2, hello: parent })));
     for (name, code) in refusal_codes() {
         let refused = HelloRefused::new(code, "because");

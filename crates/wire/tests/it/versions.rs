@@ -50,7 +50,7 @@ fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
 
 #[test]
 fn other_errors_refuse_a_hello_as_unreadable() {
-    let error = ControlFrame::decode(&frame(Kind::Hello, &[1, 0, 1, 0, 5])).unwrap_err();
+    let error = ControlFrame::decode(&frame(Kind::Hello, &[2, 0, 2, 0, 5])).unwrap_err();
     assert_eq!(error, WireError::Truncated { kind: Kind::Hello, what: "broker id" });
     let refused = HelloRefused::from(&error);
     assert_eq!(refused.code, RefusalCode::Unreadable);
@@ -72,7 +72,6 @@ fn unknown_fields_at_the_end_of_a_hello_are_skipped() {
     assert_eq!(ControlFrame::decode(&frame(Kind::Hello, &bytes)), Ok(ControlFrame::Hello(newer)));
 }
 
-/// Hellos of version 1 end before the role.
 #[test]
 fn a_hello_without_a_role_is_that_of_a_core_broker() {
     let core = hello(BROKER_VERSIONS);
@@ -96,10 +95,10 @@ fn a_hello_without_a_role_is_that_of_a_core_broker() {
 
 #[test]
 fn an_answer_must_choose_the_highest_common_version() {
-    let ack = HelloAck { version: 3, hello: hello(VersionRange { min: 1, max: 3 }) };
+    let ack = HelloAck { version: 2, hello: hello(VersionRange { min: 1, max: 3 }) };
     let bytes = Sample::Control(ControlFrame::HelloAck(ack)).to_bytes();
     let error = Sample::from_bytes(Traffic::Control, &bytes).unwrap_err();
-    assert_eq!(error.to_string(), "a malformed hello acknowledgement frame: version 3 was chosen instead of 2");
+    assert_eq!(error.to_string(), "a malformed hello acknowledgement frame: version 2 was chosen instead of 3");
     let error = ServerFrame::decode(frame(Kind::ServerHello, &(CLIENT_VERSIONS.max + 1).to_le_bytes())).unwrap_err();
     assert!(matches!(error, WireError::NoCommonVersion { .. }), "{error}");
 }
