@@ -80,6 +80,7 @@ mod open_files;
 mod platform;
 mod problems;
 mod queues;
+mod releases;
 mod revocation_client;
 mod run_clock;
 mod security;

@@ -79,7 +79,7 @@ pub struct Hello {
     /// The dialler's sequence number for this attempt, which the response repeats. With `dialled_by`, it identifies the
     /// link.
     pub dial: u64,
-    /// The name and version of the software, for display.
+    /// The name and release of the software, and the name of the broker.
     pub software: ShortText,
     /// The sender's role on this link. A leaf always dials, and the other end responds as its parent.
     pub role: Role,

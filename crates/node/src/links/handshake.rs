@@ -7,13 +7,19 @@
 //!
 //! Both streams use the connection that was dialled for the link. A dialler before release 0.1.6 may use two connections.
 //! A broker that is refused because it is revoked gets its revocation with the refusal, whichever side has dialled.
+//!
+//! A broker whose release is too old is refused in every role. The refusal precedes the data stream, so neither side has
+//! a link at any time, and an old leaf keeps its events.
 
 use crate::channels::swarm::DialFailure;
 use crate::endpoints::activity::Activity;
 use crate::endpoints::connection::{Connection, is_unsupported};
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
 use crate::links::{LinkContext, renewal};
+use crate::local::broker_label;
 use crate::membership::roster;
+use crate::releases::old_release_of;
+use crate::status::old_brokers::OldBroker;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_transport::ConnectionMeter;
@@ -105,6 +111,9 @@ pub(crate) enum HandshakeError {
     /// This broker refused the other one.
     #[error("{}", .0.text)]
     RefusedLocally(HelloRefused),
+    /// This broker refused the other one for its release.
+    #[error("{}", .0.reason())]
+    TooOld(OldBroker),
     #[error("the remote peer is not an Enroute broker: it does not support {0}")]
     NotABroker(String),
     #[error("failed to open stream: {0}")]
@@ -125,12 +134,22 @@ impl HandshakeError {
         match self {
             HandshakeError::Full(_) => DialFailure::Full,
             HandshakeError::Renewed => DialFailure::Renewed,
+            HandshakeError::TooOld(_) => DialFailure::Refused,
             HandshakeError::RefusedByPeer(refused) | HandshakeError::RefusedLocally(refused)
                 if matches!(refused.code, RefusalCode::NotAllowed | RefusalCode::Version) =>
             {
                 DialFailure::Refused
             }
             _ => DialFailure::Transient,
+        }
+    }
+
+    /// The refusal to send, if this broker has refused the other one.
+    fn refusal(&self) -> Option<HelloRefused> {
+        match self {
+            HandshakeError::RefusedLocally(refusal) => Some(refusal.clone()),
+            HandshakeError::TooOld(broker) => Some(HelloRefused::new(RefusalCode::Version, broker.reason())),
+            _ => None,
         }
     }
 }
@@ -212,7 +231,9 @@ pub(crate) async fn dial(
         }
         return Err(HandshakeError::RefusedLocally(refusal));
     }
-    check_signature_support(&answer)?;
+    if let Err(error) = check_release(&answer) {
+        return Err(send_refusal(&mut control, error, None).await);
+    }
     if answer.role != expected {
         return Err(HandshakeError::Protocol(format!(
             "expected a reply to the role {role:?}, but it has the role {:?}",
@@ -286,12 +307,12 @@ pub(crate) async fn accept(
 ) -> Result<Established, HandshakeError> {
     let peer = control_connection.peer;
     let mut control = FramedReader::new(stream.compat(), Traffic::Control);
-    let hello = match read_hello(&mut control).await {
+    let hello = match read_hello(&mut control, peer).await {
         Ok(hello) => hello,
         Err(error) => return Err(send_refusal(&mut control, error, None).await),
     };
     if let Err(error) = check_hello(context, peer, &hello) {
-        if let HandshakeError::RefusedLocally(refusal) = &error {
+        if let Some(refusal) = &error.refusal() {
             roster::refused(&context.core, &context.admission, peer, &hello, refusal).await;
             if let Some(revocation) = context.admission.revocation_of(&peer, hello.invitation.as_ref()) {
                 send_revocation(&mut control, refusal, &revocation).await;
@@ -343,10 +364,10 @@ pub(crate) async fn accept_data(
     link.sender.send(DataStream { frames: data, features, connection, opened_at }).map_err(|_| HandshakeError::Ended)
 }
 
-/// Tells the dialler the reason if the error is a refusal by this broker. Returns the error.
+/// Tells the other broker the reason if the error is a refusal by this broker. Returns the error.
 async fn send_refusal(control: &mut FramedStream, error: HandshakeError, renewal: Option<Bytes>) -> HandshakeError {
     let mut bytes = BytesMut::new();
-    if let HandshakeError::RefusedLocally(refused) = &error
+    if let Some(refused) = error.refusal()
         && refused.encode_with_renewal(renewal.as_ref(), &mut bytes).is_ok()
     {
         send_and_close(control.get_mut(), &bytes).await;
@@ -381,7 +402,7 @@ fn refuse<T>(code: RefusalCode, text: String) -> Result<T, HandshakeError> {
 }
 
 /// Reads the dialler's hello.
-async fn read_hello(control: &mut FramedStream) -> Result<Hello, HandshakeError> {
+async fn read_hello(control: &mut FramedStream, peer: PeerId) -> Result<Hello, HandshakeError> {
     let frame = tokio::time::timeout(STEP_TIMEOUT, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
     let frame = match frame {
         Ok(frame) => frame.ok_or(HandshakeError::Ended)?,
@@ -391,6 +412,11 @@ async fn read_hello(control: &mut FramedStream) -> Result<Hello, HandshakeError>
     match ControlFrame::decode(&frame) {
         Ok(ControlFrame::Hello(hello)) => Ok(hello),
         Ok(_) => refuse(RefusalCode::Unreadable, format!("a {} frame before the hello", frame.kind)),
+        // Only one release offers no version of ours. The rest of its hello stays unread, so it has no name.
+        Err(WireError::NoCommonVersion { theirs, .. }) if theirs.max < BROKER_VERSIONS.min => {
+            let id = BrokerId::of_peer(&peer.to_string());
+            refuse(RefusalCode::Version, OldBroker { id, label: id.to_string(), release: "0.1.0".into() }.reason())
+        }
         Err(error) => Err(HandshakeError::RefusedLocally((&error).into())),
     }
 }
@@ -407,7 +433,7 @@ fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(),
     if let Err(error) = check_id(peer, hello) {
         return refuse(RefusalCode::Unreadable, error.to_string());
     }
-    check_signature_support(hello)?;
+    check_release(hello)?;
     match hello.role {
         Role::Core if context.local.is_leaf() => {
             let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
@@ -453,15 +479,11 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     )))
 }
 
-/// Refuses a core broker that cannot forward signatures.
-fn check_signature_support(hello: &Hello) -> Result<(), HandshakeError> {
-    let supports_signatures =
-        BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::supports_signatures);
-    if supports_signatures || hello.role != Role::Core {
-        return Ok(());
-    }
-    let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";
-    Err(HandshakeError::RefusedLocally(HelloRefused::new(RefusalCode::Version, text)))
+/// Refuses a broker whose release is too old. It follows admission, so that no stranger can degrade this broker's health.
+fn check_release(hello: &Hello) -> Result<(), HandshakeError> {
+    let Some(release) = old_release_of(hello) else { return Ok(()) };
+    let label = broker_label(hello.broker, hello.software.as_str());
+    Err(HandshakeError::TooOld(OldBroker { id: hello.broker, label, release: release.to_owned() }))
 }
 
 fn encode(frame: &ControlFrame) -> Result<BytesMut, HandshakeError> {

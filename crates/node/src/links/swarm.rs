@@ -47,6 +47,13 @@ pub(crate) fn report_handshake_error(context: &LinkContext, peer: PeerId, error:
             }
         }
 
+        // A fleet may have more old sites than the status lists, so that list cannot recognise a repetition.
+        HandshakeError::TooOld(broker) => {
+            context.refusals.record(peer.to_string(), error.to_string());
+            if context.health.record_old_broker(broker.clone()) {
+                tracing::warn!(%peer, %error, "broker refused");
+            }
+        }
         HandshakeError::RefusedByPeer(_) | HandshakeError::NotABroker(_) => {
             if context.refusals.record_remote(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "no link");

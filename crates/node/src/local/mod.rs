@@ -3,6 +3,7 @@
 mod own_invitation;
 
 use crate::invitation::SignedInvitation;
+use crate::releases::{OWN_RELEASE, PRODUCT};
 use crate::{NodeConfig, Settings};
 use enroute_broker::software::Software;
 use enroute_broker::{BrokerId, ClientId, LinkId, Placement, Role, WatchId};
@@ -13,9 +14,6 @@ use libp2p::{Multiaddr, PeerId};
 use own_invitation::OwnInvitation;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Name and version of this software.
-const SOFTWARE: &str = concat!("enroute-node ", env!("CARGO_PKG_VERSION"));
 
 /// This broker, as its tasks and its peers know it.
 pub(crate) struct LocalBroker {
@@ -47,8 +45,9 @@ impl LocalBroker {
         incarnation: u64,
         start_nonce: u64,
     ) -> LocalBroker {
+        let product = format!("{PRODUCT} {OWN_RELEASE}");
         LocalBroker {
-            software: ShortText::clip(Software::broker(SOFTWARE, &settings.display_name()).to_string()),
+            software: ShortText::clip(Software::broker(&product, &settings.display_name()).to_string()),
             placement: settings.placement(&config),
             config,
             settings,
@@ -194,8 +193,8 @@ mod tests {
     #[test]
     fn a_brokers_label_includes_its_name() {
         let broker_label = |software| broker_label(BrokerId(0xab), software);
-        assert_eq!(broker_label("enroute-node 0.1.0 on hub on the hill"), "hub on the hill (00000000000000ab)");
-        for unnamed in ["enroute-node 0.1.0", "enroute-node 0.1.0 on ", ""] {
+        assert_eq!(broker_label("enroute-node 0.2.0 on hub on the hill"), "hub on the hill (00000000000000ab)");
+        for unnamed in ["enroute-node 0.2.0", "enroute-node 0.2.0 on ", ""] {
             assert_eq!(broker_label(unnamed), "00000000000000ab");
         }
     }

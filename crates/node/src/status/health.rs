@@ -4,6 +4,7 @@ use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::log_throttle::LogThrottle;
 use crate::run_clock::RunClock;
+use crate::status::old_brokers::{OldBroker, OldBrokers};
 use enroute_broker::{Problem, StatusExt};
 use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
@@ -34,6 +35,7 @@ struct State {
     queues: BTreeMap<u64, (Queue, u64)>,
     /// The last link that failed with events in transit: the time, the neighbour and the reason.
     lost_link: Option<(Instant, String, String)>,
+    old_brokers: OldBrokers,
 }
 
 enum Queue {
@@ -118,6 +120,7 @@ impl HealthTracker {
     }
 
     pub(crate) fn track_link(&self, link: &Arc<Link>) -> TrackedQueue<'_> {
+        self.state.lock().old_brokers.forget(link.neighbour.broker);
         self.track(link.id.0, Queue::Link(Arc::clone(link)))
     }
 
@@ -133,6 +136,11 @@ impl HealthTracker {
     /// Records that a link has failed with events in transit.
     pub(crate) fn record_lost_link(&self, link: &Link, reason: &str) {
         self.state.lock().lost_link = Some((Instant::now(), link.neighbour_name(), reason.to_owned()));
+    }
+
+    /// Records the refusal of a broker whose release is too old. Returns false if it needs no line in the log.
+    pub(crate) fn record_old_broker(&self, broker: OldBroker) -> bool {
+        self.state.lock().old_brokers.record(broker, self.clock.elapsed())
     }
 
     /// Reports that other brokers know a later incarnation of this one, or have heard another broker use its id. That
@@ -159,6 +167,7 @@ impl HealthTracker {
         let mut state = self.sample_queues();
         let mut problems = state.monitor.assess(&report.status, &extension, full_peers, self.clock.elapsed()).problems;
         problems.extend(state.link_problems());
+        problems.extend(state.old_brokers.problem(self.clock.elapsed()));
         report.health = Health::new(problems);
         for link in state.links() {
             report.link_traffic.insert(link.id.0, link.traffic());

@@ -1,6 +1,7 @@
 //! Collects the node's status from its tasks.
 
 pub(crate) mod health;
+pub(crate) mod old_brokers;
 pub(crate) mod remote_addresses;
 pub(crate) mod resources;
 

@@ -19,6 +19,7 @@ pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
 pub use crate::config::memory_limit::{memory_limit_bytes, replication_share};
 pub use crate::open_files::raise_open_file_limit;
+pub use crate::releases::{OLDEST_RELEASE, is_too_old};
 
 use super::file_writer::FileWriter;
 use super::gaps::{self, PendingGap};

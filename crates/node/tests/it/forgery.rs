@@ -1,6 +1,6 @@
 //! Records and messages forged in another broker's name are refused and counted, and have no effect.
 
-use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
+use crate::raw::{RawPeer, goodbyes, link_in, send_messages};
 use crate::support::{
     address, assert_delivers, can_reach, client, event, fast_forward, filter, linked, linked_to, listening, loopback,
     now, plain, refusal_of, start, take, unresponsive, until, within,
@@ -11,13 +11,11 @@ use enroute_broker::{
 };
 use enroute_client::{Builder, ClientError};
 use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings};
-use enroute_wire::{BROKER_VERSIONS, Goodbye, RefusalCode, VersionRange, seal_link_state, seal_scope};
+use enroute_wire::{BROKER_VERSIONS, Goodbye, seal_link_state, seal_scope};
 use libp2p::identity::Keypair;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Brokers of version 0.1.0, which sign nothing.
-const OLD: VersionRange = VersionRange { min: 1, max: 1 };
 /// A forger never synchronizes its link, and subscriptions wait for it until that link times out.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -169,15 +167,6 @@ async fn a_record_without_a_valid_peer_id_is_refused() {
     send_messages(&mut control, [Message::LinkState(links.into())]).await;
     let status = until(&node, "the refusal", |status| status.refused_records == 1).await;
     assert_eq!(status.broker.brokers.len(), 1);
-}
-
-#[tokio::test]
-async fn a_core_broker_without_signatures_is_refused() {
-    let node = listening().await;
-    let mut old = RawPeer::connect(address(&node)).await;
-    let hello = hello_of(&old, OLD);
-    let refused = refused_hello(&mut old, hello).await;
-    assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("signs nothing"), "{refused:?}");
 }
 
 #[tokio::test]

@@ -1,11 +1,22 @@
 //! Links between nodes: setup, teardown and forwarding.
 
+use crate::raw::{RawPeer, encode_control, frames_to_the_end, hello_of, next_frame, refused_hello};
 use crate::support::{
     address, assert_delivers, can_reach, client, directory, event, filter, linked, linked_to, listening, loopback,
-    start, take, until, within, without_peer_id,
+    plain, refusal_of, start, take, until, within, without_peer_id,
 };
+use enroute_broker::{BrokerId, Role};
 use enroute_node::{Node, NodeConfig, StopReason, Subscribed};
+use enroute_wire::{
+    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, FrameReader, Hello, HelloAck, RefusalCode, ShortText, Traffic,
+    VersionRange,
+};
+use futures::{AsyncWriteExt, StreamExt};
+use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
+use libp2p::swarm::SwarmEvent;
+use libp2p::{Multiaddr, PeerId, StreamProtocol, SwarmBuilder, noise, tcp, yamux};
+use libp2p_stream::IncomingStreams;
 
 #[tokio::test]
 async fn two_nodes_link_publish_and_subscribe() {
@@ -201,4 +212,91 @@ async fn the_offline_buffer_keeps_to_its_limit() {
     }
     let status = leaf.status().await.unwrap().broker;
     assert_eq!((status.uplink.unwrap().kept_events, status.counters.lost_kept), (2, 3));
+}
+
+/// Makes a hello that of a broker named `van`, in a release that speaks only the second protocol.
+pub(crate) fn of_release(release: &str, role: Role, hello: Hello) -> Hello {
+    let software = ShortText::clip(format!("enroute-node {release} on van"));
+    Hello { versions: VersionRange { min: 1, max: 2 }, software, role, ..hello }
+}
+
+async fn reports_an_old_broker(node: &Node) -> bool {
+    let problems = node.status_report().await.unwrap().health.problems;
+    problems.iter().any(|problem| problem.kind == "broker_too_old" && problem.cause.contains("van"))
+}
+
+#[tokio::test]
+async fn an_old_dialler_is_refused_and_reported_until_it_is_upgraded() {
+    for role in [Role::Core, Role::Leaf] {
+        let node = listening().await;
+        let key = Keypair::generate_ed25519();
+        let mut old = RawPeer::connect_as(key.clone(), address(&node)).await;
+        let hello = of_release("0.1.6", role, hello_of(&old, BROKER_VERSIONS));
+        let refused = refused_hello(&mut old, hello).await;
+        assert_eq!(refused.code, RefusalCode::Version);
+        for part in ["release 0.1.6", env!("CARGO_PKG_VERSION"), "upgrade the broker van", "0.1.7 or later"] {
+            assert!(refused.text.as_str().contains(part), "{refused:?}");
+        }
+        let status = refusal_of(&node, old.id).await;
+        assert_eq!(status.refused[0].reason, refused.text.as_str());
+        assert!(status.link_queues.is_empty() && reports_an_old_broker(&node).await);
+        drop(old);
+
+        let upgraded = plain().keypair(key);
+        let upgraded = if role == Role::Leaf { upgraded.leaf([address(&node)]) } else { upgraded.peer(address(&node)) };
+        let _upgraded = start(upgraded).await;
+        until(&node, "the link", |status| status.link_queues.len() == 1).await;
+        assert!(!reports_an_old_broker(&node).await);
+    }
+}
+
+#[tokio::test]
+async fn a_dialler_of_the_first_protocol_is_told_to_upgrade() {
+    let node = listening().await;
+    let mut old = RawPeer::connect(address(&node)).await;
+    let hello = hello_of(&old, VersionRange { min: 1, max: 1 });
+    let refused = refused_hello(&mut old, hello).await;
+    assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("0.1.7 or later"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn the_oldest_supported_release_is_accepted_in_its_own_version() {
+    let node = listening().await;
+    let mut peer = RawPeer::connect(address(&node)).await;
+    let hello = of_release("0.1.7", Role::Core, hello_of(&peer, BROKER_VERSIONS));
+    let mut control = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
+    let answer = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
+    assert!(matches!(ControlFrame::decode(&answer), Ok(ControlFrame::HelloAck(HelloAck { version: 2, .. }))));
+}
+
+/// Listens for control streams, without any of a broker's logic.
+async fn raw_listener() -> (PeerId, Multiaddr, IncomingStreams) {
+    let builder = SwarmBuilder::with_new_identity().with_tokio();
+    let builder = builder.with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default).unwrap();
+    let mut swarm = builder.with_behaviour(|_| libp2p_stream::Behaviour::new()).unwrap().build();
+    let streams = swarm.behaviour().new_control().accept(StreamProtocol::new(BROKER_PROTOCOL)).unwrap();
+    swarm.listen_on(loopback()).unwrap();
+    let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await else { panic!("it cannot listen") };
+    let id = *swarm.local_peer_id();
+    tokio::spawn(swarm.for_each(|_| async {}));
+    (id, address, streams)
+}
+
+#[tokio::test]
+async fn an_old_broker_that_is_dialled_is_refused_before_the_data_stream() {
+    for role in [Role::Core, Role::Parent] {
+        let (id, old, mut streams) = raw_listener().await;
+        let node = start(if role == Role::Parent { plain().leaf([old]) } else { plain().peer(old) }).await;
+        let (_, mut control) = within("a dial", streams.next()).await.unwrap();
+        let frame = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
+        let Ok(ControlFrame::Hello(hello)) = ControlFrame::decode(&frame) else { panic!("{frame:?}") };
+        let hello = of_release("0.1.5", role, Hello { broker: BrokerId::of_peer(&id.to_string()), ..hello });
+        control.write_all(&encode_control(&ControlFrame::HelloAck(HelloAck { version: 2, hello }))).await.unwrap();
+        control.flush().await.unwrap();
+
+        let frames = frames_to_the_end(&mut control, Traffic::Control).await;
+        let Ok(ControlFrame::HelloRefused(refused)) = ControlFrame::decode(&frames[0]) else { panic!("{frames:?}") };
+        assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("0.1.5"), "{refused:?}");
+        assert!(refusal_of(&node, id).await.link_queues.is_empty() && reports_an_old_broker(&node).await);
+    }
 }

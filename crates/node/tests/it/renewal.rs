@@ -1,8 +1,12 @@
 //! Parents hand renewed invitations to their leaf brokers.
 
 use crate::leaf_rights::{Fleet, attached, device};
-use crate::support::{client, directory, event, filter, now, refusal_of, start, take, until, within};
-use enroute_node::{Event, Invitation, LinkProfile, Node, REVOCATION, revoke};
+use crate::links::of_release;
+use crate::raw::{RawPeer, encode_control, frames_to_the_end, hello_of};
+use crate::support::{address, client, directory, event, filter, now, refusal_of, start, take, until, within};
+use enroute_broker::Role;
+use enroute_node::{Event, Invitation, Invited, LinkProfile, Node, REVOCATION, read_invitation, revoke};
+use enroute_wire::{BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, Hello, HelloRefused, RefusalCode, Traffic};
 use std::path::Path;
 
 const DAY: u64 = 86_400;
@@ -96,4 +100,24 @@ async fn a_hub_takes_its_own_renewal_at_its_next_start() {
         hub.shutdown().await;
         hand_over(&fleet, &dir, &issued(now()));
     }
+}
+
+#[tokio::test]
+async fn a_site_that_is_too_old_still_gets_its_renewal() {
+    let fleet = Fleet::new();
+    let dir = directory("old-site");
+    let hub = start(fleet.hub(|_| ()).data_dir(&dir)).await;
+    let encoded = |invitation: &Invitation| read_invitation(&invitation.sign(&fleet.network).unwrap()).unwrap().1;
+    let mut site = RawPeer::connect(address(&hub)).await;
+    let issued_at = |since| Invitation::new(&fleet.network, site.id, Invited::Leaf, since, 365);
+    let renewal = issued_at(now());
+    hand_over(&fleet, &dir, &renewal);
+
+    let invitation = Some(encoded(&issued_at(now() - 300 * DAY)));
+    let hello = of_release("0.1.5", Role::Leaf, Hello { invitation, ..hello_of(&site, BROKER_VERSIONS) });
+    let mut control = site.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
+    let frames = frames_to_the_end(&mut control, Traffic::Control).await;
+    let Ok(ControlFrame::HelloRefused(refused)) = ControlFrame::decode(&frames[0]) else { panic!("{frames:?}") };
+    assert_eq!(refused.code, RefusalCode::Version);
+    assert_eq!(HelloRefused::renewal_in(&frames[0]), Some(encoded(&renewal)));
 }
