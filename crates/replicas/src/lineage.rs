@@ -19,7 +19,7 @@ struct Run {
     last: u64,
 }
 
-/// The latest runs, oldest first and without omissions. A replica of release 0.1.2 states none.
+/// The latest runs, oldest first and without omissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage(Vec<Run>);
 

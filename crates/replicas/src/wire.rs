@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Vote {
     term: u64,
-    replica: ReplicaId,
+    pub(crate) replica: ReplicaId,
     /// Whether a majority has granted it.
     committed: bool,
 }

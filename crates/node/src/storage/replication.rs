@@ -81,17 +81,6 @@ impl NodePort {
         self.log_format.send_replace(format);
     }
 
-    /// Reports whether a replica cannot read filters in encoding 5.
-    pub async fn send_older_replica(&self, exists: bool) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::OlderReplica(exists))).await;
-    }
-
-    /// Reports whether all replicas can read the rare kinds of entries.
-    #[doc(hidden)]
-    pub async fn send_rare_kinds_readable(&self, can: bool) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::ReplicasReadRareKinds(can))).await;
-    }
-
     /// Tells the core how many bytes of events it may accept.
     pub async fn send_disk_room(&self, bytes: u64) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;

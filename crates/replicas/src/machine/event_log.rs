@@ -20,7 +20,7 @@ use std::time::Duration;
 const INITIAL_SEGMENT_BYTES: u64 = 1 << 20;
 /// The version of the state in a snapshot's manifest; see [`EventLog::encode_state`].
 const STATE_FORMAT: u8 = 1;
-/// The size of that state without the lineage, which release 0.1.2 neither writes nor reads.
+/// The size of that state without the lineage, which a stored state may lack.
 const FIXED_STATE_BYTES: usize = 1 + 7 * 8;
 
 /// The times of the last applied entry.

@@ -59,10 +59,6 @@ const PART_WEIGHT: usize = 4;
 pub(crate) struct Members {
     /// The newest format that all of them are known to read.
     pub(crate) format: u32,
-    /// Whether one of them is known not to read the newest encoding of filters.
-    pub(crate) has_older: bool,
-    /// Whether all of them are known to read the rare kinds of log entries.
-    pub(crate) read_rare_kinds: bool,
     /// The most room for events that one of the other voters has, if that is known and not ample.
     pub(crate) room: Option<u64>,
 }

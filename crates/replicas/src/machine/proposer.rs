@@ -119,8 +119,6 @@ impl Proposer {
     pub(super) async fn run(mut self) {
         let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut had_older = false;
-        let mut had_read_rare_kinds = false;
         self.channels.members.mark_changed();
         while !(self.has_node_stopped && self.pending.is_empty()) {
             // While the pipeline is busy, requests do not wake this task. It collects them with the next answer.
@@ -137,14 +135,8 @@ impl Proposer {
                     outcome => self.on_outcome(number, outcome),
                 },
                 Ok(()) = self.channels.members.changed() => {
-                    let Members { format, has_older, read_rare_kinds, .. } = *self.channels.members.borrow();
+                    let format = self.channels.members.borrow().format;
                     self.checkpoints.allow_format(format);
-                    if std::mem::replace(&mut had_older, has_older) != has_older {
-                        self.channels.node.send_older_replica(has_older).await;
-                    }
-                    if std::mem::replace(&mut had_read_rare_kinds, read_rare_kinds) != read_rare_kinds {
-                        self.channels.node.send_rare_kinds_readable(read_rare_kinds).await;
-                    }
                     self.report_room().await;
                 }
                 _ = ticks.tick() => {

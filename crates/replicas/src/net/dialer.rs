@@ -1,5 +1,6 @@
 //! Opens connections to other replicas.
 
+use super::excluded::Excluded;
 use super::protocol::{IDLE_TIMEOUT, read_frame, send_hello, write_frame};
 use super::{Purpose, Stream};
 use crate::ReplicaId;
@@ -30,13 +31,20 @@ pub(crate) struct Dialer {
     voters: Arc<Mutex<BTreeMap<ReplicaId, String>>>,
     /// The lineage of this replica's log.
     pub(super) lineage: Arc<Mutex<Lineage>>,
+    pub(crate) excluded: Excluded,
 }
 
 impl Dialer {
     pub(super) fn new(
         connect: impl Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync + 'static,
     ) -> Dialer {
-        Dialer { connect: Arc::new(connect), idle: Arc::default(), voters: Arc::default(), lineage: Arc::default() }
+        Dialer {
+            connect: Arc::new(connect),
+            idle: Arc::default(),
+            voters: Arc::default(),
+            lineage: Arc::default(),
+            excluded: Excluded::default(),
+        }
     }
 
     pub(crate) fn set_voters(&self, voters: BTreeMap<ReplicaId, String>) {

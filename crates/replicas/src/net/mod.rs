@@ -15,6 +15,7 @@
 //! predecessor. That hello also has the dialler's lineage, so that Raft never joins logs that have diverged.
 
 mod dialer;
+mod excluded;
 mod feeds;
 #[cfg(test)]
 mod memory;

@@ -190,6 +190,7 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let transfer = async {
+            self.dialer.excluded.check(self.target)?;
             let stream = self.dialer.open(&self.address, Purpose::Snapshot { target: self.target }).await?;
             let first_needed = snapshot.snapshot.index() + 1;
             let note_sent = |bytes| self.feeds.note_delivered(self.target, bytes);

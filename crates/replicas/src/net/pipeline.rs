@@ -3,6 +3,7 @@
 //! A task owns the connection. A heartbeat is cancelled after one interval, and a cancelled request must neither
 //! leave half a frame behind nor abort a slower TLS handshake.
 
+use super::excluded::Excluded;
 use super::messages::{Request, Response};
 use super::protocol::{decode, encode, frame_header, read_frame};
 use super::{Dialer, Purpose, Stream};
@@ -31,20 +32,27 @@ type Requests = mpsc::UnboundedReceiver<(Request, Reply)>;
 pub(super) struct Pipeline {
     /// Each caller limits its own outstanding requests.
     requests: mpsc::UnboundedSender<(Request, Reply)>,
+    target: ReplicaId,
+    excluded: Excluded,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Pipeline {
     pub(super) fn new(dialer: Dialer, target: ReplicaId, address: String) -> Pipeline {
         let (requests, queue) = mpsc::unbounded_channel();
-        Pipeline { requests, _task: AbortOnDropHandle::new(tokio::spawn(run(dialer, target, address, queue))) }
+        let excluded = dialer.excluded.clone();
+        let task = tokio::spawn(run(dialer, target, address, queue));
+        Pipeline { requests, target, excluded, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Queues a request immediately, and returns the future of its response.
     pub(super) fn send(&self, request: Request) -> impl Future<Output = io::Result<Response>> + use<> {
         let (reply, response) = oneshot::channel();
-        // If the task has ended, `reply` is dropped.
-        let _ = self.requests.send((request, reply));
+        match self.excluded.check(self.target) {
+            // If the task has ended, `reply` is dropped.
+            Ok(()) => drop(self.requests.send((request, reply))),
+            Err(error) => drop(reply.send(Err(error))),
+        }
         async move { response.await.unwrap_or_else(|_| Err(io::ErrorKind::ConnectionAborted.into())) }
     }
 }

@@ -1,5 +1,6 @@
 //! Serves the connections that other replicas open.
 
+use super::excluded::Excluded;
 use super::messages::{Request, Response, VoteRequest};
 use super::protocol::{Hello, IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
 use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
@@ -36,6 +37,7 @@ struct Shared {
     attached: Mutex<Option<Attached>>,
     proxy: ProxySlot,
     lineage: Arc<Mutex<Lineage>>,
+    excluded: Excluded,
     required_log: Mutex<Option<LogEnd>>,
 }
 
@@ -67,6 +69,7 @@ impl Server {
             attached: Mutex::default(),
             proxy: Arc::default(),
             lineage: dialer.lineage.clone(),
+            excluded: dialer.excluded.clone(),
             required_log: Mutex::default(),
         });
         let served = Arc::clone(&shared);
@@ -124,9 +127,10 @@ impl Shared {
                 let window = files.disk().limits.append_window;
                 detached.run_until_cancelled(serve_raft(stream, &raft, window, self)).await.unwrap_or(Ok(()))
             }
-            Service::Snapshot(Attached { raft, files, detached, .. }) => {
-                detached.run_until_cancelled(snapshot::receive(stream, raft, files)).await.unwrap_or(Ok(()))
-            }
+            Service::Snapshot(Attached { raft, files, detached, .. }) => detached
+                .run_until_cancelled(snapshot::receive(stream, raft, files, &self.excluded))
+                .await
+                .unwrap_or(Ok(())),
             Service::Calls => loop {
                 let request = read_frame(&mut stream, IDLE_TIMEOUT).await?;
                 write_frame(&mut stream, &(self.handler)(request.into()).await).await?;
@@ -157,6 +161,7 @@ async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, window: usize, 
     let (reader, mut writer) = tokio::io::split(stream);
     let requests = futures::stream::try_unfold(reader, |mut reader| async {
         let request: Request = decode(&read_frame(&mut reader, IDLE_TIMEOUT).await?)?;
+        shared.excluded.check(request.sender())?;
         Ok::<_, io::Error>(Some((request, reader)))
     });
     // A forced yield could let an append overtake its predecessor, which Raft would answer with a needless conflict.

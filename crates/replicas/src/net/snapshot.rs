@@ -2,6 +2,7 @@
 //! chunks, and the receiver installs the whole.
 
 use super::Stream;
+use super::excluded::Excluded;
 use super::messages::Progress;
 use super::protocol::{decode, encode, read_frame, write_frame};
 use crate::machine::Machine;
@@ -58,13 +59,25 @@ pub(super) async fn send(
     }
 }
 
-pub(super) async fn receive(mut stream: Stream, raft: Raft<Types, Machine>, files: StateFiles) -> io::Result<()> {
-    let last = install(&mut stream, raft, files).await.unwrap_or_else(|error| Progress::Failed(error.to_string()));
+pub(super) async fn receive(
+    mut stream: Stream,
+    raft: Raft<Types, Machine>,
+    files: StateFiles,
+    excluded: &Excluded,
+) -> io::Result<()> {
+    let last =
+        install(&mut stream, raft, files, excluded).await.unwrap_or_else(|error| Progress::Failed(error.to_string()));
     report(&mut stream, &last).await
 }
 
-async fn install(stream: &mut Stream, raft: Raft<Types, Machine>, files: StateFiles) -> io::Result<Progress> {
+async fn install(
+    stream: &mut Stream,
+    raft: Raft<Types, Machine>,
+    files: StateFiles,
+    excluded: &Excluded,
+) -> io::Result<Progress> {
     let (vote, offer): (wire::Vote, Offer) = decode(&read_frame(stream, STEP_TIMEOUT).await?)?;
+    excluded.check(vote.replica)?;
     let disk = files.disk().clone();
     let mut staging = while_busy(stream, disk.run(move || files.receive(offer))).await??;
     let missing = staging.missing();

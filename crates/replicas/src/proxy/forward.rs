@@ -60,7 +60,7 @@ enum Verdict {
     Accepted,
     NotServing,
     NoSuchPort,
-    /// The leader is short of file descriptors. Release 0.1.2 cannot read this, and tries again as for `NotServing`.
+    /// The leader is short of file descriptors.
     Busy,
 }
 

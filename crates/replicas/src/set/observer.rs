@@ -55,8 +55,6 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn run(mut self) -> End {
         let Participant { supervisor, machine, .. } = self.replica;
-        let mut older = Vec::new();
-        let mut upgraded = Vec::new();
         loop {
             if let Some(end) = self.failure() {
                 return end;
@@ -66,14 +64,7 @@ impl<'a> Observer<'a> {
             self.note_leader(self.publish(&metrics, hears_leader), metrics.current_term);
             let reports = supervisor.view.reports();
             let format = plan::common_format(&metrics.membership_config, &reports);
-            older = plan::older_members(&metrics.membership_config, &reports, &older);
-            upgraded = plan::readers_of_rare_kinds(&metrics.membership_config, &reports, &upgraded);
-            machine.set_members(Members {
-                format,
-                has_older: !older.is_empty(),
-                read_rare_kinds: upgraded.len() == metrics.membership_config.nodes().count(),
-                room: plan::most_room(&others),
-            });
+            machine.set_members(Members { format, room: plan::most_room(&others) });
             if let Some(end) = self.compare_logs(&others) {
                 return end;
             }

@@ -88,34 +88,10 @@ pub(super) fn can_spare_a_replica(converted: bool, reports: &Reports) -> bool {
     ready.len() > REPLICAS / 2 || reports.values().any(is_founding)
 }
 
-/// Returns the newest format that all voters and learners read. A member that does not answer may be of any release.
+/// Returns the newest format that all voters and learners read. A member that does not answer may read only the first.
 pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) -> u32 {
-    let stated = membership.nodes().map(|(_, member)| reports.get(&member.address)?.entry_format);
-    stated.min().flatten().map_or(FIRST_FORMAT, |format| format.min(ENTRY_FORMAT))
-}
-
-/// The newest encoding of filters that this release reads.
-pub(super) const FILTER_ENCODING: u8 = 5;
-
-/// Returns the addresses of the members that are known to read the rare kinds of log entries. A member that does not
-/// answer keeps its state in `before`.
-pub(super) fn readers_of_rare_kinds(
-    membership: &StoredMembership,
-    reports: &Reports,
-    before: &[String],
-) -> Vec<String> {
-    let reads = |address: &String| reports.get(address).map_or(before.contains(address), |it| it.reads_rare_kinds);
-    membership.nodes().map(|(_, member)| member.address.clone()).filter(reads).collect()
-}
-
-/// Returns the addresses of the members that cannot read all filters. A member that does not answer keeps its state in
-/// `before`, so that the outage of an upgraded one refuses no filter.
-pub(super) fn older_members(membership: &StoredMembership, reports: &Reports, before: &[String]) -> Vec<String> {
-    let is_older = |address: &String| match reports.get(address) {
-        Some(report) => report.filter_encoding < Some(FILTER_ENCODING),
-        None => before.contains(address),
-    };
-    membership.nodes().map(|(_, member)| member.address.clone()).filter(is_older).collect()
+    let stated = membership.nodes().map(|(_, member)| Some(reports.get(&member.address)?.entry_format));
+    stated.min().flatten().map_or(FIRST_FORMAT, |format| format.clamp(FIRST_FORMAT, ENTRY_FORMAT))
 }
 
 /// Returns the most room for events that one of these replicas has, unless that is ample or unknown.

@@ -65,12 +65,11 @@ pub(super) struct Report {
     /// `None` while its directory is closed.
     pub(super) id: Option<ReplicaId>,
     pub(super) version: String,
-    /// The newest format of entries that it reads. Release 0.1.2 states none, and reads format 1.
-    pub(super) entry_format: Option<u32>,
-    /// The newest encoding of filters that it reads. Releases before 0.1.5 state none.
-    pub(super) filter_encoding: Option<u8>,
-    /// Whether it reads the rare kinds of log entries. Releases before 0.1.6 do not.
-    #[serde(default)]
+    /// The newest format of entries that it reads.
+    pub(super) entry_format: u32,
+    /// The newest encoding of filters that it reads. Without this field, a leader of release 0.1.7 refuses filters.
+    pub(super) filter_encoding: u8,
+    /// Whether it reads the rare kinds of log entries. Without this field, a leader of release 0.1.7 omits them.
     pub(super) reads_rare_kinds: bool,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
@@ -124,7 +123,7 @@ pub(super) struct Leadership {
     pub(super) in_sync: BTreeSet<ReplicaId>,
     /// The number of entries that each member lacks.
     pub(super) lag: Vec<(ReplicaId, u64)>,
-    /// The members that receive less than the log grows. Releases before 0.1.6 name none.
+    /// The members that receive less than the log grows.
     pub(super) too_slow: BTreeSet<ReplicaId>,
     /// Whether the membership is committed, and no change of voters is in progress.
     pub(super) settled: bool,

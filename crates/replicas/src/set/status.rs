@@ -4,14 +4,16 @@ use super::file::SetFile;
 use super::plan;
 use super::report::{self, Report, Reports, Stage};
 use enroute_node::Problem;
+use enroute_node::replication::{OLDEST_RELEASE, is_too_old};
 use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use std::collections::BTreeSet;
 
 /// Every kind of problem that [`of_set`] reports.
-pub(super) const PROBLEM_KINDS: [&str; 9] = [
+pub(super) const PROBLEM_KINDS: [&str; 10] = [
     "replica_not_formed",
     "replica_no_leader",
     "replica_unreachable",
+    "replica_too_old",
     "replica_damaged",
     "replica_diverged",
     "replica_disk_full",
@@ -74,6 +76,9 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
         let remedy = "Start it with this set's file, or start an empty replica at its address to replace it";
         return Some(Problem::new("replica_unreachable", format!("the replica at {address} does not answer"), remedy));
     };
+    if is_too_old(&report.version) {
+        return Some(too_old(address, report));
+    }
     if let Some(damage) = &report.damage {
         let remedy = "Check its disk. It is replaced automatically once the other two replicas are ready. If the set \
                       has never stored anything, empty its data directory";
@@ -102,9 +107,6 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
     let leader = leader.filter(|_| !report.ready)?;
     let is_too_slow = leader.leadership.as_ref().zip(report.id).is_some_and(|(state, id)| state.too_slow.contains(&id));
     let (cause, remedy) = match leader.voters.contains_key(address) {
-        true if report.entry_format < leader.entry_format => {
-            ("is catching up, and has an older release", "Upgrade it if this lasts; the set may use a newer format")
-        }
         true if is_too_slow => (
             "is falling further behind, because its link or its disk is too slow for the traffic",
             "Give it a faster link or disk, or publish less. Do not stop another replica until it is ready",
@@ -113,6 +115,17 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
         false => ("is not a member of the set", "Stop it, or add it with `enroute replicas move`"),
     };
     Some(Problem::new("replica_catching_up", format!("the replica at {address} {cause}"), remedy))
+}
+
+/// The problem of a replica whose release is too old for this one.
+pub(super) fn too_old(address: &str, report: &Report) -> Problem {
+    let cause = format!(
+        "the replica at {address} runs release {}, which is too old to replicate with release {}",
+        report.version,
+        env!("CARGO_PKG_VERSION")
+    );
+    let remedy = format!("Upgrade all replicas to {OLDEST_RELEASE} before you upgrade any of them further");
+    Problem::new("replica_too_old", cause, remedy)
 }
 
 fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Problem {
@@ -143,7 +156,7 @@ fn divergence(reports: &Reports) -> Option<Problem> {
     let mut pairs = reports.iter().flat_map(|one| reports.iter().map(move |other| (one, other)));
     let ((one, _), (other, _)) = pairs.find(|((_, one), (_, other))| one.lineage.diverges_from(&other.lineage))?;
     let cause = format!("the logs of the replicas at {one} and {other} have diverged, as after the rollback of a disk");
-    let remedy = "Run all three replicas with this release, and the majority's log prevails. If no two agree, back up \
+    let remedy = "Run all three replicas, and the majority's log prevails. If no two agree, back up \
                   each, and run `enroute replicas detach` on the one to keep";
     Some(Problem::new("replica_diverged", cause, remedy))
 }

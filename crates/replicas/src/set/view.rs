@@ -10,7 +10,7 @@ use crate::net::Dialer;
 use crate::store::Monitor;
 use crate::types::{LogEnd, ReplicaId};
 use bytes::Bytes;
-use enroute_node::replication::AMPLE_BYTES;
+use enroute_node::replication::{AMPLE_BYTES, is_too_old};
 use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -23,6 +23,9 @@ use tokio::time::Instant;
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// A move is abandoned if the operator's command has not repeated its request for this long.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The newest encoding of filters that this release reads.
+const FILTER_ENCODING: u8 = 5;
 
 /// A wall clock, in Unix milliseconds.
 pub(super) type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
@@ -73,8 +76,8 @@ impl View {
         let disk_stalled = disk_wait > self.disk.stall_limit();
         Report {
             clock: (self.clock)(),
-            entry_format: Some(ENTRY_FORMAT),
-            filter_encoding: Some(plan::FILTER_ENCODING),
+            entry_format: ENTRY_FORMAT,
+            filter_encoding: FILTER_ENCODING,
             reads_rare_kinds: true,
             ready: own.ready && !disk_stalled,
             disk_stalled,
@@ -233,6 +236,7 @@ impl View {
             let request =
                 |address: &str| Request { set: self.set.id, dialled: Some(address.into()), ..Request::default() };
             let answers = ask_all(dialer, &addresses, self.timers().probe(), request).await;
+            exclude_old_replicas(dialer, &answers);
             {
                 let mut state = self.state.lock();
                 state.round_trips.record(answers.values().map(|answer| answer.round_trip).max().unwrap_or_default());
@@ -247,6 +251,19 @@ impl View {
             let voters = plan::locate(&own.voters, own.membership_index, &self.reports());
             dialer.set_voters(voters.into_iter().map(|(address, id)| (id, address)).collect());
             tokio::time::sleep(PROBE_INTERVAL).await; // sleep: the others do not announce changes
+        }
+    }
+}
+
+/// Keeps Raft away from the replicas whose releases are too old, until they answer with a later one.
+fn exclude_old_replicas(dialer: &Dialer, answers: &Reports) {
+    for (address, report) in answers {
+        let Some(id) = report.id else { continue };
+        if !is_too_old(&report.version) {
+            dialer.excluded.remove(id);
+        } else if dialer.excluded.insert(id) {
+            let problem = status::too_old(address, report);
+            tracing::warn!("{}. {}", problem.cause, problem.remedy);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub(super) const ROOT: &str = "replica";
 pub(super) const KEY: &str = "identity.key";
 pub(super) const IDENTITY: &str = "identity";
-/// Marks a replica whose set may have entries that it lacks. Release 0.1.2 does not write it.
+/// Marks a replica whose set may have entries that it lacks.
 pub(super) const MAY_LAG: &str = "may-lag";
 const DAMAGED_PREFIX: &str = "replica.damaged-";
 /// Replaces the key of a single broker. Releases without replicas refuse to start with it.

@@ -1,6 +1,6 @@
 //! The binary messages between replicas, and their conversion from and to openraft's.
 //!
-//! Their bytes are those of release 0.1.2, and `tests.rs` pins them. A reader ignores whatever follows a message in its
+//! Their bytes are those of protocol 1, and `tests.rs` pins them. A reader ignores whatever follows a message in its
 //! frame, so a later release can append an optional part. Any other change needs a new protocol version. What replicas
 //! merely need to know about each other belongs in their reports, which are JSON.
 
@@ -18,6 +18,17 @@ pub(super) enum Request {
     Vote(VoteRequest),
     PreVote(VoteRequest),
     TransferLeader(Transfer),
+}
+
+impl Request {
+    /// The leader or candidate that has sent it.
+    pub(super) fn sender(&self) -> ReplicaId {
+        match self {
+            Request::Append(append) => append.vote.replica,
+            Request::Vote(request) | Request::PreVote(request) => request.vote.replica,
+            Request::TransferLeader(transfer) => transfer.leader.replica,
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The bytes of each message, as release 0.1.2 writes them. They must never change.
+//! The bytes of each message in protocol 1. They must never change.
 
 use super::{Appended, Progress, Request, Response};
 use crate::machine::Command;

@@ -311,31 +311,41 @@ async fn a_set_finds_itself_after_its_addresses_have_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_old_or_silent_keeps_the_set_at_format_1() {
+async fn a_silent_member_keeps_the_set_at_format_1() {
     let cluster = Cluster::formed(1).await;
     let members = (0..3).map(|it| (cluster.id(it), crate::types::Member { address: ADDRESSES[it].into() }));
     let members = BTreeMap::from_iter(members);
     let membership = openraft::Membership::new(vec![members.keys().copied().collect()], members).unwrap();
     let (membership, mut reports) = (crate::types::StoredMembership::new(None, membership), cluster.view(0).reports());
     assert_eq!(crate::set::plan::common_format(&membership, &reports), 2);
-    reports.get_mut(ADDRESSES[2]).unwrap().entry_format = None;
-    assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
     reports.remove(ADDRESSES[2]);
     assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_member_reads_the_filters_that_it_last_stated() {
-    use crate::set::plan::older_members;
-    let cluster = Cluster::formed(1).await;
-    let members = (0..3).map(|it| (cluster.id(it), crate::types::Member { address: ADDRESSES[it].into() }));
-    let members = BTreeMap::from_iter(members);
-    let membership = openraft::Membership::new(vec![members.keys().copied().collect()], members).unwrap();
-    let (membership, mut reports) = (crate::types::StoredMembership::new(None, membership), cluster.view(0).reports());
-    reports.get_mut(ADDRESSES[2]).unwrap().filter_encoding = None;
-    let older = older_members(&membership, &reports, &[]);
-    assert_eq!(older, [ADDRESSES[2]]);
-    reports.clear();
-    assert_eq!(older_members(&membership, &reports, &older), older);
-    assert!(older_members(&membership, &cluster.view(0).reports(), &older).is_empty());
+async fn a_member_that_is_too_old_is_named_and_gets_no_entries_until_its_upgrade() {
+    let mut cluster = Cluster::formed(1).await;
+    let [old, _] = cluster.followers();
+    let version = cluster.report(old).version;
+    cluster.view(old).update(|own| own.version = "0.1.6".into());
+    pass(1000).await;
+    let problems = cluster.status().await.problems;
+    assert_eq!(problems[0].kind, "replica_too_old");
+    assert!(problems[0].cause.contains(&format!("{} runs release 0.1.6", ADDRESSES[old])), "{problems:?}");
+    let applied = cluster.report(old).applied;
+    cluster.publish(5).await;
+    assert_eq!(cluster.report(old).applied, applied);
+    cluster.view(old).update(|own| own.version = version);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_too_old_loses_its_followers() {
+    let mut cluster = Cluster::formed(1).await;
+    let old = cluster.leader();
+    let others = cluster.followers();
+    cluster.view(old).update(|own| own.version = "0.1.6".into());
+    let has_successor = |cluster: &Cluster| others.iter().any(|it| cluster.report(*it).role == ReplicaRole::Leader);
+    cluster.until("another leader", has_successor).await;
+    cluster.publish(5).await;
 }
