@@ -64,11 +64,6 @@ pub struct Allowance {
     pub is_slow: bool,
 }
 
-impl Allowance {
-    /// The allowance on a link to a broker that does not acknowledge probes.
-    pub const UNLIMITED: Allowance = Allowance { bytes: usize::MAX, is_slow: false };
-}
-
 /// An unacknowledged probe.
 #[derive(Debug)]
 struct Probe<T> {

@@ -93,7 +93,7 @@ impl Invitation {
     /// Signs the invitation, and returns it as one line of text for its holder.
     ///
     /// # Errors
-    /// The key cannot sign, the invitation exceeds 2 KiB, or a filter has a test that release 0.1.1 cannot enforce.
+    /// The key cannot sign, the invitation exceeds 2 KiB, or a filter has a test that invitations do not support.
     pub fn sign(&self, key: &Keypair) -> Result<String, String> {
         if self.publish.iter().chain(&self.subscribe).any(Filter::has_nested) {
             return Err("an invitation's filter cannot have this many exceptions or alternatives under AND".into());
@@ -101,8 +101,7 @@ impl Invitation {
         if !self.is_enforceable() {
             return Err(
                 "an invitation's filter cannot have array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT \
-                        FROM, COALESCE, CAST, CONTAINS WORD or EXISTS with `.*`, because older brokers could not \
-                        enforce it: use an access rule"
+                        FROM, COALESCE, CAST, CONTAINS WORD or EXISTS with `.*`: use an access rule"
                     .into(),
             );
         }

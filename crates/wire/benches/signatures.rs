@@ -8,9 +8,7 @@ use enroute_broker::{
     Version,
 };
 use enroute_filter::Filter;
-use enroute_wire::{
-    Claim, ControlFrame, FrameReader, Traffic, encode_message_in, mac_input, seal_link_state, seal_scope,
-};
+use enroute_wire::{Claim, ControlFrame, FrameReader, Traffic, encode_message, mac_input, seal_link_state, seal_scope};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::hint::black_box;
@@ -27,9 +25,10 @@ fn main() -> Result<(), Failure> {
     let keys: Vec<SigningKey> = (0..BROKERS).map(key).collect();
     let records: Vec<Message> = keys.iter().map(records).collect::<Result<Vec<_>, _>>()?.concat();
     println!("a link state with {LINKS} links and a scope with a filter, of each of {BROKERS} brokers:");
-    for (version, name) in [(1, "without signatures"), (2, "with signatures")] {
+    let unsigned: Vec<Message> = records.iter().map(without_signature).collect();
+    for (records, name) in [(unsigned, "without signatures"), (records, "with signatures")] {
         let mut bytes = BytesMut::new();
-        records.iter().try_for_each(|record| encode_message_in(version, record, &mut bytes))?;
+        records.iter().try_for_each(|record| encode_message(record, &mut bytes))?;
         let (took, held) = read(&bytes, &keys)?;
         println!(
             "  {name}: {} bytes come, {took:.1?} to read and check them, {held} bytes of seals are held",
@@ -85,6 +84,14 @@ fn records(key: &SigningKey) -> Result<Vec<Message>, Failure> {
     let sign = |body: &[u8]| key.sign(body).to_bytes();
     let (links, scope) = (seal_link_state(&links, sign)?, seal_scope(&scope, &peer_id, sign)?);
     Ok(vec![Message::LinkState(links.into()), Message::Scope(scope.into())])
+}
+
+fn without_signature(record: &Message) -> Message {
+    match record {
+        Message::LinkState(links) => Message::LinkState(LinkState { seal: None, ..LinkState::clone(links) }.into()),
+        Message::Scope(scope) => Message::Scope(ScopeRecord { seal: None, ..ScopeRecord::clone(scope) }.into()),
+        other => other.clone(),
+    }
 }
 
 /// Decodes frames and verifies their signatures. Returns the CPU time, and the bytes of seals that a broker would hold.

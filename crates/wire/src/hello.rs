@@ -254,7 +254,7 @@ impl HelloRefused {
         HelloRefused { code, text: ShortText::clip(text) }
     }
 
-    /// Appends the frame, with a renewal that older releases skip. Only this project's node uses it, and it may change.
+    /// Appends the frame, with a renewal. Only this project's node uses it, and it may change.
     ///
     /// # Errors
     /// None at present, because the frame is below its size limit.

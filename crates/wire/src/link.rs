@@ -1,7 +1,7 @@
 //! The frames that only the two ends of a link see: probes, their acknowledgements, compressed blocks and renewals.
 //!
-//! Each broker appends its [`LinkFeatures`] to its [`DataHello`], where older releases skip them. A link carries these
-//! frames only if both brokers have announced the feature.
+//! Each broker appends its [`LinkFeatures`] to its [`DataHello`]. Every broker announces probes, and every dialler
+//! announces renewals. A link carries compressed blocks only if both brokers have announced them.
 //!
 //! | kind | stream | content |
 //! | --- | --- | --- |

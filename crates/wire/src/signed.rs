@@ -252,7 +252,7 @@ fn read_released_fields(body: &[u8]) -> Result<(LinkState, &[u8]), WireError> {
     Ok((LinkState { invitation, letter_key, ..record }, rest))
 }
 
-/// Reads a field that earlier releases do not write.
+/// Reads a field before which a body may end.
 fn read_optional<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<(Option<T>, &[u8]), WireError> {
     if body.is_empty() { Ok((None, body)) } else { codec::read_first(Kind::Signed, body) }
 }

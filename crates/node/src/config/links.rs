@@ -31,7 +31,7 @@ impl Compression {
     /// The mode of a link to a neighbour that has announced these features.
     pub(crate) fn negotiate(self, neighbour: LinkFeatures) -> Compression {
         match self {
-            _ if !neighbour.contains(Compression::Auto.features()) => Compression::Off,
+            _ if !neighbour.contains(LinkFeatures::COMPRESSION) => Compression::Off,
             Compression::Auto if neighbour.contains(LinkFeatures::ALWAYS_COMPRESS) => Compression::On,
             own => own,
         }

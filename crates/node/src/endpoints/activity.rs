@@ -1,6 +1,4 @@
-//! The counters that show whether a link's connections carry anything.
-//!
-//! A link has one connection, unless a dialler before release 0.1.6 has **split** it by opening each stream on another.
+//! The counters that show whether a link's connection carries anything.
 
 use enroute_transport::ConnectionMeter;
 use std::ops::{Add, Sub};
@@ -30,44 +28,37 @@ impl Sub for LinkBytes {
     }
 }
 
-/// Each array has the value of the control stream, and then that of the data stream.
 pub(crate) struct Activity {
+    /// The reads of the control stream and of the data stream.
     reads: [Arc<AtomicU64>; 2],
-    /// A shared connection appears only once. A transport without a byte stream has no meter.
-    meters: [Option<ConnectionMeter>; 2],
-    pub(super) is_split: bool,
+    /// A transport without a byte stream has no meter.
+    meter: Option<ConnectionMeter>,
 }
 
 impl Activity {
-    pub(crate) fn new(
-        reads: [Arc<AtomicU64>; 2],
-        [control, data]: [Option<ConnectionMeter>; 2],
-        is_split: bool,
-    ) -> Activity {
-        Activity { reads, meters: [control, data.filter(|_| is_split)], is_split }
+    pub(crate) fn new(reads: [Arc<AtomicU64>; 2], meter: Option<ConnectionMeter>) -> Activity {
+        Activity { reads, meter }
     }
 
-    /// For each stream, a number that grows while its connection is alive.
-    pub(super) fn progress(&self) -> [u64; 2] {
-        let [control, data] = [0, 1].map(|stream| {
-            self.reads[stream].load(Ordering::Relaxed)
-                + self.meters[stream].as_ref().map_or(0, ConnectionMeter::progress)
-        });
-        if self.is_split { [control, data] } else { [control + data; 2] }
+    /// A number that grows while the connection is alive.
+    pub(super) fn progress(&self) -> u64 {
+        let reads: u64 = self.reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
+        reads + self.meter.as_ref().map_or(0, ConnectionMeter::progress)
     }
 
-    /// Records that the neighbour has answered a probe or a ping, which the data stream's connection has carried.
-    pub(crate) fn on_answer(&self) {
-        self.reads[1].fetch_add(1, Ordering::Relaxed);
+    /// Records that the neighbour has answered a ping, whose stream is neither of the link's.
+    pub(super) fn on_answer(&self) {
+        self.reads[0].fetch_add(1, Ordering::Relaxed);
     }
 
     /// The bytes sent and received on the wire, if they are known.
     pub(super) fn bytes(&self) -> Option<LinkBytes> {
-        let meters = self.meters.iter().flatten();
-        meters.map(|meter| LinkBytes { sent: meter.bytes_sent(), received: meter.bytes_received() }).reduce(Add::add)
+        self.meter.as_ref().map(|meter| LinkBytes { sent: meter.bytes_sent(), received: meter.bytes_received() })
     }
 
     pub(super) fn set_quiet(&self) {
-        self.meters.iter().flatten().for_each(ConnectionMeter::set_quiet);
+        if let Some(meter) = &self.meter {
+            meter.set_quiet();
+        }
     }
 }

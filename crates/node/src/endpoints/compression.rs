@@ -54,7 +54,6 @@ impl CompressionState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_wire::LinkFeatures;
 
     #[test]
     fn off_overrides_on_and_on_overrides_auto() {
@@ -62,6 +61,5 @@ mod tests {
         for (a, b, expected) in [(Auto, Auto, Auto), (Auto, On, On), (On, On, On), (Auto, Off, Off), (On, Off, Off)] {
             assert_eq!([a.negotiate(b.features()), b.negotiate(a.features())], [expected; 2]);
         }
-        assert_eq!(On.negotiate(LinkFeatures::default()), Off, "an older release");
     }
 }

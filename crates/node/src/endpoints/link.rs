@@ -28,8 +28,7 @@ pub(crate) struct Link {
     pub(crate) liveness: Liveness,
     pub(crate) control: ControlQueue,
     pub(crate) events: EventQueue,
-    /// Present if the neighbour acknowledges probes.
-    pub(crate) window: Option<parking_lot::Mutex<Window<Instant>>>,
+    pub(crate) window: parking_lot::Mutex<Window<Instant>>,
     pub(crate) compression: CompressionState,
     pub(crate) batch_sizer: BatchSizer,
     /// Present on a link to a leaf broker.
@@ -106,7 +105,7 @@ impl Link {
     }
 
     pub(crate) fn compression_status(&self) -> LinkCompression {
-        self.compression.status(self.window.as_ref().is_some_and(|window| window.lock().allowance().is_slow))
+        self.compression.status(self.window.lock().allowance().is_slow)
     }
 
     pub(crate) fn status(&self) -> LinkQueueStatus {

@@ -3,7 +3,6 @@
 //! The rules are those of [`enroute_link::keep_alive`].
 
 use crate::endpoints::activity::{Activity, LinkBytes};
-use crate::endpoints::connection::is_unsupported;
 use crate::endpoints::link::Link;
 use crate::endpoints::ping::Pinger;
 use crate::run_clock::{MIN_SUSPEND, RunClock};
@@ -28,7 +27,7 @@ const RATE_INTERVAL: Duration = Duration::from_secs(5);
 /// See the [module documentation](self).
 pub(crate) struct Liveness {
     keep_alive: KeepAlive,
-    pub(crate) activity: Activity,
+    activity: Activity,
     /// The bytes that the connection had carried before this link.
     earlier_bytes: LinkBytes,
     clock: RunClock,
@@ -38,9 +37,9 @@ pub(crate) struct Liveness {
 struct State {
     /// The arrival time of the last control frame.
     heard_at: Instant,
-    /// Each stream's progress at the last check, and the length of the checks since it has last changed.
-    progress: [u64; 2],
-    silences: [Duration; 2],
+    /// The connection's progress at the last check, and the length of the checks since it has last changed.
+    progress: u64,
+    silence: Duration,
     suspends: Suspends,
     round_trip: Duration,
     /// The sent bytes that are known to have arrived.
@@ -91,15 +90,9 @@ impl Suspends {
 }
 
 impl State {
-    fn record_check(&mut self, progress: [u64; 2], period: Duration) {
-        for (stream, silence) in self.silences.iter_mut().enumerate() {
-            *silence = if progress[stream] == self.progress[stream] { *silence + period } else { Duration::ZERO };
-        }
+    fn record_check(&mut self, progress: u64, period: Duration) {
+        self.silence = if progress == self.progress { self.silence + period } else { Duration::ZERO };
         self.progress = progress;
-    }
-
-    fn silence(&self) -> Duration {
-        self.silences[0].max(self.silences[1])
     }
 }
 
@@ -112,8 +105,8 @@ impl Liveness {
         let bytes = activity.bytes().unwrap_or_default();
         let state = State {
             heard_at: now,
-            progress: [u64::MAX; 2],
-            silences: [Duration::ZERO; 2],
+            progress: u64::MAX,
+            silence: Duration::ZERO,
             suspends: Suspends::default(),
             round_trip,
             confirmed: bytes.sent,
@@ -219,7 +212,7 @@ impl Link {
         loop {
             let suspended = self.take_suspend();
             state.lock().record_check(activity.progress(), period + suspended);
-            let silence = state.lock().silence();
+            let silence = state.lock().silence;
             if silence.max(suspended) >= keep_alive.timeout(self.liveness.round_trip()) {
                 return;
             }
@@ -275,35 +268,18 @@ impl Link {
     ) -> Infallible {
         loop {
             let bytes = self.bytes();
-            match self.ping(&pinger, &report).await {
-                Ok(()) => {}
-                Err(error) if is_unsupported(&error) => loop {
-                    self.pause_between_pings(&pinger).await;
-                },
-                Err(error) => tracing::debug!(%error, "a ping has failed"),
+            if let Err(error) = self.ping(&pinger, &report).await {
+                tracing::debug!(%error, "a ping has failed");
             }
             let answered_at = Instant::now();
             loop {
-                self.pause_between_pings(&pinger).await;
+                tokio::time::sleep(PING_PAUSE).await; // sleep: the pause between pings
                 let carried = self.bytes() - bytes;
                 if self.liveness.keep_alive.is_ping_due(answered_at.elapsed(), [carried.sent, carried.received]) {
                     break;
                 }
             }
         }
-    }
-
-    /// No heartbeats arrive on the data connection of a split link. A ping there makes any release answer.
-    async fn pause_between_pings(&self, pinger: &Pinger) {
-        let Liveness { keep_alive, activity, .. } = &self.liveness;
-        let end = Instant::now() + PING_PAUSE;
-        while activity.is_split && Instant::now() < end {
-            tokio::time::sleep(keep_alive.heartbeat).await; // sleep: the pause between heartbeats
-            if pinger.ping().await.is_ok() {
-                activity.on_answer();
-            }
-        }
-        tokio::time::sleep_until(end).await; // sleep: the pause between pings
     }
 
     /// Measures one round trip. While the ping waits behind a backlog, its age is reported too, so that the core's
@@ -318,7 +294,7 @@ impl Link {
             match timeout(wait, &mut ping).await {
                 Ok(result) => break result?,
                 // A dead link is not a slow one.
-                Err(_) if self.liveness.state.lock().silence() > 2 * CHECK_INTERVAL => {}
+                Err(_) if self.liveness.state.lock().silence > 2 * CHECK_INTERVAL => {}
                 Err(_) => _ = report(sent_at.elapsed()).await,
             }
             wait = sent_at.elapsed();

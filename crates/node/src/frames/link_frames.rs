@@ -23,11 +23,9 @@ pub(super) struct LinkFrames {
 }
 
 impl LinkFrames {
-    /// Returns `None` if the neighbour sends no link frames.
-    pub(super) fn new(link: &Arc<Link>) -> Option<LinkFrames> {
-        link.window.as_ref()?;
+    pub(super) fn new(link: &Arc<Link>) -> LinkFrames {
         let expanded = FrameReader::new(Traffic::Data);
-        Some(LinkFrames { link: Arc::clone(link), decompressor: None, expanded, probes_without_waiting: 0 })
+        LinkFrames { link: Arc::clone(link), decompressor: None, expanded, probes_without_waiting: 0 }
     }
 
     /// Records that the reader has consumed all that the link has delivered.
@@ -63,13 +61,11 @@ impl LinkFrames {
                 link.control.acknowledge_probe(self.probes_without_waiting > MAX_PROBES_WITHOUT_WAITING);
             }
             LinkFrame::Ack { probes, is_behind } => {
-                let window = link.window.as_ref();
                 let now = Instant::now();
-                if !(0..probes).all(|_| window.is_some_and(|window| window.lock().on_ack(is_behind, now))) {
+                if !(0..probes).all(|_| link.window.lock().on_ack(is_behind, now)) {
                     let what = "it acknowledges a probe that was not sent".into();
                     return Err(WireError::Malformed { kind: Kind::Message, what });
                 }
-                link.liveness.activity.on_answer();
                 link.events.wake();
             }
             LinkFrame::Compressed(block) if link.compression.mode != Compression::Off => {

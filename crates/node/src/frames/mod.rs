@@ -35,7 +35,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) struct FramedReader<R> {
     reader: R,
     frames: FrameReader,
-    /// Present on the streams of a link whose neighbour sends link frames.
+    /// Present on the streams of a link, after the handshake.
     link_frames: Option<Box<LinkFrames>>,
     /// Present on the stream of a remote client, whose large publications wait for memory.
     inlet: Option<Box<Inlet>>,
@@ -77,7 +77,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
 
     /// Handles the link frames of this stream from now on.
     pub(crate) fn for_link(mut self, link: &Arc<Link>) -> FramedReader<R> {
-        self.link_frames = LinkFrames::new(link).map(Box::new);
+        self.link_frames = Some(Box::new(LinkFrames::new(link)));
         self
     }
 

@@ -41,7 +41,7 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
         // The first probe measures the round trip of the empty link.
         self.write_with_probe(BytesMut::new()).await?;
         while let Some(allowance) = self.wait().await {
-            if link.window.as_ref().is_some_and(|window| window.lock().needs_empty_probe()) {
+            if link.window.lock().needs_empty_probe() {
                 self.write_with_probe(BytesMut::new()).await?;
                 continue;
             }
@@ -66,12 +66,11 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
     async fn wait(&mut self) -> Option<Allowance> {
         loop {
             let fill = self.link.events.fill();
-            match (fill, &self.link.window) {
-                (Fill::Drained, _) => return None,
-                (Fill::Empty, _) => {}
-                (Fill::Waiting | Fill::Draining, None) => return Some(Allowance::UNLIMITED),
-                (Fill::Waiting | Fill::Draining, Some(window)) => {
-                    let mut window = window.lock();
+            match fill {
+                Fill::Drained => return None,
+                Fill::Empty => {}
+                Fill::Waiting | Fill::Draining => {
+                    let mut window = self.link.window.lock();
                     // No acknowledgement follows a goodbye, so a closing link ignores the window.
                     if fill == Fill::Draining || window.try_send() {
                         return Some(window.allowance());
@@ -138,8 +137,7 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
     /// Charges a write to the window. Returns whether more events are waiting, and whether a probe must follow.
     fn record_write(&self, bytes: usize) -> (bool, bool) {
         let has_backlog = self.link.events.waiting() > 0;
-        let window = self.link.window.as_ref();
-        (has_backlog, window.is_some_and(|window| window.lock().on_write(bytes, has_backlog, Instant::now())))
+        (has_backlog, self.link.window.lock().on_write(bytes, has_backlog, Instant::now()))
     }
 
     /// Counts `bytes` more of the taken frames as sent, up to the offset `end`.

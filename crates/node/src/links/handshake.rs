@@ -5,7 +5,7 @@
 //! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
 //! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
 //!
-//! Both streams use the connection that was dialled for the link. A dialler before release 0.1.6 may use two connections.
+//! Both streams use the connection that was dialled for the link.
 //! A broker that is refused because it is revoked gets its revocation with the refusal, whichever side has dialled.
 //!
 //! A broker whose release is too old is refused in every role. The refusal precedes the data stream, so neither side has
@@ -27,6 +27,7 @@ use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, Hello, HelloAck,
     HelloRefused, Kind, LinkFeatures, RefusalCode, Traffic, WireError,
 };
+use libp2p::swarm::ConnectionId;
 use libp2p::{PeerId, Stream, StreamProtocol};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -36,8 +37,7 @@ use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
-/// The timeout of each step of the handshake. The longest step takes two round trips, if the dialler is of an earlier
-/// release and waits until a stream's protocol is confirmed.
+/// The timeout of each step of the handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most attempts to open a stream that is dropped without a reply.
 const MAX_ATTEMPTS: u32 = 9;
@@ -53,8 +53,6 @@ pub(crate) type FramedStream = FramedReader<Compat<Stream>>;
 /// Both streams of a link, after the handshake.
 pub(crate) struct Established {
     pub(crate) peer: PeerId,
-    /// The negotiated protocol version.
-    pub(crate) version: u16,
     /// The neighbour's hello.
     pub(crate) hello: Hello,
     /// The incarnation that this broker sent in its own hello.
@@ -65,18 +63,14 @@ pub(crate) struct Established {
     pub(crate) features: LinkFeatures,
     pub(crate) control: FramedStream,
     pub(crate) data: FramedStream,
-    /// The connection of the data stream.
     pub(crate) connection: Connection,
-    /// Whether the control stream has another connection.
-    pub(crate) is_split: bool,
 }
 
 impl Established {
-    /// The counters of the link's connections.
+    /// The counters of the link's connection.
     pub(crate) fn activity(&mut self) -> Activity {
-        let reads = [self.control.reads(), self.data.reads()];
-        let meters = [&mut self.control, &mut self.data].map(|stream| ConnectionMeter::of(stream.get_mut().get_mut()));
-        Activity::new(reads, meters, self.is_split)
+        let meter = ConnectionMeter::of(self.control.get_mut().get_mut());
+        Activity::new([self.control.reads(), self.data.reads()], meter)
     }
 
     /// Describes the neighbour for the core.
@@ -157,7 +151,7 @@ impl HandshakeError {
 /// The links whose control stream is acknowledged and whose data stream has not arrived yet.
 #[derive(Default)]
 pub(crate) struct PendingDataStreams {
-    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), PendingDataStream>>,
+    waiting: Mutex<BTreeMap<(ConnectionId, BrokerId, u64), PendingDataStream>>,
 }
 
 struct PendingDataStream {
@@ -170,22 +164,26 @@ struct DataStream {
     frames: FramedStream,
     /// The neighbour's features.
     features: LinkFeatures,
-    connection: Connection,
     /// The arrival of its protocol's name. The first frame may come with that, or a round trip later.
     opened_at: Instant,
 }
 
 impl PendingDataStreams {
-    fn expect(&self, peer: PeerId, hello: &Hello, own_features: LinkFeatures) -> oneshot::Receiver<DataStream> {
+    fn expect(
+        &self,
+        connection: ConnectionId,
+        hello: &Hello,
+        own_features: LinkFeatures,
+    ) -> oneshot::Receiver<DataStream> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, pending| !pending.sender.is_closed());
-        waiting.insert((peer, hello.dialled_by, hello.dial), PendingDataStream { own_features, sender });
+        waiting.insert((connection, hello.dialled_by, hello.dial), PendingDataStream { own_features, sender });
         receiver
     }
 
-    fn take(&self, peer: PeerId, hello: DataHello) -> Option<PendingDataStream> {
-        self.waiting.lock().remove(&(peer, hello.dialled_by, hello.dial))
+    fn take(&self, connection: ConnectionId, hello: DataHello) -> Option<PendingDataStream> {
+        self.waiting.lock().remove(&(connection, hello.dialled_by, hello.dial))
     }
 }
 
@@ -201,8 +199,8 @@ pub(crate) async fn dial(
     let Hello { dialled_by, dial, incarnation: own_incarnation, .. } = hello;
     let first = encode(&ControlFrame::Hello(hello))?;
     let (mut control, frame, round_trip) = open(&connection, BROKER_PROTOCOL, Traffic::Control, &first).await?;
-    let (version, answer) = match or_protocol_error(ControlFrame::decode(&frame))? {
-        ControlFrame::HelloAck(HelloAck { version, hello }) => (version, hello),
+    let answer = match or_protocol_error(ControlFrame::decode(&frame))? {
+        ControlFrame::HelloAck(HelloAck { hello, .. }) => hello,
         ControlFrame::HelloRefused(HelloRefused { code: RefusalCode::Busy, text }) => {
             return Err(HandshakeError::Full(text.to_string()));
         }
@@ -242,25 +240,14 @@ pub(crate) async fn dial(
     }
     let hello = DataHello { dialled_by, dial };
     let features = context.local.settings.compression().features();
-    let first = encode_data_hello(hello, Some(features.with(LinkFeatures::RENEWALS)))?;
+    let first = encode_data_hello(hello, features.with(LinkFeatures::RENEWALS))?;
     let (data, frame, second) = open(&connection, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
     let round_trip = round_trip.min(second);
-    Ok(Established {
-        peer,
-        version,
-        hello: answer,
-        own_incarnation,
-        round_trip,
-        features,
-        control,
-        data,
-        connection,
-        is_split: false,
-    })
+    Ok(Established { peer, hello: answer, own_incarnation, round_trip, features, control, data, connection })
 }
 
 /// Opens a stream, sends its first frame and waits for the reply. Also returns the round-trip time. A stream that is
@@ -302,10 +289,10 @@ async fn open(
 pub(crate) async fn accept(
     context: &LinkContext,
     awaited: &PendingDataStreams,
-    control_connection: Connection,
+    connection: Connection,
     stream: Stream,
 ) -> Result<Established, HandshakeError> {
-    let peer = control_connection.peer;
+    let peer = connection.peer;
     let mut control = FramedReader::new(stream.compat(), Traffic::Control);
     let hello = match read_hello(&mut control, peer).await {
         Ok(hello) => hello,
@@ -328,17 +315,16 @@ pub(crate) async fn accept(
     let own = Hello { keep_alive_ms, ..context.local.hello(hello.dialled_by, hello.dial, role, false) };
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
-    let data = awaited.expect(peer, &hello, context.local.settings.compression().features());
+    let data = awaited.expect(connection.id, &hello, context.local.settings.compression().features());
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
     let data = tokio::select! {
         data = tokio::time::timeout(STEP_TIMEOUT * 2, data) => data.map_err(|_| HandshakeError::Timeout)?,
         Some(refusal) = refusal_by_dialler(context, &mut control) => return Err(HandshakeError::RefusedByPeer(refusal)),
     };
-    let DataStream { frames: data, features, connection, opened_at } = data.map_err(|_| HandshakeError::Ended)?;
-    let is_split = connection.id != control_connection.id;
+    let DataStream { frames: data, features, opened_at } = data.map_err(|_| HandshakeError::Ended)?;
     let round_trip = opened_at.saturating_duration_since(acknowledged_at);
-    Ok(Established { peer, version, hello, own_incarnation, round_trip, features, control, data, connection, is_split })
+    Ok(Established { peer, hello, own_incarnation, round_trip, features, control, data, connection })
 }
 
 /// Passes an inbound data stream to the handshake that waits for it.
@@ -356,12 +342,10 @@ pub(crate) async fn accept_data(
         DataFrame::Hello(hello) => hello,
         DataFrame::Event(_) => return Err(HandshakeError::Protocol("an event before the hello".into())),
     };
-    let link = awaited.take(connection.peer, hello);
+    let link = awaited.take(connection.id, hello);
     let link = link.ok_or_else(|| HandshakeError::Protocol("a data stream without a control stream".into()))?;
-    // An older release gets exactly its own hello back.
-    let own_features = Some(link.own_features).filter(|_| features != LinkFeatures::default());
-    send(data.get_mut(), &encode_data_hello(hello, own_features)?).await?;
-    link.sender.send(DataStream { frames: data, features, connection, opened_at }).map_err(|_| HandshakeError::Ended)
+    send(data.get_mut(), &encode_data_hello(hello, link.own_features)?).await?;
+    link.sender.send(DataStream { frames: data, features, opened_at }).map_err(|_| HandshakeError::Ended)
 }
 
 /// Tells the other broker the reason if the error is a refusal by this broker. Returns the error.
@@ -491,13 +475,9 @@ fn encode(frame: &ControlFrame) -> Result<BytesMut, HandshakeError> {
     or_protocol_error(frame.encode(&mut bytes)).map(|()| bytes)
 }
 
-fn encode_data_hello(hello: DataHello, features: Option<LinkFeatures>) -> Result<BytesMut, HandshakeError> {
+fn encode_data_hello(hello: DataHello, features: LinkFeatures) -> Result<BytesMut, HandshakeError> {
     let mut bytes = BytesMut::new();
-    let encoded = match features {
-        Some(features) => features.encode_data_hello(hello, &mut bytes),
-        None => DataFrame::Hello(hello).encode(&mut bytes),
-    };
-    or_protocol_error(encoded).map(|()| bytes)
+    or_protocol_error(features.encode_data_hello(hello, &mut bytes)).map(|()| bytes)
 }
 
 fn or_protocol_error<T>(result: Result<T, WireError>) -> Result<T, HandshakeError> {

@@ -38,7 +38,7 @@ use crate::tasks::Tasks;
 use bytes::BytesMut;
 use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of, is_housekeeping};
 use enroute_link::window::Window;
-use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
+use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
 use libp2p::PeerId;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -111,8 +111,7 @@ enum TaskEnd {
 pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established, target: Option<DialTarget>) {
     let activity = established.activity();
     let neighbour = established.neighbour();
-    let Established { peer, version, hello, round_trip, features, control, data, connection, is_split, .. } =
-        established;
+    let Established { peer, hello, round_trip, features, control, data, connection, .. } = established;
     let invitation = hello.invitation;
     let dialled = target.is_some();
     let is_demanded = !dialled && !hello.spare;
@@ -130,9 +129,9 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         software: hello.software.to_string(),
         dialled,
         liveness: Liveness::new(keep_alive, round_trip, activity),
-        control: ControlQueue::new(version, config.link_control_bytes),
-        events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
-        window: features.contains(LinkFeatures::PROBES).then(|| Window::default().into()),
+        control: ControlQueue::new(config.link_control_bytes),
+        events: EventQueue::new(config.full_link, config.link_queue_events, config.link_queue_bytes),
+        window: Window::default().into(),
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         gate,
         renewals,
@@ -163,15 +162,12 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
             let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target, is_demanded }).await;
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
-        if is_split {
-            tracing::debug!("the neighbour has opened this link on two connections");
-        }
         let up = Instant::now();
         let is_open = context.tasks.open_links.token();
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
             never = link.measure_round_trips(Pinger::new(connection), report_round_trip) => match never {},
-            never = renewal::serve(&context, &link, peer, received_renewals, features, presented) => match never {},
+            never = renewal::serve(&context, &link, peer, received_renewals, presented) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);

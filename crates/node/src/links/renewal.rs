@@ -2,7 +2,7 @@
 //!
 //! 1. A parent that refuses a leaf appends the leaf's [renewal](crate::membership::renewals) to the refusal. The
 //!    connection has authenticated the leaf's key, and the leaf receives nothing else. It then dials again.
-//! 2. A parent sends the renewal of a linked leaf on the control stream, if the leaf has announced that feature.
+//! 2. A parent sends the renewal of a linked leaf on the control stream.
 //! 3. If the rights are the same, the leaf stores the renewal and sends it back. The link then lasts until the new expiry.
 //! 4. Otherwise the leaf closes the link first, because both ends enforce the rights of the handshake.
 //! 5. A renewed leaf sends its new invitation to its own leaves, which would otherwise leave it at the old expiry.
@@ -16,7 +16,7 @@ use crate::membership::own_renewal::store_renewal;
 use crate::membership::roster;
 use bytes::Bytes;
 use enroute_broker::Role;
-use enroute_wire::{Goodbye, Hello, LinkFeatures, LinkFrame, ShortText};
+use enroute_wire::{Goodbye, Hello, LinkFrame, ShortText};
 use futures::future::OptionFuture;
 use libp2p::PeerId;
 use std::convert::Infallible;
@@ -48,16 +48,15 @@ pub(super) async fn serve(
     link: &Link,
     peer: PeerId,
     received: mpsc::Receiver<Bytes>,
-    features: LinkFeatures,
     presented: Option<Invitation>,
 ) -> Infallible {
-    match (link.neighbour.role, presented) {
-        (Role::Leaf, presented) if features.contains(LinkFeatures::RENEWALS) => {
+    match link.neighbour.role {
+        Role::Leaf => {
             let of_leaf = OptionFuture::from(presented.map(|it| send_to_leaf(context, link, it, received)));
             tokio::join!(of_leaf, send_own(context, link));
         }
-        (Role::Parent, _) => receive_from_parent(context, link, peer, received).await,
-        (Role::Leaf | Role::Core, _) => {}
+        Role::Parent => receive_from_parent(context, link, peer, received).await,
+        Role::Core => {}
     }
     std::future::pending().await
 }

@@ -477,7 +477,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
                     mesh.link_down(&peer, loss, reason, now);
                 }
                 if loss == LinkLoss::Silent {
-                    // The connection may look alive for minutes, and an older neighbour would open new streams on it.
+                    // The connection may look alive for minutes, and would keep its socket for that long.
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
             }

@@ -10,8 +10,6 @@ use tokio::sync::Notify;
 pub(crate) struct ControlQueue {
     state: Mutex<State>,
     filled: Notify,
-    /// The neighbour's protocol version.
-    version: u16,
     max_bytes: usize,
 }
 
@@ -34,8 +32,8 @@ pub(crate) enum ControlError {
 }
 
 impl ControlQueue {
-    pub(crate) fn new(version: u16, max_bytes: usize) -> ControlQueue {
-        ControlQueue { state: Mutex::default(), filled: Notify::new(), version, max_bytes }
+    pub(crate) fn new(max_bytes: usize) -> ControlQueue {
+        ControlQueue { state: Mutex::default(), filled: Notify::new(), max_bytes }
     }
 
     /// Queues a message.
@@ -44,7 +42,7 @@ impl ControlQueue {
         if state.finished {
             return Ok(());
         }
-        enroute_wire::encode_message_in(self.version, message, &mut state.bytes)?;
+        enroute_wire::encode_message(message, &mut state.bytes)?;
         let waiting = state.bytes.len();
         if waiting > self.max_bytes {
             return Err(ControlError::Overflow { waiting, bound: self.max_bytes });
@@ -116,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_finished_queue_drains_and_ends() {
-        let queue = ControlQueue::new(2, 100);
+        let queue = ControlQueue::new(100);
         assert!(queue.take().now_or_never().is_none(), "nothing to take yet");
         queue.push(&Message::Synced).unwrap();
         let bytes = queue.waiting_bytes();
@@ -129,7 +127,7 @@ mod tests {
 
     #[test]
     fn overflow_is_an_error() {
-        let queue = ControlQueue::new(2, 1_000);
+        let queue = ControlQueue::new(1_000);
         let error = (0..=1_000).find_map(|_| queue.push(&Message::SyncedAck).err()).unwrap();
         assert!(error.to_string().contains("at most 1000 may"), "{error}");
     }

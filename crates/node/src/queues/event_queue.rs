@@ -17,7 +17,7 @@ use enroute_broker::{EventFrame, Lane, Role, is_housekeeping, is_recoverable, is
 use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
-    DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, can_encode, encode_event_frame, event_frame_size,
+    DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, encode_event_frame, event_frame_size,
     first_frame_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -31,8 +31,6 @@ const FRAME_PREFIX_BYTES: usize = 5;
 pub(crate) struct EventQueue {
     state: Mutex<State>,
     filled: Notify,
-    /// The neighbour's protocol version.
-    version: u16,
 }
 
 struct State {
@@ -185,7 +183,7 @@ pub(crate) fn share_among<'a>(queues: impl Iterator<Item = &'a EventQueue> + Clo
 }
 
 impl EventQueue {
-    pub(crate) fn new(version: u16, policy: FullLink, max_events: usize, max_bytes: usize) -> EventQueue {
+    pub(crate) fn new(policy: FullLink, max_events: usize, max_bytes: usize) -> EventQueue {
         let policy = match policy {
             FullLink::Drop => SlowSubscriber::DropNewest,
             FullLink::PushBack => SlowSubscriber::PushBack,
@@ -204,15 +202,12 @@ impl EventQueue {
             late: Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes),
             overflow: LeafOverflow::new(),
         });
-        EventQueue { state, filled: Notify::new(), version }
+        EventQueue { state, filled: Notify::new() }
     }
 
     /// Queues an event for a neighbour with this role, subject to the policy.
     pub(crate) fn push_to(&self, to: Role, frame: &EventFrame) -> Queued {
         let mut state = self.state.lock();
-        if !can_encode(self.version, &frame.event) {
-            return state.waiting.drop_new();
-        }
         let only = Classes::One(Class::of(frame));
         state.classes = if [Classes::None, only].contains(&state.classes) { only } else { Classes::Several };
         let counted = state.waiting.dropped;
@@ -371,7 +366,7 @@ mod tests {
     }
 
     fn queue(max_events: usize, max_bytes: usize) -> EventQueue {
-        EventQueue::new(1, FullLink::Drop, max_events, max_bytes)
+        EventQueue::new(FullLink::Drop, max_events, max_bytes)
     }
 
     /// Returns whether the event was accepted.
@@ -387,7 +382,7 @@ mod tests {
 
     #[test]
     fn beyond_their_share_only_the_longer_queues_drop() {
-        let blocking = EventQueue::new(1, FullLink::PushBack, 100, 50_000);
+        let blocking = EventQueue::new(FullLink::PushBack, 100, 50_000);
         let queues = [queue(100, 50_000), queue(100, 50_000), blocking];
         assert!(queues.iter().zip([8_000, 1_000, 8_000]).all(|(queue, size)| push(queue, 1, size)));
         share_among(queues.iter(), 10_000, 50_000);
@@ -403,7 +398,7 @@ mod tests {
             (FullLink::Drop, PushOutcome::Done, PushOutcome::Done, vec![1, 2]),
             (FullLink::PushBack, PushOutcome::PushBack, PushOutcome::NearlyFull, vec![1, 2, 3, 4]),
         ] {
-            let queue = EventQueue::new(1, policy, 2, usize::MAX);
+            let queue = EventQueue::new(policy, 2, usize::MAX);
             let outcomes = [1, 2, 3, 4, 5].map(|sequence| queue.push_to(Role::Core, &frame(sequence, 1)).outcome);
             assert_eq!(outcomes, [PushOutcome::Done, PushOutcome::Done, outcome, fourth, outcome]);
             assert_eq!((queue.dropped(), sequences(&queue.take_unsent())), (5 - kept.len() as u64, kept));
@@ -478,7 +473,7 @@ mod tests {
     #[test]
     fn urgent_frames_pass_a_full_queue_on_any_link_and_leave_it_every_second_write() {
         for (policy, is_slow) in [(FullLink::Drop, true), (FullLink::Drop, false), (FullLink::PushBack, false)] {
-            let queue = EventQueue::new(1, policy, 6, usize::MAX);
+            let queue = EventQueue::new(policy, 6, usize::MAX);
             assert!((1..=6).all(|sequence| push(&queue, sequence, 100)));
             assert_eq!(push_urgent(&queue, 7).wake_up, WakeUp::AfterBatch);
             assert!((8..=11).all(|sequence| push_urgent(&queue, sequence) == Queued::NOTHING));

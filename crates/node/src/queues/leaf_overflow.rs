@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn dropped_copies_are_counted_and_reported_before_any_later_one() {
         for is_slow in [false, true] {
-            let queue = EventQueue::new(1, FullLink::Drop, 2, usize::MAX);
+            let queue = EventQueue::new(FullLink::Drop, 2, usize::MAX);
             push_copies(&queue, 1..=5);
             assert_eq!(take(&queue, 2, is_slow), ["1", "2"]);
             push_copies(&queue, 6..=8);
@@ -128,10 +128,10 @@ mod tests {
 
     #[test]
     fn a_blocking_queue_and_a_memory_limit_report_their_drops_too() {
-        let blocking = EventQueue::new(1, FullLink::PushBack, 1, usize::MAX);
+        let blocking = EventQueue::new(FullLink::PushBack, 1, usize::MAX);
         push_copies(&blocking, 1..=4);
         assert_eq!(take(&blocking, 9, false), ["1", "2", "missed 3-4"]);
-        let limited = EventQueue::new(1, FullLink::Drop, 100, usize::MAX);
+        let limited = EventQueue::new(FullLink::Drop, 100, usize::MAX);
         share_among([&limited].into_iter(), 200, usize::MAX);
         push_copies(&limited, 1..=4);
         assert_eq!(take(&limited, 9, false), ["1", "missed 2-4"]);
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_keeps_a_feed_until_its_reserve_is_spent() {
-        let queue = EventQueue::new(1, FullLink::Drop, 1, 1_000);
+        let queue = EventQueue::new(FullLink::Drop, 1, 1_000);
         let push = |sequence| queue.push_to(Role::Leaf, &frame(FEED_EVENT, sequence, 1 << 20)).outcome;
         let kept = (0..100).take_while(|sequence| push(*sequence) == PushOutcome::Done).count();
         assert_eq!((kept, queue.waiting(), queue.dropped()), (RESERVE_BYTES >> 20, kept, 0));

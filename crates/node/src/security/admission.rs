@@ -496,7 +496,7 @@ mod tests {
         let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);
         let filter = |text: &str| Filter::parse(text).unwrap();
         let bound = Invitation { subscribe: Some(filter("site = 'north'")), ..whole.clone() };
-        // An invitation without filters keeps the encoding that older releases expect.
+        // An invitation without filters keeps the encoding in which such invitations were signed.
         let words = String::from_utf8(serde_json::to_vec(&whole).unwrap()).unwrap();
         assert!(words.ends_with(&format!("\"until\":{}}}", whole.until)), "{words}");
         let [whole, bound] = [whole, bound].map(|it| read_invitation(&it.sign(&key).unwrap()).unwrap().1);

@@ -104,7 +104,7 @@ impl DataDir {
     /// ahead of them. `in_log` is the last incarnation in the log, or 0.
     ///
     /// Positions in the log must ascend, so a broker with a log stays above a run whose clock was ahead. One without a
-    /// log returns to its clock, because brokers before 0.1.2 refuse an incarnation from the future.
+    /// log returns to its clock.
     pub(crate) fn begin_incarnation(&self, in_log: u64) -> u64 {
         let latest = latest_incarnation().unwrap_or(MAX_INCARNATION);
         let stored = match self.read_incarnation() {
@@ -123,11 +123,7 @@ impl DataDir {
         let incarnation =
             if clock > known { clock } else { known.saturating_add(rand::random_range(INCARNATION_STEP)) };
         if incarnation > latest {
-            tracing::warn!(
-                incarnation,
-                "the clock is more than a day behind that of an earlier run; if it is correct now, brokers before 0.1.2 \
-                 refuse this broker until their clocks reach that time"
-            );
+            tracing::warn!(incarnation, "the clock is more than a day behind that of an earlier run");
         }
         incarnation
     }
@@ -183,7 +179,7 @@ fn open_lock(file: &Path) -> io::Result<Option<File>> {
         }
         lock => lock?,
     };
-    // Earlier releases left the file readable by others.
+    // An existing file may be readable by others.
     make_private(file);
     Ok(Some(lock))
 }

@@ -1,13 +1,12 @@
 //! Links and clients on connections that are thin, idle or dead. The tests advance the clock themselves.
 
-use crate::raw::{RawPeer, encode_control, open_control, open_data};
+use crate::raw::RawPeer;
 use crate::support::{
     address, assert_delivers, client, event, event_with_payload, fast_forward, filter, linked, listening, loopback,
     start, take, until, within,
 };
 use enroute_client::Builder;
 use enroute_node::{Client, Compression, LinkProfile, Mode, Multiaddr, Node, Settings};
-use enroute_wire::{BROKER_VERSIONS, ControlFrame};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 const SECOND: Duration = Duration::from_secs(1);
 const UNLIMITED: u32 = 1 << 28;
@@ -152,32 +150,6 @@ async fn a_link_uses_only_the_connection_that_was_dialled_for_it() {
     dialler.connect(address).await.unwrap();
     linked(&dialler, &[&acceptor]).await;
     assert_eq!(valve.connections.load(Ordering::Relaxed), 1);
-}
-
-#[tokio::test]
-async fn a_link_that_its_dialler_has_split_lasts_until_either_connection_dies() {
-    for dying in 0..2 {
-        let node = listening().await;
-        let key = Keypair::generate_ed25519();
-        let valves = [Valve::before(&node).await, Valve::before(&node).await];
-        let mut first = RawPeer::connect_as(key.clone(), valves[0].1.clone()).await;
-        let mut second = RawPeer::connect_as(key, valves[1].1.clone()).await;
-        let (control, name) = open_control(&mut first, BROKER_VERSIONS).await;
-        let _data = open_data(&mut second, name).await;
-        until(&node, "the link", |status| status.link_queues.len() == 1).await;
-        let mut control = control.compat();
-        let mut links_after = async |seconds| {
-            for _ in 0..seconds {
-                // The write fails when the node has closed the link.
-                let _ = control.write_all(&encode_control(&ControlFrame::KeepAlive)).await;
-                fast_forward(&node, SECOND).await;
-            }
-            node.status().await.unwrap().link_queues.len()
-        };
-        assert_eq!(links_after(40).await, 1);
-        valves[dying].0.close(0);
-        assert_eq!(links_after(8).await, 0, "connection {dying}");
-    }
 }
 
 #[tokio::test]

@@ -170,7 +170,7 @@ async fn a_site_that_has_all_revocations_downloads_none() {
     within("joined", hub.joined(1)).await.unwrap();
     other.shutdown().await;
     let asker = client(&hub).await;
-    assert_eq!(download(&asker, None).await, 1, "a request of release 0.1.6 has no digest");
+    assert_eq!(download(&asker, None).await, 1, "a request without a digest gets the whole list");
 
     let observer = client(&hub).await;
     let requests = filter("enroute.revocations IS NOT NULL");

@@ -7,8 +7,8 @@ use enroute_broker::{
     ScopeRecord, Version,
 };
 use enroute_wire::{
-    Claim, ControlFrame, Kind, SIGNATURE, Traffic, WireError, encode_message, encode_message_in, hash_of_part,
-    mac_input, seal_link_state, seal_scope,
+    Claim, ControlFrame, Kind, SIGNATURE, Traffic, WireError, encode_message, hash_of_part, mac_input, seal_link_state,
+    seal_scope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,10 +34,10 @@ fn filters() -> Scope {
     Scope::Filters(vec![AnnouncedFilter(Bytes::from_static(b"one")), AnnouncedFilter(Bytes::from_static(b"two"))])
 }
 
-/// Returns the message as a neighbour that speaks this version decodes it.
-fn forwarded(version: u16, message: &Message) -> Result<Message, WireError> {
+/// Returns the message as a neighbour decodes it.
+fn forwarded(message: &Message) -> Result<Message, WireError> {
     let mut bytes = BytesMut::new();
-    encode_message_in(version, message, &mut bytes)?;
+    encode_message(message, &mut bytes)?;
     read(&bytes)
 }
 
@@ -54,9 +54,7 @@ fn unknown_signed_fields_are_forwarded() {
     let known = seal_link_state(&links(), sign).unwrap();
     let later: Bytes = [&known.seal.clone().unwrap()[..], b"something more"].concat().into();
     let record = Arc::new(LinkState { seal: Some(later.clone()), ..known.clone() });
-    let Ok(Message::LinkState(read)) = forwarded(2, &Message::LinkState(record.clone())) else {
-        panic!("a link state")
-    };
+    let Ok(Message::LinkState(read)) = forwarded(&Message::LinkState(record.clone())) else { panic!("a link state") };
     assert_eq!(read, record);
     let claim = Claim::of(&Message::LinkState(read)).unwrap();
     assert!(claim.signed.ends_with(b"something more") && *claim.peer_id == *PEER && claim.signature == sign(&[])[..]);
@@ -66,18 +64,9 @@ fn unknown_signed_fields_are_forwarded() {
 fn a_placement_travels_in_the_signed_part_of_a_link_state() {
     let placement = enroute_broker::Placement { region: Some("eu-west".into()), has_fixed_links: true };
     let sealed = Message::LinkState(enroute_wire::seal_placed_link_state(&links(), &placement, sign).unwrap().into());
-    let Ok(Message::LinkState(arrived)) = forwarded(2, &sealed) else { panic!("a link state") };
+    let Ok(Message::LinkState(arrived)) = forwarded(&sealed) else { panic!("a link state") };
     assert_eq!((enroute_wire::placement_of(&arrived), &arrived.letter_key), (Some(placement), &links().letter_key));
     assert_eq!(enroute_wire::placement_of(&seal_link_state(&links(), sign).unwrap()), None);
-}
-
-#[test]
-fn old_neighbours_get_the_record_alone() {
-    let sealed = Message::LinkState(seal_link_state(&links(), sign).unwrap().into());
-    let plain = LinkState { invitation: None, letter_key: None, ..links() };
-    assert_eq!(forwarded(1, &sealed), Ok(Message::LinkState(plain.into())));
-    let plain = ScopeRecord { seal: None, ..scope(filters()) };
-    assert_eq!(forwarded(1, &Message::Scope(scope(filters()).into())), Ok(Message::Scope(plain.into())));
 }
 
 #[test]
@@ -85,7 +74,7 @@ fn a_scope_keeps_its_signature_without_its_filters() {
     let whole = scope(filters());
     let cut = ScopeRecord { scope: Scope::Anything, ..whole.clone() };
     let [whole, cut] = [whole, cut].map(|record| Message::Scope(record.into()));
-    assert_eq!(forwarded(2, &cut).as_ref(), Ok(&cut));
+    assert_eq!(forwarded(&cut).as_ref(), Ok(&cut));
     assert_eq!(Claim::of(&cut), Claim::of(&whole));
 }
 
@@ -94,7 +83,7 @@ fn filters_cannot_be_added_to_a_signed_scope() {
     let other = Scope::Filters(vec![AnnouncedFilter(Bytes::from_static(b"other"))]);
     for honest in [filters(), Scope::Nobody, Scope::Anything] {
         let forged = ScopeRecord { scope: other.clone(), ..scope(honest) };
-        let error = forwarded(2, &Message::Scope(forged.into())).unwrap_err();
+        let error = forwarded(&Message::Scope(forged.into())).unwrap_err();
         assert!(matches!(&error, WireError::Malformed { kind: Kind::Signed, .. }), "{error}");
     }
 }

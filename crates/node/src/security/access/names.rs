@@ -4,7 +4,7 @@ use enroute_broker::{Refusal, RejectionKind};
 use enroute_wire::session_name::is_shared_queue_of;
 use serde::{Deserialize, Deserializer, de::Error};
 
-/// The name of the fleet's list in `owns`. It is not a setting of its own, because release 0.1.4 would refuse that.
+/// The name of the fleet's list in `owns`.
 pub(super) const FLEET_LIST: &str = "enroute.fleet";
 
 /// A name that a rule claims, or a prefix of names followed by `*`.
