@@ -5,16 +5,11 @@
 //!
 //! | message | payload |
 //! | --- | --- |
-//! | ask | version, reader (8), 0, cursor, pinned (1), page bytes (4), timeout and silence in ms (8 each), number of selected names (2), the names, the filter |
-//! | extended ask | version, reader (8), 2, length (4), label, and the rest of an ask |
+//! | ask | version, reader (8), 2, length (4), label, cursor, pinned (1), page bytes (4), timeout and silence in ms (8 each), number of selected names (2), the names, the filter |
 //! | close | version, reader (8), 1 |
-//! | page | version, 0, cursor, id, flags (1), lost, evicted and ignored (8 each), key name, entries: kind (1), length (4), event or key |
-//! | extended page | as a page, with a flag, and outranked (8) after ignored. Without a key name, each row is followed by a length (4) and its key. |
+//! | page | version, 0, cursor, id, flags (1), lost, evicted, ignored and outranked (8 each), key name, entries: kind (1), length (4), event or key. Without a key name, each row is followed by a length (4) and its key. |
 //! | started | version, 1 |
 //! | refused | version, 2, text |
-//!
-//! A table of release 0.1.2 refuses an extended ask, and the reader then sends plain ones. Only an extended ask gets an
-//! extended page.
 //!
 //! Every version must keep the reader's position in a request and the layout of a refusal, so that a table can refuse
 //! a version that it does not know.
@@ -49,7 +44,8 @@ const EXPIRED: u8 = 5;
 const IS_FIRST: u8 = 1;
 const IS_LAST: u8 = 2;
 const IS_UNORDERED: u8 = 4;
-const IS_EXTENDED: u8 = 8;
+/// Every page has this flag, which announces the count of outranked events.
+const HAS_OUTRANKED: u8 = 8;
 const IS_PARTIAL: u8 = 16;
 const WAS_INTERRUPTED: u8 = 32;
 const HAS_FORGOTTEN: u8 = 64;
@@ -150,7 +146,6 @@ pub struct Page {
     pub(crate) counters: Counters,
     /// Empty if the key consists of expressions.
     pub(crate) key_attribute: Arc<str>,
-    pub(crate) is_extended: bool,
     /// The changed rows.
     pub entries: Vec<Entry>,
 }
@@ -246,8 +241,7 @@ impl Request {
         let mut bytes = &event.payload()[..];
         let (version, reader) = (bytes.try_get_u8().ok()?, ReaderId(bytes.try_get_i64().ok()?));
         let request = match (version, bytes.split_first()) {
-            (VERSION, Some((&ASK, rest))) => read_ask(rest).map_or(Request::Unreadable, Request::Ask),
-            (VERSION, Some((&EXTENDED_ASK, rest))) => read_extended_ask(rest).map_or(Request::Unreadable, Request::Ask),
+            (VERSION, Some((&EXTENDED_ASK, rest))) => read_ask(rest).map_or(Request::Unreadable, Request::Ask),
             (VERSION, Some((&CLOSE, _))) => Request::Close,
             _ => Request::Unreadable,
         };
@@ -256,13 +250,9 @@ impl Request {
     }
 }
 
-fn read_extended_ask(mut bytes: &[u8]) -> Option<Ask> {
+fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
     let text = std::str::from_utf8(read_slice(&mut bytes)?).ok()?;
     let label = if text.is_empty() { None } else { Some(Label::parse(text)?) };
-    Some(Ask { is_extended: true, label, ..read_ask(bytes)? })
-}
-
-fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
     let cursor = read_page_id(&mut bytes)?;
     let (is_pinned, page_bytes) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u32().ok()?);
     let timeout = Duration::from_millis(bytes.try_get_u64().ok()?);
@@ -271,7 +261,7 @@ fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
     let select = (0..count).map(|_| read_name(&mut bytes).map(str::to_owned)).collect::<Option<_>>()?;
     let query = Query { select, silent, timeout, ..Query::new(Filter::from_bytes(bytes).ok()?) };
     query.check().ok()?;
-    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes, is_extended: false, label: None })
+    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes, is_extended: true, label })
 }
 
 impl Reply {
@@ -318,19 +308,19 @@ fn put_page(out: &mut Vec<u8>, page: &Page) {
     out.put_u8(PAGE);
     put_page_id(out, page.after);
     put_page_id(out, Some(page.id));
-    let layout = flag(page.is_first, IS_FIRST) | flag(page.is_last, IS_LAST) | flag(page.is_extended, IS_EXTENDED);
+    let layout = flag(page.is_first, IS_FIRST) | flag(page.is_last, IS_LAST) | HAS_OUTRANKED;
     let warnings = flag(is_unordered, IS_UNORDERED)
         | flag(is_partial, IS_PARTIAL)
         | flag(was_interrupted, WAS_INTERRUPTED)
         | flag(has_forgotten, HAS_FORGOTTEN);
     out.put_u8(layout | warnings);
-    for count in [lost, evicted, ignored].into_iter().chain(page.is_extended.then_some(outranked)) {
+    for count in [lost, evicted, ignored, outranked] {
         out.put_u64(count);
     }
     put_name(out, &page.key_attribute);
     for entry in &page.entries {
         let (kind, bytes) = entry.parts();
-        out.put_u8(if kind > EVICTED && !page.is_extended { UNMATCHED } else { kind });
+        out.put_u8(kind);
         put_slice(out, bytes);
         if let Some(key) = entry.separate_key(&page.key_attribute) {
             put_slice(out, key);
@@ -341,13 +331,13 @@ fn put_page(out: &mut Vec<u8>, page: &Page) {
 fn read_page(mut bytes: &[u8]) -> Option<Page> {
     let after = read_page_id(&mut bytes)?;
     let id = read_page_id(&mut bytes)??;
-    let flags = bytes.try_get_u8().ok()?;
+    let flags = bytes.try_get_u8().ok().filter(|flags| flags & HAS_OUTRANKED != 0)?;
     let mut count = || bytes.try_get_u64().ok();
     let lost = count()?;
     let evicted = count()?;
     let ignored = count()?;
+    let outranked = count()?;
     let is_set = |bit: u8| flags & bit != 0;
-    let outranked = if is_set(IS_EXTENDED) { count()? } else { 0 };
     let key_attribute = read_name(&mut bytes)?;
     let mut entries = Vec::new();
     while let Ok(kind) = bytes.try_get_u8() {
@@ -386,7 +376,6 @@ fn read_page(mut bytes: &[u8]) -> Option<Page> {
         is_last: is_set(IS_LAST),
         counters,
         key_attribute: key_attribute.into(),
-        is_extended: is_set(IS_EXTENDED),
         entries,
     })
 }

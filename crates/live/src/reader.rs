@@ -148,9 +148,7 @@ impl Reader {
             // The table may have been upgraded.
             self.is_extended = true;
         }
-        if page.is_extended {
-            self.unanswered_extended = 0;
-        }
+        self.unanswered_extended = 0;
         if let Some(asked) = self.asked.take().filter(|_| !self.is_between_rounds) {
             let is_fast = now < asked + TARGET_PAGE_TIME;
             let page_bytes = if is_fast { self.page_bytes * 2 } else { self.page_bytes / 2 };

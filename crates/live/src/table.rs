@@ -181,11 +181,6 @@ impl Table {
             Request::Close => return self.views.remove(reader).and(None),
             Request::Unreadable => return Some(Reply::Refused(UNREADABLE.into())),
         };
-        if !ask.is_extended && !self.options.key_expressions.is_empty() {
-            return Some(Reply::Refused(
-                "the table's key has expressions, which need a client of release 0.1.3".into(),
-            ));
-        }
         if ask.cursor.is_some_and(|cursor| cursor.incarnation != self.next_page.incarnation) {
             self.has_rival |= self.views.get(reader).is_some_and(|view| view.has_answered_other(ask.cursor));
             if ask.is_pinned {

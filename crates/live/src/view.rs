@@ -73,7 +73,6 @@ pub(crate) enum Tracking {
 struct PendingAsk {
     cursor: Option<PageId>,
     page_bytes: usize,
-    is_extended: bool,
     /// The time at which even an empty page is due.
     deadline: Duration,
     /// Whether a round has found nothing to send.
@@ -155,8 +154,7 @@ impl View {
         }
         let page_bytes = ask.page_bytes.clamp(1, MAX_PAGE_BYTES) as usize;
         let deadline = now + self.query.hold_time();
-        self.pending =
-            Some(PendingAsk { cursor: ask.cursor, page_bytes, is_extended: ask.is_extended, deadline, is_held: false });
+        self.pending = Some(PendingAsk { cursor: ask.cursor, page_bytes, deadline, is_held: false });
         None
     }
 
@@ -196,7 +194,6 @@ impl View {
             is_first: self.last_page.is_none(),
             is_last: !self.is_in_round,
             counters: table.latest.counters,
-            is_extended: pending.is_extended,
             key_attribute: table.key_attribute.clone(),
             entries: std::mem::take(&mut self.entries),
         });

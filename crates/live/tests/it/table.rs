@@ -302,24 +302,18 @@ fn keys_can_be_expressions() {
 }
 
 #[test]
-fn rows_are_deleted_or_expire_and_older_readers_see_them_leave() {
-    for (is_old, reasons) in [(false, ["deleted", "expired"]), (true, ["unmatched"; 2])] {
-        let options = options().order("v").delete_when("gone".parse().unwrap()).expire_after(Duration::from_secs(9));
-        let mut pair = Pair::new(options, Query::default());
-        if is_old {
-            pair.reader.poll(Duration::ZERO, &mut Vec::new());
-            let Some(Reply::Refused(reason)) = pair.table.request(READER, Request::Unreadable) else { panic!() };
-            assert!(pair.reader.falls_back(&reason) && !pair.reader.falls_back(&reason));
-        }
-        pair.put(r#"{"k":0,"v":1}"#);
-        pair.put_from(1, 4, r#"{"k":1,"v":1}"#);
-        pair.lines();
-        pair.put(r#"{"k":0,"gone":true}"#);
-        pair.put_from(2, 1, r#"{"k":0,"v":2}"#);
-        let leave = |key: usize| format!(r#"{{"change":"leave","key":{key},"why":"{}"}}"#, reasons[key]);
-        assert_eq!((pair.lines(), pair.table.next_wake()), (vec![leave(0)], Some(Duration::from_secs(5))));
-        assert_eq!(pair.changes_after(5)[0].to_json(), leave(1));
-    }
+fn rows_are_deleted_or_expire() {
+    let reasons = ["deleted", "expired"];
+    let options = options().order("v").delete_when("gone".parse().unwrap()).expire_after(Duration::from_secs(9));
+    let mut pair = Pair::new(options, Query::default());
+    pair.put(r#"{"k":0,"v":1}"#);
+    pair.put_from(1, 4, r#"{"k":1,"v":1}"#);
+    pair.lines();
+    pair.put(r#"{"k":0,"gone":true}"#);
+    pair.put_from(2, 1, r#"{"k":0,"v":2}"#);
+    let leave = |key: usize| format!(r#"{{"change":"leave","key":{key},"why":"{}"}}"#, reasons[key]);
+    assert_eq!((pair.lines(), pair.table.next_wake()), (vec![leave(0)], Some(Duration::from_secs(5))));
+    assert_eq!(pair.changes_after(5)[0].to_json(), leave(1));
 }
 
 #[test]
