@@ -34,9 +34,6 @@ mod value;
 pub use codec::DecodeError;
 pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAttributes, RawText, RawValue};
 pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
-/// Old name of [`OutlineScratch`].
-#[doc(hidden)]
-pub use formula::OutlineScratch as Room;
 pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineScratch};
 #[doc(hidden)]
 pub use json::PayloadFields;

@@ -134,13 +134,6 @@ pub use recovery::Recovered;
 pub use summaries::SelectiveReader;
 pub use summaries::{Selector, Summariser, SummarySettings};
 
-/// Old name of [`SegmentInfo`].
-#[doc(hidden)]
-pub use log::SegmentInfo as Part;
-/// Old name of [`ReadResult`].
-#[doc(hidden)]
-pub use reader::ReadResult as Found;
-
 /// The position of an entry. Positions are ordered by incarnation, and then by sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {

@@ -527,27 +527,6 @@ impl Log {
         self.with_summaries(Summaries::verify_active);
     }
 
-    /// Old name of [`Log::uncommitted_bytes`].
-    #[doc(hidden)]
-    pub fn gathered_bytes(&self) -> usize {
-        self.uncommitted_bytes()
-    }
-
-    /// Old name of [`Log::delete_before`].
-    ///
-    /// # Errors
-    /// As [`Log::delete_before`].
-    #[doc(hidden)]
-    pub fn forget(&mut self, before: Position) -> Result<(), Error> {
-        self.delete_before(before)
-    }
-
-    /// Old name of [`Log::oldest_segment`].
-    #[doc(hidden)]
-    pub fn oldest_part(&self) -> Option<SegmentInfo> {
-        self.oldest_segment()
-    }
-
     fn seed(&self) -> u32 {
         self.reader.table().last().seed
     }

@@ -59,7 +59,6 @@ mod cgroup;
 mod channels;
 mod clients;
 mod clock;
-mod compat;
 mod config;
 mod endpoints;
 mod error;

@@ -64,7 +64,6 @@
 //!
 //! The core has rules of its own for a deposed leader and for failovers, which its `failover` tests check.
 
-mod compat;
 mod error;
 mod latency;
 mod limits;
@@ -77,7 +76,6 @@ mod store;
 mod types;
 mod wire;
 
-pub use compat::{Relay, RelayLink};
 pub use error::Error;
 pub use proxy::{Bytestream, GatewayPort, Incoming, Proxy, ProxyLink, Serving};
 pub use set::{DEFAULT_PORT, Replica, ReplicaConfig, SetFile, Tenure, move_replica, query_status};

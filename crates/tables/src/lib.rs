@@ -7,7 +7,6 @@
 //! applications do not need it.
 
 mod cache;
-mod compat;
 mod directory;
 mod flat;
 mod hash;
@@ -16,7 +15,6 @@ mod order;
 mod pages;
 
 pub use cache::{prefetch, prefetch_all};
-pub use compat::sorted::{self, SortedMap, SortedSet};
 pub use directory::Directory;
 pub use flat::{Flat, Item};
 pub use hash::{fold, hash_number};

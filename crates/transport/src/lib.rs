@@ -8,7 +8,6 @@
 //! resolution for nodes and clients. [`parse_address`] parses addresses from user input.
 
 mod address;
-mod bundle;
 mod clock;
 mod coalescing;
 mod dns;
@@ -29,12 +28,8 @@ mod transport;
 mod websocket;
 
 pub use address::{AddressError, check_address, is_websocket, parse_address, parse_peer_id};
-pub use bundle::Bundle;
 pub use clock::is_clock_set;
 pub use coalescing::CoalescingStream;
-/// Old name of [`CoalescingStream`].
-#[doc(hidden)]
-pub use coalescing::CoalescingStream as Gathering;
 #[doc(hidden)]
 pub use failed_peers::FailedPeers;
 pub use handover::Handover;

@@ -177,12 +177,6 @@ impl Forest {
         }
     }
 
-    /// Old name of [`Forest::prefetch`].
-    #[doc(hidden)]
-    pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
-        self.prefetch(conjunctions);
-    }
-
     fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, budget: &WorkBudget) -> RootChange {
         if is_everything(conjunction) {
             return self.insert_everything(owner, conjunction);

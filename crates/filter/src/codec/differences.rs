@@ -1,7 +1,7 @@
 //! Keeps filters with `a - b` in encoding 2.
 //!
-//! Versions up to 0.1.1 subtract only numbers, so they write, and insist on, the constraint "any number" for both
-//! attributes. Now the attributes may also be times. To leave the bytes as they were, encoding 2 writes "any number or
+//! In its bytes, both attributes have the constraint "any number", although they may also be times. A filter has one
+//! encoding, which stored filters and signed invitations depend on, so encoding 2 writes "any number or
 //! time" as "any number" for these attributes, and reads it back accordingly. A filter for which that would lose
 //! information, such as `a - b > 60 AND a > TIMESTAMP '…'`, takes encoding 3.
 
@@ -20,7 +20,7 @@ pub(super) fn narrow(conjunctions: &[Conjunction]) -> Option<Vec<Conjunction>> {
     };
     let mut narrowed: Vec<_> = conjunctions.iter().map(narrow_one).collect::<Option<_>>()?;
     narrowed.order();
-    // Older decoders refuse a filter in which narrowing has let one conjunction absorb another.
+    // Encoding 2 has no filter in which narrowing has let one conjunction absorb another.
     Filter::from_canonical(narrowed.clone()).map(|_| narrowed)
 }
 

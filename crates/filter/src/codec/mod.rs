@@ -20,8 +20,8 @@
 //! ```
 //!
 //! A filter takes the oldest version that can represent it: 1 without formulas, 2 with formulas on numbers and strings,
-//! 3 with the steps that version 0.1.2 added, such as tests of arrays, 4 with words, or with more or larger regular
-//! expressions than version 0.1.3 reads, and 5 with nested filters or `CAST`. See also [`differences`].
+//! 3 with further steps, such as tests of arrays, 4 with words, or with more or larger regular expressions than 3
+//! allows, and 5 with nested filters or `CAST`. See also [`differences`].
 //!
 //! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
 //! re-encodes its result and rejects the input if the bytes differ. The decoder checks the depth of quantifiers and
@@ -91,8 +91,8 @@ impl Filter {
     }
 
     /// Returns the version of the encoding that [`Filter::to_bytes`] uses: 1 without expressions, 2 with expressions
-    /// that version 0.1.1 reads, 3 with those that version 0.1.3 reads, 4 with those that version 0.1.4 reads, and
-    /// otherwise 5.
+    /// on numbers and strings, 3 with further ones such as tests of arrays, 4 with words or large regular expressions,
+    /// and 5 with nested filters or `CAST`.
     pub fn encoding(&self) -> u8 {
         layout(self.conjunctions()).0
     }

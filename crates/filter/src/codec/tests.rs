@@ -158,7 +158,7 @@ fn check_changed_bytes(text: &str, version: u8) {
     }
 }
 
-/// These are the bytes that version 0.1.1 writes. They name neither times nor longitudes.
+/// These are the bytes of encoding 2. They name neither times nor longitudes.
 #[test]
 fn differences_and_distances_keep_their_bytes() {
     let any_number = [HAS_NUMBERS, 1, INFINITE | INFINITE << 4];

@@ -1,4 +1,4 @@
-//! Wider filters for brokers and clients that read only encodings 1 and 2.
+//! Wider filters that need only encodings 1 and 2.
 
 use crate::{Conjunction, Filter, Formula, Limits};
 
@@ -11,8 +11,7 @@ impl Filter {
         if widened.encoding() <= 2 { widened } else { self.without_new_tests_or_differences() }
     }
 
-    /// Like [`Filter::without_new_tests`], but also removes the tests that subtract one attribute from another. Use
-    /// this for a filter that version 0.1.1 or older may evaluate, because those versions do not subtract times.
+    /// Like [`Filter::without_new_tests`], but also removes the tests that subtract one attribute from another.
     #[must_use]
     pub fn without_new_tests_or_differences(&self) -> Filter {
         self.without(|formula| formula.needs_encoding_3() || formula.subtracts_attributes())

@@ -81,12 +81,6 @@ impl Formula {
         self.evaluate_borrowed(&event.expanded(), cache).map(|value| value.as_ref().to_value())
     }
 
-    /// Old name of [`Formula::evaluate`].
-    #[doc(hidden)]
-    pub fn reckon(&self, event: &Event) -> Option<Value> {
-        self.evaluate(event)
-    }
-
     /// Like [`Formula::evaluate`], but borrows strings from the event.
     pub(super) fn evaluate_borrowed<'a>(&'a self, event: &'a Event, cache: &mut ArrayCache) -> Option<StackValue<'a>> {
         // Fast path: most formulas combine two attributes and need no stack.

@@ -98,7 +98,7 @@ impl FormulaTest {
 
     /// Returns whether a decoded test has the form that the parser gives it, so that it can be printed and read back.
     pub(crate) fn is_lowered(&self) -> bool {
-        // Earlier versions accepted encoding 2 without these conditions.
+        // A stored filter in encoding 2 need not meet these conditions.
         if !self.formula.needs_encoding_3() {
             return true;
         }

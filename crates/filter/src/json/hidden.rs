@@ -66,8 +66,8 @@ impl Event {
         markers.filter_map(|(name, _)| name.to_str().strip_prefix(Event::HIDDEN))
     }
 
-    /// Returns the event as release 0.1.2 encoded it: without markers, and with the fields that they displaced. Digests
-    /// that must survive an upgrade use this form. This is internal to Enroute's crates.
+    /// Returns the event without markers, and with the fields that they displaced. The stored digests of idempotency keys
+    /// cover this form. This is internal to Enroute's crates.
     #[doc(hidden)]
     pub fn without_markers(&self) -> Event {
         let marks = |(name, _): &Attribute<'_>| name.starts_with(Event::HIDDEN);
@@ -84,7 +84,7 @@ impl Event {
         let mut fields = PayloadFields::read(&payload).unwrap_or_default().values;
         fields.order_by(|a, b| a.0.cmp(&b.0));
         let unique = fields.chunk_by(|a, b| a.0 == b.0).filter(|same_name| same_name.len() == 1).flatten();
-        // That release did not prefer the fields that the payload cannot supply.
+        // This form does not prefer the fields that the payload cannot supply.
         let is_preferred = |&(name, value): &Attribute<'_>| {
             needs_attribute(name, value) && fields.binary_search_by(|field| field.0.as_str().cmp(name)).is_ok()
         };

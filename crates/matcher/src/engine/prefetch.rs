@@ -82,25 +82,6 @@ impl Enindex {
         self.lists.prefetch_scans(&keys);
     }
 
-    /// Old name of [`Enindex::prefetch_subscriptions`].
-    #[doc(hidden)]
-    pub fn expect<'a>(&self, subscriptions: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
-        self.prefetch_subscriptions(subscriptions);
-    }
-
-    /// Old name of [`Enindex::should_prefetch_events`].
-    #[inline]
-    #[doc(hidden)]
-    pub fn expects_events(&self, scratch: &Scratch) -> bool {
-        self.should_prefetch_events(scratch)
-    }
-
-    /// Old name of [`Enindex::prefetch_events`].
-    #[doc(hidden)]
-    pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
-        self.prefetch_events(events, scratch);
-    }
-
     /// Returns the slot and the string of a constraint that is probably a string equality.
     fn word_of<'a>(&self, constraint: &'a Constraint) -> Option<(u32, Text<'a>)> {
         let Test::In(set) = constraint.test() else { return None };

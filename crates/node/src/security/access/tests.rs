@@ -77,10 +77,10 @@ fn events_must_match_and_subscriptions_be_covered() {
     let denial = sensors.subscribe(&filter("kind = 'command' AND n > 1")).unwrap_err();
     assert_eq!(denial.instead, Some(narrow), "what would pass");
     assert_eq!(sensors.subscribe(&filter("kind = 'reading'")).unwrap_err().instead, None);
-    assert!(sensors.operate().is_err());
+    assert!(sensors.admin().is_err());
     for nobody in [permit("user:eve"), permit("team:")] {
         assert!(nobody.publish(&event("north")).is_err() && nobody.require(Right::Publish).is_err());
-        assert!(nobody.subscribe(&Filter::never()).is_err() && nobody.operate().is_err());
+        assert!(nobody.subscribe(&Filter::never()).is_err() && nobody.admin().is_err());
     }
 }
 
@@ -90,13 +90,13 @@ fn a_narrowing_rule_grants_the_intersection() {
     let left = ann.subscribe(&filter("n > 1")).unwrap();
     assert_eq!(left, filter("n > 1 AND (site = 'north' OR public = TRUE)"));
     assert!(ann.subscribe(&filter("site = 'south' AND public = FALSE")).is_err(), "nothing is left");
-    assert!(ann.subscribe_exact(&filter("n > 1")).is_err() && ann.operate().is_ok());
+    assert!(ann.subscribe_exact(&filter("n > 1")).is_err() && ann.admin().is_ok());
 }
 
 #[test]
 fn without_rules_everything_is_allowed() {
     let permit = AccessRules::default().permit(&[]);
-    assert!(permit.publish(&Event::builder().build().unwrap()).is_ok() && permit.operate().is_ok());
+    assert!(permit.publish(&Event::builder().build().unwrap()).is_ok() && permit.admin().is_ok());
     assert_eq!(permit.subscribe(&Filter::always()).unwrap(), Filter::always());
     let own = AccessRules::from_toml(RULES).unwrap().permit_for(&Principal::Own);
     assert!(own.subscribe(&Filter::always()).is_ok() && own.limits() == Default::default());
@@ -109,7 +109,7 @@ fn no_client_may_do_more_than_its_broker() {
     assert_eq!(sensors.may(Right::Publish), filter("kind = 'reading' AND site = 'north' AND n > 1"));
     assert_eq!(sensors.may(Right::Subscribe), filter("kind = 'command' AND site = 'north'"));
     let anybody = AccessRules::default().within(&bound).unwrap().permit(&[]);
-    assert_eq!((anybody.may(Right::Publish), anybody.operate()), (bound.publish.clone(), Ok(())));
+    assert_eq!((anybody.may(Right::Publish), anybody.admin()), (bound.publish.clone(), Ok(())));
     let denial = anybody.subscribe(&filter("TRUE")).unwrap_err();
     assert!(denial.to_string().contains("rule 'invitation'") && denial.instead == Some(bound.subscribe), "{denial}");
     let revocation = Event::builder().attribute("enroute.revocation", "it").build().unwrap();

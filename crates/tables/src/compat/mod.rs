@@ -1,3 +1,0 @@
-//! Released types that Enroute itself does not use.
-
-pub mod sorted;
