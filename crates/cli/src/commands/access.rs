@@ -99,6 +99,5 @@ fn show(permit: &Permit, output: &mut Output) -> Result<(), Failure> {
     if !owned.is_empty() {
         output.line(format_args!("owns: {owned:?}"))?;
     }
-    // Scripts may look for the right under its old name.
-    output.line(format_args!("admin: {0}\noperate: {0}", permit.may(Right::Operate)))
+    output.line(format_args!("admin: {}", permit.may(Right::Operate)))
 }

@@ -2,22 +2,10 @@
 
 use crate::support::{Broker, TempDir, enroute, run, until};
 use std::fs;
-use std::path::Path;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised");
 /// The peer id of the recorded data directory.
 const PEER: &str = "12D3KooWLkNS2pbcDJtRNVk6WzpUUqpNk8bb5bdZuo9hAjJhYRbU";
-
-#[test]
-fn command_lines_are_understood() {
-    let lines = fs::read_to_string(Path::new(FOLDER).join("commands.txt")).unwrap();
-    for line in lines.lines().filter(|line| !line.starts_with('#')) {
-        // Options are parsed in order, so the final --help validates the line without running it.
-        let arguments: Vec<&str> = line.split(' ').chain(["--help"]).collect();
-        let ended = run(&arguments, "");
-        assert_eq!(ended.code, Some(0), "enroute {line}: {}", ended.stderr);
-    }
-}
 
 #[test]
 fn exit_codes_keep_their_meaning() {
@@ -49,14 +37,6 @@ fn exit_codes_keep_their_meaning() {
     broker.running.kill();
     for arguments in [&["status", "--broker", &nobody][..], &["pub", "--broker", &nobody, &good]] {
         assert_eq!(run(arguments, "").code, Some(1), "{arguments:?}");
-    }
-}
-
-#[test]
-fn configurations_are_accepted() {
-    for name in ["core.toml", "leaf.toml"] {
-        let checked = run(&["config", "check", &format!("{FOLDER}/{name}")], "");
-        assert_eq!(checked.code, Some(0), "{name}: {}", checked.stderr);
     }
 }
 

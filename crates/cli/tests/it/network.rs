@@ -168,7 +168,7 @@ fn a_data_directory_serves_one_broker_at_a_time() {
 #[test]
 fn a_configuration_starts_a_broker_too() {
     let scratch = TempDir::new("run-config");
-    let file = scratch.write("enroute.toml", "listen = ['/ip4/127.0.0.1/tcp/0']\nkeep_alive_ms = 500\n");
+    let file = scratch.write("enroute.toml", "listen = ['/ip4/127.0.0.1/tcp/0']\nkeep_alive = '500ms'\n");
     let broker = Broker::of(Running::start(&["run", "--config", &file]));
     assert!(broker.address.starts_with("/ip4/127.0.0.1/tcp/"));
 }

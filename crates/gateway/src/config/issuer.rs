@@ -55,7 +55,7 @@ pub struct Issuer {
     pub monitor: bool,
 }
 
-/// Replicas compare their settings by this text, so it omits those that release 0.1.3 lacks unless they are set.
+/// Replicas compare their settings by this text, so it must not change. It omits some fields unless they are set.
 impl fmt::Debug for Issuer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = f.debug_struct("Issuer");

@@ -53,7 +53,7 @@ pub enum FullLink {
     Drop,
     /// Apply backpressure to the publishers and neighbours that send the events, which also slows their other traffic.
     /// A file calls it `block`.
-    #[serde(alias = "block")]
+    #[serde(rename = "block")]
     PushBack,
 }
 
@@ -96,7 +96,11 @@ pub struct NodeConfig {
     /// The heartbeat interval of an idle link, in milliseconds. A link that is silent for three intervals is closed.
     /// A leaf's longer interval also applies at its parent's end. A file calls it `keep_alive`, with a unit.
     /// Default: 1000.
-    #[serde(alias = "keep_alive", deserialize_with = "units::milliseconds")]
+    #[serde(
+        rename = "keep_alive",
+        deserialize_with = "units::milliseconds",
+        serialize_with = "parse::write_milliseconds"
+    )]
     pub keep_alive_ms: u64,
     /// The size limit of a link's queue of control messages. An overflow resets the link. Default: 64 MiB.
     #[serde(deserialize_with = "units::size")]
@@ -129,7 +133,7 @@ pub struct NodeConfig {
     pub client_queue_bytes: usize,
     /// The policy for a full client queue, unless the client chooses another: `drop_oldest`, `drop_newest`,
     /// `disconnect` or `block`. Default: `drop_oldest`.
-    #[serde(deserialize_with = "parse::slow_subscriber")]
+    #[serde(with = "parse::SlowSubscriberNames")]
     pub slow_subscriber: SlowSubscriber,
 }
 
@@ -197,7 +201,7 @@ impl NodeConfig {
         // timeouts.
         if !KEEP_ALIVE_MS.contains(&self.keep_alive_ms) {
             return Err(NodeError::Config(format!(
-                "keep_alive (keep_alive_ms) is {}ms, but must be from 50ms to 60s",
+                "keep_alive is {}ms, but must be from 50ms to 60s",
                 self.keep_alive_ms
             )));
         }
@@ -334,7 +338,7 @@ mod tests {
             ..NodeConfig::default()
         };
         let text = toml::to_string(&config).unwrap();
-        assert!(text.contains("slow_subscriber = \"push_back\""), "{text}");
+        assert!(text.contains("slow_subscriber = \"block\""), "{text}");
         assert_eq!(NodeConfig::from_toml(&text).unwrap(), config);
     }
 
@@ -396,7 +400,7 @@ mod tests {
         for (text, word) in [
             ("lisen = []", "lisen"),
             ("listen = ['nonsense']", "listen"),
-            ("keep_alive_ms = 1", "keep_alive_ms"),
+            ("keep_alive = '1ms'", "keep_alive is 1ms"),
             ("link_queue_events = 0", "link_queue_events"),
             ("slow_subscriber = 'explode'", "slow_subscriber"),
             ("leaf = ['/ip4/192.0.2.1/tcp/1']\npeers = ['/ip4/192.0.2.2/tcp/1']", "leaf"),

@@ -1,4 +1,4 @@
-//! Deserializes addresses and peer ids in the forms that people write.
+//! Addresses, peer ids and other values in the forms that people write.
 
 use crate::NodeConfig;
 use enroute_session::SlowSubscriber;
@@ -6,7 +6,7 @@ use enroute_transport::{AddressError, parse_address, parse_peer_id};
 use libp2p::{Multiaddr, PeerId};
 use serde::de::value::{SeqAccessDeserializer, StrDeserializer};
 use serde::de::{Error, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -22,23 +22,24 @@ pub(crate) fn peer_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PeerId>
     Ok(Vec::<Parsed<PeerId>>::deserialize(from)?.into_iter().map(|parsed| parsed.0).collect())
 }
 
-/// Reads the policy for slow subscribers, under the old and the new name of backpressure.
-pub(crate) fn slow_subscriber<'de, D: Deserializer<'de>>(from: D) -> Result<SlowSubscriber, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "snake_case")]
-    enum Policy {
-        DropOldest,
-        DropNewest,
-        Disconnect,
-        #[serde(alias = "push_back")]
-        Block,
+/// The names that a file has for the policies for slow subscribers.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "SlowSubscriber", rename_all = "snake_case")]
+pub(crate) enum SlowSubscriberNames {
+    DropOldest,
+    DropNewest,
+    Disconnect,
+    #[serde(rename = "block")]
+    PushBack,
+}
+
+/// Writes a number of milliseconds with the unit that a file needs.
+pub(crate) fn write_milliseconds<S: Serializer>(milliseconds: &u64, to: S) -> Result<S::Ok, S::Error> {
+    if to.is_human_readable() {
+        to.serialize_str(&format!("{milliseconds}ms"))
+    } else {
+        to.serialize_u64(*milliseconds)
     }
-    Ok(match Policy::deserialize(from)? {
-        Policy::DropOldest => SlowSubscriber::DropOldest,
-        Policy::DropNewest => SlowSubscriber::DropNewest,
-        Policy::Disconnect => SlowSubscriber::Disconnect,
-        Policy::Block => SlowSubscriber::PushBack,
-    })
 }
 
 /// Reads a list of addresses, or a single one without brackets. TOML offers a string even if a list is asked for.

@@ -18,6 +18,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 const MAX_NAME_CHARS: usize = 64;
+const DEFAULT_LOG_DAYS: u32 = 7;
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings of a node that [`NodeConfig`] has no field for. Both are read from the same file.
@@ -31,15 +32,17 @@ pub struct Settings {
     pub name: Option<String>,
     /// Whether a slow subscriber may choose backpressure, which blocks publishers for some seconds. Otherwise its
     /// oldest events are dropped. A file calls it `allow_block`. Default: true.
-    #[serde(alias = "allow_block")]
+    #[serde(rename = "allow_block")]
     pub allow_push_back: bool,
     /// The size limit of the log of durable events, in bytes. A file calls it `retention_size`. Default: 4 GiB.
-    #[serde(alias = "retention_size", deserialize_with = "units::size")]
+    #[serde(rename = "retention_size", deserialize_with = "units::size")]
     pub log_bytes: u64,
     /// The age limit of durable events. Time in which the broker is stopped does not count. Default: `log_days`.
     #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
     pub retention_age: Option<Duration>,
-    /// Old name of [`Settings::retention_age`], in days. Default: 7.
+    /// The age limit in days that applies without a [`Settings::retention_age`]. A file cannot set this. Default: 7.
+    // Another value is still written, so that reading it back fails instead of changing the limit.
+    #[serde(skip_deserializing, skip_serializing_if = "is_default_log_days")]
     pub log_days: u32,
     /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
     /// keeps them and refuses publishers while the log is too large. Default: `evict`.
@@ -67,7 +70,7 @@ pub struct Settings {
     #[serde(deserialize_with = "units::size")]
     pub max_retained_size: usize,
     /// Whether an MQTT gateway will use this node. The node then reads the retained messages that only its log has,
-    /// such as those of release 0.1.1, before retention can delete them. A file cannot set this. Default: false.
+    /// before retention can delete them. A file cannot set this. Default: false.
     #[serde(skip)]
     pub expects_mqtt: bool,
     /// Whether a gateway with users will use this node. [`Settings::open_network`] then does not suffice for a listener
@@ -136,7 +139,7 @@ impl Default for Settings {
             allow_push_back: true,
             log_bytes: 4 << 30,
             retention_age: None,
-            log_days: 7,
+            log_days: DEFAULT_LOG_DAYS,
             retention_policy: RetentionPolicy::Evict,
             keep_unwanted_local: false,
             keep_forbidden_local: false,
@@ -166,10 +169,14 @@ impl Default for Settings {
     }
 }
 
+fn is_default_log_days(days: &u32) -> bool {
+    *days == DEFAULT_LOG_DAYS
+}
+
 /// The closed network, and this broker's invitation in decoded and binary form.
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
-/// The names of the settings in a file, without the old ones.
+/// The names of the settings in a file.
 const NAMES: &[&str] = &[
     "name",
     "allow_block",
@@ -200,12 +207,12 @@ const NAMES: &[&str] = &[
     "unattended",
 ];
 
-/// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
-const RENAMED: [(&str, &str); 4] = [
-    ("allow_push_back", "allow_block"),
-    ("log_bytes", "retention_size"),
-    ("log_days", "retention_age"),
-    ("keep_alive_ms", "keep_alive"),
+/// The names that a file may no longer use, each with the present name and an example of its value.
+const RENAMED: [(&str, &str, &str); 4] = [
+    ("allow_push_back", "allow_block", "false"),
+    ("log_bytes", "retention_size", "\"4 GiB\""),
+    ("log_days", "retention_age", "\"7d\""),
+    ("keep_alive_ms", "keep_alive", "\"500ms\""),
 ];
 
 impl Settings {
@@ -233,9 +240,7 @@ impl Settings {
         let failed = |error: toml::de::Error| NodeError::Config(error.to_string());
         let table = DeTable::parse(text).map_err(failed)?;
         check_names(table.get_ref())?;
-        let is_setting =
-            |name: &str| NAMES.contains(&name) || RENAMED.iter().any(|(old, new)| *old == name && NAMES.contains(new));
-        let settings = table.get_ref().iter().filter(|(name, _)| is_setting(name.get_ref()));
+        let settings = table.get_ref().iter().filter(|(name, _)| NAMES.contains(&name.get_ref().as_ref()));
         let places: Vec<Range<usize>> = settings.map(|(name, value)| place_of(name.span(), value)).collect();
         // Each part is parsed with the other blanked out, so that errors keep their line numbers.
         let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
@@ -243,8 +248,7 @@ impl Settings {
         let settings: Settings =
             toml::from_str(&blank(text, |at| !places.iter().any(|place| place.contains(&at)))).map_err(failed)?;
         let keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
-        let is_set = ["keep_alive", "keep_alive_ms"].iter().any(|name| table.get_ref().contains_key(*name));
-        if is_set && keep_alive_ms != config.keep_alive_ms {
+        if table.get_ref().contains_key("keep_alive") && keep_alive_ms != config.keep_alive_ms {
             let text = "link_profile is \"metered\", which replaces a keep_alive of 1s: remove `keep_alive`, or choose \
                         another value";
             return Err(NodeError::Config(text.into()));
@@ -254,9 +258,9 @@ impl Settings {
         Ok((config, settings))
     }
 
-    /// The old name of a renamed setting, or the new name for an old one. A file may use only one of the two.
+    /// For a setting whose field and whose name in a file differ, returns the one that `name` is not.
     pub fn other_name(name: &str) -> Option<&'static str> {
-        let both_ways = RENAMED.iter().flat_map(|&(old, new)| [(old, new), (new, old)]);
+        let both_ways = RENAMED.iter().flat_map(|&(old, new, _)| [(old, new), (new, old)]);
         both_ways.filter(|(one, _)| *one == name).map(|(_, other)| other).next()
     }
 
@@ -323,10 +327,15 @@ fn place_of(name: Range<usize>, value: &Spanned<DeValue<'_>>) -> Range<usize> {
     name.start.min(value.span().start)..end
 }
 
-/// Refuses a setting that is given under both of its names, and a number without a unit under a new name.
+/// Refuses the names and values that have been renamed, and a heartbeat interval without a unit.
 fn check_names(table: &DeTable<'_>) -> Result<(), NodeError> {
-    if let Some((old, new)) = RENAMED.iter().find(|(old, new)| table.contains_key(*old) && table.contains_key(*new)) {
-        return Err(NodeError::Config(format!("`{old}` is the old name of `{new}`, and both are set: remove `{old}`")));
+    if let Some((old, new, value)) = RENAMED.iter().find(|(old, ..)| table.contains_key(*old)) {
+        return Err(NodeError::Config(format!("`{old}` is now called `{new}`: write it as in {new} = {value}")));
+    }
+    for name in ["full_link", "slow_subscriber"] {
+        if table.get(name).and_then(|value| value.get_ref().as_str()) == Some("push_back") {
+            return Err(NodeError::Config(format!("`push_back` is now called `block`: write {name} = \"block\"")));
+        }
     }
     if table.get("keep_alive").is_some_and(|value| value.get_ref().is_integer()) {
         return Err(NodeError::Config("keep_alive has no unit: write a duration such as \"500ms\" or \"2s\"".into()));
@@ -364,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_file_holds_both_kinds_of_settings() {
-        let text = "keep_alive_ms = 500 # é\nname = 'Zürich'\nallow_push_back = false\nmesh = false\n";
+        let text = "keep_alive = '500ms' # é\nname = 'Zürich'\nallow_block = false\nmesh = false\n";
         let (config, settings) = Settings::from_toml(text).unwrap();
         assert_eq!((config.keep_alive_ms, config.mesh), (500, false));
         assert_eq!(settings, Settings { name: Some("Zürich".into()), allow_push_back: false, ..Settings::default() });
@@ -372,26 +381,24 @@ mod tests {
     }
 
     #[test]
-    fn new_names_and_units_mean_the_same_as_the_old_ones() {
-        let read = |text: &str| {
-            let (config, settings) = Settings::from_toml(text).unwrap();
-            (config, settings.log_bytes, settings.max_age(), settings.allow_push_back)
-        };
-        for (old, new) in [
-            ("log_bytes = 1073741824", "retention_size = '1 GiB'"),
-            ("log_days = 2", "retention_age = '48h'"),
-            ("keep_alive_ms = 1500", "keep_alive = '1.5s'"),
-            ("allow_push_back = false", "allow_block = false"),
-        ] {
-            assert!(read(old) == read(new) && read(new) != read(""), "{new}");
-            let error = Settings::from_toml(&format!("{old}\n{new}")).unwrap_err().to_string();
-            assert!(error.contains("old name"), "{error}");
-        }
-        for name in ["link_control_bytes", "link_queue_bytes", "kept_bytes", "client_queue_bytes"] {
-            assert_eq!(read(&format!("{name} = '2 MiB'")), read(&format!("{name} = 2097152")));
+    fn a_renamed_setting_is_refused_with_its_present_name() {
+        let error = |text: &str| Settings::from_toml(text).unwrap_err().to_string();
+        for (old, new, value) in RENAMED {
+            assert!(error(&format!("{old} = 1")).contains(&format!("`{old}` is now called `{new}`")), "{old}");
+            Settings::from_toml(&format!("{new} = {value}")).unwrap();
         }
         for name in ["full_link", "slow_subscriber"] {
-            assert_eq!(read(&format!("{name} = 'block'")), read(&format!("{name} = 'push_back'")));
+            assert!(error(&format!("{name} = 'push_back'")).contains(&format!("write {name} = \"block\"")), "{name}");
+        }
+    }
+
+    #[test]
+    fn sizes_and_durations_have_units() {
+        let read = |text: &str| Settings::from_toml(text).unwrap();
+        let (config, settings) = read("retention_size = '1 GiB'\nretention_age = '48h'\nkeep_alive = '1.5s'");
+        assert_eq!((settings.log_bytes, settings.max_age().as_secs(), config.keep_alive_ms), (1 << 30, 172_800, 1_500));
+        for name in ["link_control_bytes", "link_queue_bytes", "kept_bytes", "client_queue_bytes"] {
+            assert_eq!(read(&format!("{name} = '2 MiB'")), read(&format!("{name} = 2097152")));
         }
         for text in ["retention_age = 7", "retention_age = '7'", "keep_alive = 500"] {
             assert!(Settings::from_toml(text).unwrap_err().to_string().contains("unit"), "{text}");

@@ -3,7 +3,7 @@
 //! | rules | a file, and `enroute config check` | a start |
 //! | --- | --- | --- |
 //! | [`VALUES`] | refuses | refuses |
-//! | [`FILE_LIMITS`] | refuses | warns, because earlier releases start with such values |
+//! | [`FILE_LIMITS`] | refuses | warns, because a program may have set such values |
 //! | [`COMBINATIONS`] | accepts, because options may complete the file; the check warns | refuses |
 //!
 //! What depends on the machine is checked where it is read: `ca_file`, an automatic `memory_limit`, and the
@@ -96,14 +96,14 @@ fn refuse(reason: impl Into<String>) -> Result<(), NodeError> {
 fn retention_size(it: &Validator<'_>) -> Result<(), NodeError> {
     let size = it.settings.log_bytes;
     if size < MIN_LOG_BYTES {
-        return refuse(format!("retention_size (log_bytes) is {size} bytes, but must be at least 4 MiB"));
+        return refuse(format!("retention_size is {size} bytes, but must be at least 4 MiB"));
     }
     Ok(())
 }
 
 fn retention_age(it: &Validator<'_>) -> Result<(), NodeError> {
     if it.settings.max_age() < Duration::from_secs(1) {
-        return refuse("retention_age (log_days) must be at least 1s");
+        return refuse("retention_age must be at least 1s");
     }
     Ok(())
 }

@@ -394,13 +394,6 @@ mod tests {
         let fields: toml::Table = toml::from_str(&toml::to_string(&every_field).unwrap()).unwrap();
         let settings: toml::Table = toml::from_str(&toml::to_string(&settings).unwrap()).unwrap();
         for field in fields.keys().chain(settings.keys()).chain([&"name".to_owned()]) {
-            let field = match field.as_str() {
-                "keep_alive_ms" => "keep_alive",
-                "allow_push_back" => "allow_block",
-                "log_bytes" => "retention_size",
-                "log_days" => "retention_age",
-                field => field,
-            };
             assert!(EXAMPLE.contains(&format!("{field} = ")), "{field} is missing");
         }
     }

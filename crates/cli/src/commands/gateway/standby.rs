@@ -87,7 +87,7 @@ impl Config {
         for issuer in &mut issuers {
             issuer.key_file.clear();
         }
-        // A replica of an earlier release does not report this setting.
+        // Every release omits this setting if it is empty.
         settings.extend((!issuers.is_empty()).then(|| ("gateway.issuers", format!("{issuers:?}"))));
         settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }

@@ -1,7 +1,7 @@
 //! `enroute run --replicas`: follows the leader, and runs the broker during each period as the leader.
 
 use super::reload::Reloader;
-use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines, restart};
+use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines};
 use crate::commands::config::Configuration;
 use crate::commands::gateway::standby::Standby;
 use crate::commands::replicas;
@@ -176,14 +176,17 @@ impl Process<'_> {
 fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Configuration) -> BTreeMap<String, String> {
     let fields = [toml::Table::try_from(node), toml::Table::try_from(settings)].into_iter().flatten().flatten();
     let fields = fields.filter(|(name, _)| !LOCAL_SETTINGS.contains(&name.as_str()));
-    let mut fixed: BTreeMap<String, String> =
-        fields.map(|(name, value)| (restart::name_in_file(&name).to_owned(), value.to_string())).collect();
+    let mut fixed: BTreeMap<String, String> = fields.map(|(name, value)| (name, value.to_string())).collect();
+    // Replicas compare checksums of these texts, so the following values need the forms that release 0.1.7 gives them.
+    fixed.insert("keep_alive".to_owned(), node.keep_alive_ms.to_string());
+    for name in ["full_link", "slow_subscriber"] {
+        fixed.entry(name.to_owned()).and_modify(|policy| *policy = policy.replace("block", "push_back"));
+    }
     fixed.insert("retention_age".to_owned(), settings.max_age().as_millis().to_string());
     // A failover must not open a closed broker.
     if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {
         fixed.insert("invitation".to_owned(), format!("{network} {role:?} {publish:?} {subscribe:?}"));
     }
-    // Release 0.1.2 reports another form under the name `table`.
     fixed.insert("tables".to_owned(), format!("{tables:?}"));
     let listeners: Vec<&str> = gateway.listen_addresses().map(|(name, _)| name).collect();
     fixed.insert("gateway.listeners".to_owned(), listeners.join(" "));
@@ -202,4 +205,27 @@ fn with_reloadable_settings(fixed: &BTreeMap<String, String>, new: &Configuratio
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_node::Settings;
+
+    #[test]
+    fn the_compared_settings_keep_their_names_and_texts() {
+        let text = "keep_alive = '2s'\nfull_link = 'block'\nslow_subscriber = 'block'\nretention_size = '1 GiB'";
+        let (node, settings) = Settings::from_toml(text).unwrap();
+        let fixed = fixed_settings(&Configuration { node, settings, ..Configuration::default() });
+        for (name, value) in [
+            ("keep_alive", "2000"),
+            ("full_link", "\"push_back\""),
+            ("slow_subscriber", "\"push_back\""),
+            ("allow_block", "true"),
+            ("retention_size", "1073741824"),
+            ("retention_age", "604800000"),
+        ] {
+            assert_eq!(fixed[name], value, "{name}");
+        }
+    }
 }

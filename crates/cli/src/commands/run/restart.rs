@@ -7,8 +7,6 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The settings that are serialized under names which the operator may never have seen.
-const OLD_NAMES: [&str; 4] = ["allow_push_back", "keep_alive_ms", "log_bytes", "log_days"];
 /// The settings that a reload applies to a broker that is, and stays, a core broker.
 const PEERS: [&str; 2] = ["peers", "peer_costs"];
 
@@ -48,7 +46,6 @@ fn effective_node(stated: &Configuration) -> NodeConfig {
 fn effective_settings(stated: &Configuration, start: &Configuration) -> Settings {
     let mut settings = stated.settings.clone();
     settings.retention_age = Some(settings.max_age());
-    settings.log_days = Settings::default().log_days;
     settings.compression = Some(settings.compression());
     settings.shutdown_timeout = Some(settings.shutdown_timeout());
     settings.signatures = Signatures::default();
@@ -63,16 +60,11 @@ fn effective_settings(stated: &Configuration, start: &Configuration) -> Settings
     settings
 }
 
-/// The name that a file has for a serialized field.
-pub(super) fn name_in_file(field: &str) -> &str {
-    Settings::other_name(field).filter(|_| OLD_NAMES.contains(&field)).unwrap_or(field)
-}
-
 /// Compares as JSON, because TOML cannot hold every size.
 fn changed_fields<T: Serialize>(old: &T, new: &T) -> Vec<String> {
     let [old, new] = [old, new].map(|part| serde_json::to_value(part).unwrap_or_default());
     let names: BTreeSet<&String> = [&old, &new].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
-    names.into_iter().filter(|name| old.get(name) != new.get(name)).map(|name| name_in_file(name).to_owned()).collect()
+    names.into_iter().filter(|name| old.get(name) != new.get(name)).cloned().collect()
 }
 
 #[cfg(test)]
@@ -90,8 +82,8 @@ mod tests {
         let cases: &[(&str, &str, &[&str])] = &[
             ("", "mesh = false\nrequire_client_invitation = true", &["mesh", "require_client_invitation"]),
             ("", "keep_alive = '2s'\nretention_size = '1 GiB'", &["keep_alive", "retention_size"]),
-            ("log_days = 2", "log_days = 3", &["retention_age"]),
-            ("log_days = 2", "retention_age = '48h'", &[]),
+            ("retention_age = '2d'", "retention_age = '3d'", &["retention_age"]),
+            ("", "retention_age = '168h'", &[]),
             ("", "compression = 'auto'\nshutdown_timeout = '30s'\nsignatures = 'require'", &[]),
             ("", "require_client_invitation = false", &[]),
             ("retention_size = '10000000 TB'", "retention_size = '10000000 TB'\narchive = true", &["archive"]),

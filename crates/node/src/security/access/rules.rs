@@ -25,6 +25,8 @@ const TEAM_PREFIX: &str = "team:";
 const USER_PREFIX: &str = "user:";
 /// `issuer:NAME` matches the users `NAME:SUB`, which is how the gateway names those with a JWT.
 const ISSUER_PREFIX: &str = "issuer:";
+/// The names that a rule may no longer use, each with the present one.
+const RENAMED: [(&str, &str); 2] = [("operate", "admin"), ("push_back", "block")];
 
 /// An access control list (ACL): rules in their order. Without any rule, all clients may do everything. Cloning is
 /// cheap.
@@ -54,7 +56,7 @@ pub(super) struct Rule {
     /// The same, and also without the dead letters of excluded events.
     #[serde(skip)]
     pub(super) guarded: Option<Filter>,
-    #[serde(default, alias = "operate")]
+    #[serde(default)]
     pub(super) admin: bool,
     #[serde(default)]
     pub(super) narrow: bool,
@@ -73,7 +75,8 @@ pub(crate) struct ClientLimits {
     #[serde(deserialize_with = "units::optional_size")]
     pub(crate) bytes: Option<usize>,
     pub(crate) events_per_second: Option<u32>,
-    #[serde(alias = "block")]
+    /// Replicas compare the `Debug` texts of their rules, so this field has to keep its name.
+    #[serde(rename = "block")]
     pub(crate) push_back: Option<bool>,
 }
 
@@ -117,6 +120,15 @@ impl Rule {
         let [without_arrays, guarded] = [without_arrays, guarded].map(|it| (it != self.subscribe).then_some(it));
         let guarded_publish = Some(guard_publish(&self.publish)).filter(|it| *it != self.publish);
         Rule { guarded_publish, without_arrays, guarded, ..self }
+    }
+}
+
+/// The text of an error. For a field that has been renamed, it has the present name in place of the list of all.
+fn describe(error: &toml::de::Error) -> String {
+    let text = error.to_string();
+    match RENAMED.iter().find(|(old, _)| error.message().starts_with(&format!("unknown field `{old}`"))) {
+        Some((old, new)) => text.replace(error.message(), &format!("`{old}` is now called `{new}`")),
+        None => text,
     }
 }
 
@@ -181,7 +193,7 @@ impl AccessRules {
         struct Table {
             rule: Vec<Rule>,
         }
-        let file: File = toml::from_str(text).map_err(|error| NodeError::Config(error.to_string()))?;
+        let file: File = toml::from_str(text).map_err(|error| NodeError::Config(describe(&error)))?;
         let rules: Vec<_> = file.access.rule.into_iter().map(Rule::with_guard).map(Arc::new).collect();
         check(&rules).map_err(NodeError::Config)?;
         Ok(AccessRules { rules: rules.into() })

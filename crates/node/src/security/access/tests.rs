@@ -8,14 +8,14 @@ name = "sensors"
 who = ["team:sensors", "12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo"]
 publish = "kind = 'reading' AND site = 'north'"
 subscribe = "kind = 'command' AND site = 'north'"
-limits = { subscriptions = 100, bytes = "1 MiB", events_per_second = 1000, push_back = false }
+limits = { subscriptions = 100, bytes = "1 MiB", events_per_second = 1000, block = false }
 
 [[access.rule]]
 name = "screens"
 who = ["user:ann"]
 subscribe = "site = 'north' OR public = TRUE"
 narrow = true
-operate = true
+admin = true
 "#;
 
 fn filter(text: &str) -> Filter {
@@ -125,7 +125,8 @@ fn invalid_rules_are_reported_with_their_location() {
         ("name = ' '\nwho = ['*']", "not a valid rule name"),
         ("name = 'a'", "who"),
         ("name = 'a'\nwho = ['*']\nowns = ['a*b']", "one * at the end"),
-        ("name = 'a'\nwho = ['*']\nadmin = true\noperate = false", "duplicate field `admin`"),
+        ("name = 'a'\nwho = ['*']\noperate = true", "`operate` is now called `admin`"),
+        ("name = 'a'\nwho = ['*']\nlimits = { push_back = false }", "`push_back` is now called `block`"),
         ("name = 'a'\nwho = ['*']\npublish = 'kind ='", "line 4"),
         ("name = 'a'\nwho = ['*']\npubish = 'kind = 1'", "pubish"),
         ("name = 'a'\nwho = ['*']\nlimits = { bytes = '1 parsec' }", "1 MiB"),

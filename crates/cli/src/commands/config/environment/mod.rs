@@ -74,9 +74,7 @@ impl Environment {
         let mut overrides: Vec<Override> = Vec::new();
         for (name, text) in &self.0 {
             let new = read_variable(name, text, &settings)?;
-            let same = |old: &&Override| {
-                old.is_addition == new.is_addition && (old.path == new.path || other_name(old) == Some(new.path[0]))
-            };
+            let same = |old: &&Override| old.is_addition == new.is_addition && old.path == new.path;
             if let Some(old) = overrides.iter().find(same) {
                 let what = format!("{} and {name} both set `{}`", old.variable, new.path.join("."));
                 return Err(Failure::new(what).hint("remove one of them"));
@@ -158,6 +156,12 @@ fn unknown(name: &str, settings: &[Setting]) -> Failure {
         return Failure::new(format!("{name} is set, but this build has no gateway"));
     }
     let wanted = name.to_ascii_uppercase();
+    let setting = wanted[PREFIX.len()..].trim_end_matches(FILE_SUFFIX).to_ascii_lowercase();
+    let is_setting = |name: &&str| settings.iter().any(|setting| setting.path == [*name]);
+    if let Some(present) = Settings::other_name(&setting).filter(is_setting) {
+        return Failure::new(format!("the environment variable {name} is now called {}", variable_name(&[present])))
+            .hint("rename it, and give a duration its unit, as in 500ms or 7d");
+    }
     let known = settings.iter().map(|setting| variable_name(&setting.path));
     let known = known.chain([TOKEN_VARIABLE, CONFIG_VARIABLE].map(str::to_owned));
     // A missing table, as in ENROUTE_RUN_HTTP, counts as one typing error.
@@ -172,11 +176,6 @@ fn unknown(name: &str, settings: &[Setting]) -> Failure {
     Failure::new(format!("the environment variable {name} is not a setting")).hint(hint)
 }
 
-/// The old name of a renamed setting, or the reverse.
-fn other_name(it: &Override) -> Option<&'static str> {
-    Settings::other_name(it.path[0])
-}
-
 /// Returns the file with the overrides applied.
 fn merge(file: &Table, overrides: &[Override]) -> Table {
     let mut merged = file.clone();
@@ -186,7 +185,7 @@ fn merge(file: &Table, overrides: &[Override]) -> Table {
         let replaced = match it.path[..] {
             ["peers"] if has_items => Some("leaf"),
             ["leaf"] if has_items => Some("peers"),
-            _ => other_name(it),
+            _ => None,
         };
         if let Some(name) = replaced {
             merged.remove(name);

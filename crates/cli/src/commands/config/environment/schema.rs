@@ -30,7 +30,7 @@ pub(super) struct Setting {
     pub(super) value_type: Type,
 }
 
-/// Every setting of a configuration file, including old names.
+/// Every setting of a configuration file.
 pub(super) fn settings() -> Vec<Setting> {
     // The type that holds the access rules is private to the node.
     let mut settings = vec![Setting { path: vec!["access", "rule"], value_type: Type::List }];

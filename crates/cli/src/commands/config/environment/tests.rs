@@ -84,10 +84,7 @@ fn every_setting_has_a_variable() {
     .collect();
     assert!(paths.contains("gateway.limits.sys_interval") && paths.contains("retention_size"), "{paths:?}");
     for path in &paths {
-        let Some(value) = example_value(path) else {
-            assert!(Settings::other_name(path).is_some(), "the example file has no value for {path}");
-            continue;
-        };
+        let value = example_value(path).unwrap_or_else(|| panic!("the example file has no value for {path}"));
         let variable = format!("{}={}", path.replace('.', "_").to_ascii_uppercase(), as_variable(&value));
         let merged = merge(&Table::new(), &environment(&[&variable]).overrides().unwrap());
         assert_eq!(merged, format!("{path} = {value}").parse::<Table>().unwrap(), "{variable}");
@@ -113,8 +110,8 @@ fn variables_mean_the_same_as_lines_of_the_file() {
         ("peers = ['a:1']", &["PEERS="], ""),
         ("peers = ['a:1']", &["LEAF=b:2"], "leaf = ['b:2']"),
         ("peers = ['a:1']", &["LEAF="], "peers = ['a:1']"),
-        ("log_bytes = 1", &["RETENTION_SIZE=1GiB"], "retention_size = '1 GiB'"),
-        ("keep_alive = '2s'", &["KEEP_ALIVE_MS=500"], "keep_alive = '500ms'"),
+        ("retention_size = 1", &["RETENTION_SIZE=1GiB"], "retention_size = '1 GiB'"),
+        ("keep_alive = '2s'", &["KEEP_ALIVE=500ms"], "keep_alive = '500ms'"),
         ("min_links = 9", &["MAX_LINKS=10"], "min_links = 9\nmax_links = 10"),
         ("keep_alive = '5s'", &["LINK_PROFILE=metered"], "keep_alive = '5s'\nlink_profile = 'metered'"),
         (
@@ -164,7 +161,8 @@ fn errors_name_the_variables_that_cause_them_and_no_secret() {
         (&["FULL_LINK=explode"], "expected one of `drop`"),
         (&["MIN_LINKS=5", "MAX_LINKS=4"], "in ENROUTE_RUN_MAX_LINKS and ENROUTE_RUN_MIN_LINKS\n"),
         (&["PEERS=a:1", "LEAF=b:2"], "in ENROUTE_RUN_LEAF and ENROUTE_RUN_PEERS\n"),
-        (&["LOG_DAYS=1", "RETENTION_AGE=1d"], "ENROUTE_RUN_LOG_DAYS and ENROUTE_RUN_RETENTION_AGE both set"),
+        (&["LOG_DAYS=1"], "ENROUTE_RUN_LOG_DAYS is now called ENROUTE_RUN_RETENTION_AGE"),
+        (&["KEEP_ALIVE_MS=500"], "is now called ENROUTE_RUN_KEEP_ALIVE\n"),
         (&["GATEWAY_LIMITS_MAX_INFLIGHT=0", "GATEWAY_LIMITS_RECEIVE_MAXIMUM=0"], "_MAX_INFLIGHT\n"),
         (&["GATEWAY_KEY=-----BEGIN\nhunter2"], "several lines"),
         (&["GATEWAY_USERS=ann:hunter2"], "in ENROUTE_RUN_GATEWAY_USERS\n"),
