@@ -20,6 +20,7 @@ mod output;
 mod platform;
 #[cfg(all(test, feature = "gateway"))]
 mod reference;
+mod renamed;
 mod runtime;
 mod table;
 mod values;
@@ -35,7 +36,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let small_pages = memory::SmallPages::begin();
-    let matches = help::grouped(Arguments::command()).get_matches();
+    let words = Vec::from_iter(std::env::args_os());
+    let matches = help::grouped(Arguments::command()).try_get_matches_from(&words);
+    let matches = matches.unwrap_or_else(|error| renamed::explain(error, Arguments::command(), &words).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // A program that `sub` starts would inherit the setting.
     let is_plain_subscriber = matches!(&arguments.command, Command::Sub(options) if !options.runs_program());

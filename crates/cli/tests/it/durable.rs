@@ -9,8 +9,9 @@ fn durable_subscription_survives_killing_both_brokers() {
     let subscribers = Broker::start(&["--data-dir", &there]);
     let publishers = Broker::start(&["--data-dir", &here, "--peer", &subscribers.address]);
     let mut subscriber = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "3"]);
-    let publish =
-        |broker: &Broker, input: String| broker.run(&["pub", "--durable", "--as", "import"], input).succeeds().stderr;
+    let publish = |broker: &Broker, input: String| {
+        broker.run(&["pub", "--durable", "--producer-id", "import"], input).succeeds().stderr
+    };
     publish(&publishers, lines(1..=10));
     for n in 1..=3 {
         assert_eq!(subscriber.line(), format!("{{\"n\":{n}}}"));
@@ -38,8 +39,8 @@ fn durable_subscription_survives_killing_both_brokers() {
             .any(|line| line.split_whitespace().eq(["all", "0", "-", "0", "0", "0", "0", "0", "n", ">", "0"])),
         "{listed}"
     );
-    assert_eq!(durable(&["forget", "all"]).code, Some(0));
-    assert_eq!(durable(&["forget", "all"]).code, Some(1));
+    assert_eq!(durable(&["delete", "all"]).code, Some(0));
+    assert_eq!(durable(&["delete", "all"]).code, Some(1));
 }
 
 #[test]
@@ -48,7 +49,7 @@ fn shared_consumers_get_each_event_once() {
     let data = scratch.path("data");
     let broker = Broker::start(&["--data-dir", &data]);
     let take = |broker: &Broker, count| {
-        broker.subscriber(&["--durable", "all", "--shared", "--at-once", "2", "n > 0", "--count", count])
+        broker.subscriber(&["--durable", "all", "--shared", "--max-in-flight", "2", "n > 0", "--count", count])
     };
     let (one, other) = (take(&broker, "40"), take(&broker, "60"));
     broker.run(&["pub", "--durable"], lines(1..=100)).succeeds();
@@ -69,7 +70,7 @@ fn events_that_a_program_fails_are_redelivered() {
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     // Only the first run fails.
     let program = format!("mkdir '{}' 2>&- && {{ echo not yet >&2; exit 1; }}; cat", scratch.path("tried"));
-    let wanted = ["--durable", "all", "--shared", "--at-once", "1", "--handle", &program, "n > 0", "--count", "4"];
+    let wanted = ["--durable", "all", "--shared", "--max-in-flight", "1", "--exec", &program, "n > 0", "--count", "4"];
     let worker = broker.subscriber(&wanted);
     broker.run(&["pub", "--durable"], lines(1..=3)).succeeds();
     let worker = worker.end().succeeds();
@@ -84,8 +85,8 @@ fn consumer_is_redirected_to_the_home_broker() {
     let scratch = TempDir::new("elsewhere");
     let home = Broker::start(&["--data-dir", &scratch.path("home")]);
     let other = Broker::start(&["--peer", &home.address]);
-    let near = home.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
-    let far = other.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
+    let near = home.subscriber(&["--durable", "all", "--shared", "--max-in-flight", "1", "n > 0", "--count", "50"]);
+    let far = other.subscriber(&["--durable", "all", "--shared", "--max-in-flight", "1", "n > 0", "--count", "50"]);
     home.run(&["pub", "--durable"], lines(1..=100)).succeeds();
     let (near, far) = (near.end().succeeds(), far.end().succeeds());
     assert!(far.stderr.contains("the home of 'all'"), "{}", far.stderr);

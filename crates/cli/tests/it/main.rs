@@ -5,7 +5,6 @@
 #[cfg(target_os = "linux")]
 mod bookkeeping;
 mod closed_network;
-mod compatibility;
 mod config;
 mod config_rules;
 mod consumers;
@@ -34,6 +33,7 @@ mod manual;
 mod mesh;
 mod mosquitto;
 mod network;
+mod old_data;
 #[cfg(feature = "gateway")]
 mod provision;
 #[cfg(feature = "websocket")]
@@ -51,3 +51,4 @@ mod stored_state;
 mod stored_tables;
 mod support;
 mod topics;
+mod usage;

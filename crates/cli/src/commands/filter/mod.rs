@@ -48,7 +48,7 @@ pub(crate) struct ExplainOptions {
     /// Check the filter against a sample event: a JSON object, a file, or - for standard input
     ///
     /// Shows whether the event matches, and gives a hint for each condition that does not fit its arrays and objects.
-    #[arg(long, alias = "sample", value_name = "EVENT")]
+    #[arg(long, value_name = "EVENT")]
     event: Option<String>,
     #[command(flatten)]
     reading: Option<EventOptions>,

@@ -90,18 +90,14 @@ pub(crate) struct Options {
     durable: bool,
     /// Publish as an idempotent producer: a rerun with the same input resumes after the last stored record. Stops at the
     /// first invalid record
-    #[arg(long, value_name = "ID", group = "producer", requires = "durable", conflicts_with = "reliable")]
+    #[arg(long, value_name = "ID", requires = "durable", conflicts_with = "reliable")]
     #[arg(value_parser = values::name)]
     producer_id: Option<String>,
-    /// The name of --producer-id in release 0.1.1, which also accepted it with --reliable and published durably
-    #[arg(long = "as", hide = true, value_name = "ID", group = "producer", requires = "durable")]
-    #[arg(value_parser = values::name)]
-    old_producer_id: Option<String>,
     /// Skip as many records as the broker has of the producer id, even if the input differs from what it stored
-    #[arg(long, requires = "producer", conflicts_with = "reliable")]
+    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
     force_resume: bool,
     /// Use another --broker when the one that has the producer id is unreachable. Events may then be duplicated
-    #[arg(long, requires = "producer", conflicts_with = "reliable")]
+    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
     allow_failover: bool,
     /// Publish at most this many events per second
     #[arg(long, value_name = "N", value_parser = values::positive)]
@@ -134,12 +130,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
     let Options { format, decimal, payload, document, .. } = options;
     let records = RecordOptions { format, decimal, each: options.each };
-    let producer_id = options.producer_id.or(options.old_producer_id);
     let mode = match (options.reliable, options.durable) {
-        (true, _) if producer_id.is_some() => {
-            tell("warning: --reliable has no effect with --as, whose events are always durable");
-            Mode::Durable
-        }
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,
         _ => Mode::BestEffort,
@@ -148,7 +139,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     if allow_failover && options.broker.addresses().len() < 2 {
         return Err(Failure::usage("--allow-failover needs more than one --broker"));
     }
-    let producer = producer_id.map(|id| Producer { id, force_resume, allow_failover });
+    let producer = options.producer_id.map(|id| Producer { id, force_resume, allow_failover });
     let topic = options.topic.map(|topic| Topic::new(&topic, mode, &records, options.file.as_deref())).transpose()?;
     let source = open_source(options.file.as_deref()).map_err(|failure| match topic {
         Some(_) => failure.hint("messages come from a file or standard input: echo open | enroute pub --topic TOPIC"),

@@ -74,11 +74,7 @@ impl Producer {
     /// A broker's id and its number of events of this producer. `None` if it stores nothing at all.
     async fn ask(&self, session: Result<Client, Failure>) -> Result<Option<(BrokerId, u64)>, Failure> {
         let client = session?;
-        let last = match client.describe_producer(&self.id).await {
-            // A broker before 0.1.2 reveals the number only to the producer.
-            Err(ClientError::Unsendable(_)) => client.publisher(&self.id).await.map(|publisher| publisher.last()),
-            info => info.map(|info| info.map_or(0, |info| info.last)),
-        };
+        let last = client.describe_producer(&self.id).await.map(|info| info.map_or(0, |info| info.last));
         close_session(&client).await;
         match last {
             Ok(last) => Ok(Some((client.broker(), last))),

@@ -2,7 +2,6 @@
 
 mod acks;
 mod losses;
-mod old_options;
 mod options;
 mod program;
 mod replies;
@@ -49,10 +48,8 @@ struct Subscriber<'a> {
     remaining: Option<u64>,
 }
 
-pub(crate) fn run(mut options: Options) -> Result<(), Failure> {
-    let warnings = options.adopt_old_names();
+pub(crate) fn run(options: Options) -> Result<(), Failure> {
     options.check()?;
-    warnings.into_iter().for_each(tell);
     let mut filters = within_topics(options.parameters.parse_all(&options.filters)?, &options.topics)?;
     let is_plain = options.durable.is_none() && options.group.is_none() && !options.is_replay();
     let combined = if is_plain { None } else { any_of(&std::mem::take(&mut filters))? };

@@ -1,6 +1,5 @@
 //! The options of `enroute sub`, and the combinations that make sense.
 
-use super::old_options::OldNames;
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
@@ -117,14 +116,11 @@ pub(crate) struct Options {
     /// Exit with 1 as soon as events are lost, instead of printing a warning and continuing
     #[arg(long, help_heading = EXIT)]
     pub(super) fail_on_gap: bool,
-
-    #[command(flatten)]
-    pub(super) old: OldNames,
 }
 
 impl Options {
     pub(crate) fn runs_program(&self) -> bool {
-        self.exec.is_some() || self.old.handle.is_some() || self.reply.is_some()
+        self.exec.is_some() || self.reply.is_some()
     }
 
     pub(super) fn format(&self) -> EventFormat {
@@ -207,29 +203,23 @@ mod tests {
         Sub(super::Options),
     }
 
-    /// Returns the warnings.
-    fn check(line: &str) -> Result<Vec<String>, String> {
-        let Command::Sub(mut options) =
+    fn check(line: &str) -> Result<(), String> {
+        let Command::Sub(options) =
             Command::try_parse_from(["enroute", "sub"].into_iter().chain(line.split(' '))).unwrap();
-        let warnings = options.adopt_old_names();
-        options.check().map(|()| warnings).map_err(|failure| failure.text())
+        options.check().map_err(|failure| failure.text())
     }
 
     #[test]
-    fn each_option_has_an_effect_or_draws_a_warning_or_is_refused() {
+    fn each_option_has_an_effect_or_is_refused() {
         let modes = ["TRUE", "TRUE --since 1h", "TRUE --group g", "TRUE --durable d", "TRUE --durable d --shared"];
         for (option, accepted) in [
             ("--key a", "..+.+"),
-            ("--by a", ".w+w+"),
             ("--max-in-flight 16", "..+.+"),
-            ("--at-once 1", "..+.+"),
             ("--ack-wait 1s", "....+"),
-            ("--within 1s", "..w.+"),
             ("--exec cat --full", "....+"),
-            ("--handle cat", "....+"),
-            ("--newest-by a", ".+w.."),
+            ("--newest-by a", ".+..."),
             ("--resume-file f", "++..."),
-            ("--reply cat", "+++ww"),
+            ("--reply cat", "+++.."),
             ("--here", "...++"),
             ("--force-filter", "...++"),
             ("--exit-when-caught-up", ".+.++"),
@@ -238,40 +228,11 @@ mod tests {
             ("--age", "+++++"),
             ("--topic a/#", "+++++"),
         ] {
-            let outcome = |mode| match check(&format!("{mode} {option}")) {
-                Ok(warnings) if warnings.is_empty() => '+',
-                Ok(_) => 'w',
-                Err(_) => '.',
-            };
+            let outcome = |mode| if check(&format!("{mode} {option}")).is_ok() { '+' } else { '.' };
             assert_eq!(String::from_iter(modes.map(outcome)), accepted, "{option}");
         }
         for line in ["--durable d --force-filter", "--durable d --set a=1", "TRUE --group g --shared"] {
             assert!(check(line).unwrap_err().contains("has no effect"), "{line}");
-        }
-    }
-
-    #[test]
-    fn every_combination_that_release_0_1_1_accepted_is_accepted() {
-        let options = "--durable=d --shared --within=1s --handle=cat --group=g --at-once=1 --by=a --since=1h \
-                       --newest-by=a --reply=cat --full";
-        let options: Vec<&str> = options.split(' ').collect();
-        for set in 0..1_u32 << options.len() {
-            let has = |index: usize| set & 1 << index != 0;
-            let [durable, shared, within, handle, group, at_once, by, since, newest_by, reply, full] =
-                std::array::from_fn(has);
-            let has_conflict = group && (shared || handle || durable || since)
-                || durable && (since || newest_by)
-                || handle && (reply || full);
-            // That release waived a requirement if the required option conflicted with a given one.
-            let is_complete = (!shared || durable || since)
-                && (!(within || handle || at_once) || shared || group)
-                && (!by || group || durable || since)
-                && (!newest_by || since || group);
-            if is_complete && !has_conflict {
-                let given = (0..options.len()).filter(|index| has(*index)).map(|index| options[index]);
-                let line = Vec::from_iter(given.chain(["TRUE"])).join(" ");
-                assert_eq!(check(&line).err(), None, "{line}");
-            }
         }
     }
 }

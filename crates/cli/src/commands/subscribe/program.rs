@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stderr};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
-use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
@@ -37,37 +36,13 @@ pub(super) fn broker_ack_wait(ack_wait: Duration) -> Duration {
 pub(super) struct Handler {
     program: Arc<str>,
     format: EventFormat,
-    time_limit: Option<TimeLimit>,
+    /// The time after which a program is killed.
+    time_limit: Option<Duration>,
     acks: Acks,
     running: JoinSet<(Message, Outcome)>,
     has_succeeded: bool,
     /// The events whose last run failed. `None` for a service, which would collect them for ever.
     failed: Option<BTreeSet<EventId>>,
-}
-
-/// The time after which a program is killed.
-#[derive(Clone)]
-struct TimeLimit {
-    duration: Duration,
-    /// With `--within`, the time starts again whenever any program finishes.
-    progress: Option<watch::Sender<()>>,
-}
-
-impl TimeLimit {
-    /// Returns `None` if the time limit expires first.
-    async fn apply<T>(&self, running: impl Future<Output = T>) -> Option<T> {
-        let Some(progress) = &self.progress else { return timeout(self.duration, running).await.ok() };
-        let mut others = progress.subscribe();
-        let stalled = async { while timeout(self.duration, others.changed()).await.is_ok() {} };
-        tokio::select! {
-            biased;
-            result = running => {
-                progress.send_replace(());
-                Some(result)
-            }
-            () = stalled => None,
-        }
-    }
 }
 
 enum Outcome {
@@ -83,10 +58,7 @@ impl Handler {
         Handler {
             program: program.into(),
             format: options.format(),
-            time_limit: options.ack_wait.map(|limit| TimeLimit {
-                duration: limit.max(MIN_ACK_WAIT),
-                progress: options.old.within.map(|_| watch::Sender::new(())),
-            }),
+            time_limit: options.ack_wait.map(|limit| limit.max(MIN_ACK_WAIT)),
             acks,
             running: JoinSet::new(),
             has_succeeded: false,
@@ -119,7 +91,8 @@ impl Handler {
         let line =
             EventLine::new(&message, !message.matched().is_empty(), message.redeliveries(), message.publish_time());
         let input = self.format.text(&line);
-        let (program, time_limit) = (self.program.clone(), self.time_limit.clone());
+        let program = self.program.clone();
+        let time_limit = self.time_limit;
         self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
     }
 
@@ -177,12 +150,12 @@ impl Handler {
     }
 }
 
-async fn execute(program: &str, input: String, time_limit: Option<TimeLimit>) -> Outcome {
+async fn execute(program: &str, input: String, time_limit: Option<Duration>) -> Outcome {
     let running = run_with_stderr(program, input);
     let result = match time_limit {
-        Some(limit) => match limit.apply(running).await {
-            Some(result) => result,
-            None => return Outcome::Failed(format!("killed after the ack timeout of {:?}", limit.duration)),
+        Some(limit) => match timeout(limit, running).await {
+            Ok(result) => result,
+            Err(_) => return Outcome::Failed(format!("killed after the ack timeout of {limit:?}")),
         },
         None => running.await,
     };
@@ -269,28 +242,5 @@ async fn write_input(stdin: Option<ChildStdin>, input: String) {
     if let Some(mut stdin) = stdin {
         // A program need not read its input.
         let _ = stdin.write_all((input + "\n").as_bytes()).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::future::pending;
-    use tokio::time::Instant;
-
-    /// The second at which a program that hangs is killed, while others finish after 2 and 4 seconds.
-    async fn killed_at(progress: Option<watch::Sender<()>>) -> u64 {
-        let (limit, started) = (TimeLimit { duration: Duration::from_secs(3), progress }, Instant::now());
-        let short = async || limit.apply(timeout(Duration::from_secs(2), pending::<()>())).await.is_some();
-        let hanging = async { limit.apply(pending::<()>()).await.map_or(started.elapsed().as_secs(), |()| 0) };
-        let (killed, have_finished) = tokio::join!(hanging, async { short().await && short().await });
-        assert!(have_finished);
-        killed
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_the_old_name_of_the_time_limit_counts_from_the_last_finished_program() {
-        assert_eq!(killed_at(None).await, 3);
-        assert_eq!(killed_at(Some(watch::Sender::new(()))).await, 7);
     }
 }

@@ -224,8 +224,7 @@ pub(super) fn ended(reason: Option<ClientError>) -> Failure {
 fn with_limits(builder: ConsumerBuilder, options: &Options) -> ConsumerBuilder {
     let builder = builder.ignore_losses();
     match options.max_in_flight {
-        // `--at-once` accepts 0, which means 1.
-        Some(events) => builder.max_in_flight(events.max(1)),
+        Some(events) => builder.max_in_flight(events),
         None => builder,
     }
 }
@@ -235,16 +234,10 @@ async fn start_durable(builder: ConsumerBuilder, options: &Options) -> Result<Co
     if let Some(timeout) = options.ack_wait {
         builder = builder.ack_wait(if options.exec.is_some() { broker_ack_wait(timeout) } else { timeout });
     }
-    let Some(key) = &options.key else { return builder.await };
-    match builder.clone().key(key).await {
-        // Release 0.1.1 ignored `--by` here, and its workers must start while others are still attached.
-        Err(error @ (ClientError::Refused(_) | ClientError::Unsendable(_))) if options.old.by.is_some() => {
-            let shared = builder.await?;
-            tell(format_args!("warning: --by is ignored: {error}"));
-            Ok(shared)
-        }
-        attached => attached,
+    if let Some(key) = &options.key {
+        builder = builder.key(key);
     }
+    builder.await
 }
 
 /// A new subscription or a changed filter may be a typing error, so the user should see it.
