@@ -71,7 +71,6 @@ pub(crate) enum DurableCommand {
     /// Append a subscription's dead letters to its backlog
     Redeliver(Target),
     /// Delete a subscription and its backlog, and disconnect its consumers
-    #[command(alias = "forget")]
     Delete(Target),
 }
 
@@ -100,7 +99,7 @@ pub(crate) struct Create {
     #[command(flatten)]
     parameters: Parameters,
     /// The first event: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id [default: end]
-    #[arg(long, alias = "since", value_name = "POSITION", value_parser = values::position)]
+    #[arg(long, value_name = "POSITION", value_parser = values::position)]
     from: Option<Position>,
     #[command(flatten)]
     delivery: DeliveryOptions,
