@@ -1,6 +1,6 @@
 //! The file that links the gateway tokens of a fleet's clients to their keys, so that one revocation ends both.
 //!
-//! It is separate from a hub's settings, because release 0.1.4 refuses unknown ones, and because it is equal at all hubs.
+//! It is separate from a hub's settings, because it is equal at all hubs.
 
 use crate::failure::{Context, Failure};
 use crate::input::read_text;

@@ -1,24 +1,21 @@
 //! The credentials of the operator and the backend, and `enroute fleet replace-client`.
 
 use super::files::NewFiles;
-use super::{CONFIG_FILE, Fleet, Member, Writer, subdirectory};
+use super::{Fleet, Member, Writer, migrate, subdirectory};
 use crate::clock::unix_seconds;
-use crate::commands::gateway;
 use crate::commands::gateway::client_tokens::{ClientToken, ClientTokens, TOKENS_FILE};
 use crate::commands::network::NetworkKey;
 use crate::commands::network::records::{self, Issued};
 use crate::connection::IDENTITY_INVITATION;
 use crate::failure::Failure;
-use crate::input::read_text;
 use crate::output::tell;
 use clap::Args;
-use enroute_gateway::TokenHash;
 use enroute_node::{Invitation, Invited, PeerId};
 use std::path::{Path, PathBuf};
 
 /// Each is the name of a client, its team and its gateway user.
 pub(super) const NAMES: [&str; 2] = ["operator", "backend"];
-const TOKEN_FILE: &str = "token";
+pub(super) const TOKEN_FILE: &str = "token";
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -76,39 +73,16 @@ impl Writer {
     }
 }
 
-/// Reads the record of the clients' tokens. Release 0.1.4 kept none, so its tokens come from the files that it wrote.
+/// Reads the record of the clients' tokens.
 pub(super) fn known_tokens(key_dir: &Path, output: Option<&Path>) -> Result<ClientTokens, Failure> {
-    if let Some(tokens) = ClientTokens::read(key_dir)? {
-        return Ok(tokens);
+    match ClientTokens::read(key_dir)? {
+        Some(tokens) => Ok(tokens),
+        None => migrate::client_tokens(key_dir, output),
     }
-    let (issued, mut tokens) = (records::invitations(key_dir)?, ClientTokens::default());
-    for name in NAMES {
-        let [hubs, clients] = ["hubs", "clients"].map(|kind| subdirectory(output, kind));
-        let of_client = || Some(TokenHash::of(read_text(&clients.join(name).join(TOKEN_FILE)).ok()?.trim()));
-        let token = token_at_hubs(name, &hubs).or_else(of_client).ok_or_else(|| {
-            Failure::new(format!("cannot find the gateway token of '{name}', so nothing was written"))
-                .hint(format!("copy the settings of a hub to {}", hubs.join("hub-1").join(CONFIG_FILE).display()))
-        })?;
-        let holder = issued.iter().find(|it| client_name(it) == Some(name)).ok_or_else(|| {
-            Failure::new(format!("{} has no record of the client '{name}'", key_dir.display()))
-                .hint("restore its file `invitations` from a backup")
-        })?;
-        let peer = holder.invitation.peer;
-        tokens.clients.push(ClientToken { name: name.to_owned(), token, peer, is_replacement: false });
-    }
-    Ok(tokens)
-}
-
-/// The token of a gateway user, according to the first hub whose settings have it.
-fn token_at_hubs(name: &str, hubs: &Path) -> Option<TokenHash> {
-    let mut files: Vec<_> = hubs.read_dir().ok()?.flatten().map(|hub| hub.path().join(CONFIG_FILE)).collect();
-    files.sort();
-    let settings = files.iter().filter_map(|file| gateway::Config::read(&read_text(file).ok()?).ok());
-    settings.flat_map(|it| it.gateway.users).find(|user| user.name == name).map(|user| user.token)
 }
 
 /// The name of a member that was generated with a token.
-fn client_name(issued: &Issued) -> Option<&str> {
+pub(super) fn client_name(issued: &Issued) -> Option<&str> {
     issued.name.as_deref().filter(|name| issued.invitation.role == Invited::Client && NAMES.contains(name))
 }
 
@@ -121,13 +95,12 @@ pub(crate) fn report_token(key_dir: &Path, peer: PeerId) {
     if tokens.clients.iter().any(|client| client.peer == peer) {
         tell(format_args!(
             "this also ends the token of the gateway user '{name}', once you publish it, except at a hub that lacks \
-             the current {TOKENS_FILE} or is older than 0.1.5"
+             the current {TOKENS_FILE}"
         ));
     } else {
         tell(format_args!(
             "warning: the token of the gateway user '{name}', from clients/{name}/{TOKEN_FILE}, remains valid. To end \
-             it, run `enroute fleet replace-client {name}`, copy {TOKENS_FILE} to each hub, and reload. At a hub that \
-             is older than 0.1.5, change that user's token in {CONFIG_FILE} instead"
+             it, run `enroute fleet replace-client {name}`, copy {TOKENS_FILE} to each hub, and reload"
         ));
     }
 }

@@ -6,6 +6,7 @@ mod clients;
 mod files;
 mod hubs;
 mod list;
+mod migrate;
 mod regions;
 mod sites;
 
@@ -57,7 +58,7 @@ pub(crate) fn run(command: &ProvisionCommand) -> Result<(), Failure> {
 struct Fleet {
     /// The addresses that the sites dial.
     hubs: Vec<String>,
-    /// The address of each hub, if the sites dial one host name for all. Release 0.1.4 refuses this field.
+    /// The address of each hub, if the sites dial one host name for all.
     addresses: Option<Vec<String>>,
     #[serde(default)]
     regions: regions::Regions,

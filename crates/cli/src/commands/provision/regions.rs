@@ -122,7 +122,7 @@ impl Regions {
         near.into_iter().chain(far).cloned().collect()
     }
 
-    /// The table for the fleet's file. Releases up to 0.1.6 refuse it, so a fleet without regions has none.
+    /// The table for the fleet's file. A fleet without regions has none.
     pub(super) fn text(&self) -> String {
         if self.is_empty() {
             return String::new();

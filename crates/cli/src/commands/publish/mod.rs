@@ -1,9 +1,9 @@
 //! `enroute pub`: publishes the records of a file or pipe.
 
-mod digest;
 mod feed;
 mod in_flight;
 mod messages;
+mod migrate;
 mod rate_limit;
 mod resume;
 mod stall_timeout;

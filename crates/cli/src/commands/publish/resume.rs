@@ -1,6 +1,6 @@
 //! `--producer-id`: finds the broker that has the id, and verifies that the input is the one published before.
 
-use super::digest::Digests;
+use super::migrate::Digests;
 use crate::connection::{BrokerOption, close_session};
 use crate::failure::Failure;
 use crate::output::tell;
@@ -140,7 +140,7 @@ impl Skipped {
         }
         if self.digests.is_legacy(expected) {
             tell(format_args!(
-                "note: the first records of '{}' were stored without their arrays, as before release 0.1.2; \
+                "note: the first records of '{}' were stored without their arrays, by an earlier release; \
                  a later run may need --force-resume",
                 self.id
             ));
