@@ -282,7 +282,7 @@ impl ProcessConfig {
         // A metered broker refuses the standard interval, which it would replace.
         if let Some(keep_alive) = self.keep_alive_ms.filter(|&ms| !self.profile.metered || ms != STANDARD_KEEP_ALIVE_MS)
         {
-            table.insert("keep_alive_ms".into(), i64::try_from(keep_alive).unwrap_or(i64::MAX).into());
+            table.insert("keep_alive".into(), format!("{keep_alive}ms").into());
         }
         if let Some(queue) = self.queue {
             table.insert("link_queue_bytes".into(), i64::try_from(queue).unwrap_or(i64::MAX).into());
@@ -405,7 +405,7 @@ mod tests {
         assert_eq!(config["listen"][0].as_str(), Some("/ip4/127.0.0.1/tcp/0"));
         assert_eq!(config["mesh"].as_bool(), Some(false));
         assert_eq!(config["link_queue_bytes"].as_integer(), Some(5_000));
-        assert_eq!(config["keep_alive_ms"].as_integer(), Some(250));
+        assert_eq!(config["keep_alive"].as_str(), Some("250ms"));
         assert_eq!(config.get("open_network"), None);
         let in_namespace = ProcessConfig { host: "10.1.2.2".parse().expect("an address"), ..plan };
         assert_eq!(in_namespace.config()["open_network"].as_bool(), Some(true));

@@ -47,7 +47,7 @@ pub(super) fn against_scenario(settings: &Table, generated: &Table) -> Vec<Strin
     let differs = |name: &str, value: &Value| match (name, generated.get(name)) {
         // These are generated for every broker.
         ("mesh" | "gateway", _) | ("merge", Some(Value::Boolean(false))) => false,
-        ("keep_alive", _) => generated.contains_key("keep_alive_ms"),
+        ("keep_alive", _) => generated.contains_key("keep_alive"),
         (_, theirs) => theirs.is_some_and(|theirs| theirs != value),
     };
     let names = settings.iter().filter(|(name, value)| differs(name, value));
@@ -116,10 +116,10 @@ mod tests {
 
     #[test]
     fn a_file_cannot_contradict_the_scenario() {
-        let generated = table("mesh = false\nmerge = false\nregion = 'eu'\nkeep_alive_ms = 400\ngateway.http = '1'");
+        let generated = table("mesh = false\nmerge = false\nregion = 'eu'\nkeep_alive = '400ms'\ngateway.http = '1'");
         let agreeing = table("mesh = true\nmerge = true\nregion = 'eu'\ngateway.anonymous = true");
         assert!(against_scenario(&agreeing, &generated).is_empty());
-        for text in ["region = 'us'", "keep_alive = '2s'", "keep_alive_ms = 2000"] {
+        for text in ["region = 'us'", "keep_alive = '2s'"] {
             assert_eq!(against_scenario(&table(text), &generated).len(), 1, "{text}");
         }
     }
