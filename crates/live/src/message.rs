@@ -26,9 +26,8 @@ use std::time::Duration;
 
 const VERSION: u8 = 1;
 
-const ASK: u8 = 0;
 const CLOSE: u8 = 1;
-const EXTENDED_ASK: u8 = 2;
+const ASK: u8 = 2;
 
 const PAGE: u8 = 0;
 const STARTED: u8 = 1;
@@ -101,7 +100,6 @@ pub struct Ask {
     pub(crate) is_pinned: bool,
     /// The size at which the page ends.
     pub page_bytes: u32,
-    pub(crate) is_extended: bool,
     pub(crate) label: Option<Label>,
 }
 
@@ -207,11 +205,9 @@ impl Request {
         let mut out = vec![VERSION];
         out.put_i64(reader.0);
         match self {
-            Request::Ask(Ask { query, cursor, is_pinned, page_bytes, is_extended, label }) => {
-                out.put_u8(if *is_extended { EXTENDED_ASK } else { ASK });
-                if *is_extended {
-                    put_slice(&mut out, label.as_ref().map_or(&[], |label| label.text.as_bytes()));
-                }
+            Request::Ask(Ask { query, cursor, is_pinned, page_bytes, label }) => {
+                out.put_u8(ASK);
+                put_slice(&mut out, label.as_ref().map_or(&[], |label| label.text.as_bytes()));
                 put_page_id(&mut out, *cursor);
                 out.put_u8((*is_pinned).into());
                 out.put_u32(*page_bytes);
@@ -241,7 +237,7 @@ impl Request {
         let mut bytes = &event.payload()[..];
         let (version, reader) = (bytes.try_get_u8().ok()?, ReaderId(bytes.try_get_i64().ok()?));
         let request = match (version, bytes.split_first()) {
-            (VERSION, Some((&EXTENDED_ASK, rest))) => read_ask(rest).map_or(Request::Unreadable, Request::Ask),
+            (VERSION, Some((&ASK, rest))) => read_ask(rest).map_or(Request::Unreadable, Request::Ask),
             (VERSION, Some((&CLOSE, _))) => Request::Close,
             _ => Request::Unreadable,
         };
@@ -261,7 +257,7 @@ fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
     let select = (0..count).map(|_| read_name(&mut bytes).map(str::to_owned)).collect::<Option<_>>()?;
     let query = Query { select, silent, timeout, ..Query::new(Filter::from_bytes(bytes).ok()?) };
     query.check().ok()?;
-    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes, is_extended: true, label })
+    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes, label })
 }
 
 impl Reply {

@@ -1,7 +1,7 @@
 //! A reader, which asks a table for pages and turns them into changes.
 
 use crate::key_map::KeyMap;
-use crate::message::{Label, MAX_PAGE_BYTES, UNREADABLE, digest};
+use crate::message::{Label, MAX_PAGE_BYTES, digest};
 use crate::{Ask, Change, Counters, Entry, LeaveReason, Page, PageId, Query, Row, Warning};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,9 +37,6 @@ pub struct Reader {
     is_ready: bool,
     is_stale: bool,
     label: Option<Label>,
-    /// Whether the table is assumed to read extended asks, and the number of those that it may still refuse.
-    is_extended: bool,
-    unanswered_extended: u64,
 }
 
 impl Reader {
@@ -61,8 +58,6 @@ impl Reader {
             is_ready: false,
             is_stale: false,
             label: None,
-            is_extended: true,
-            unanswered_extended: 0,
         }
     }
 
@@ -93,20 +88,7 @@ impl Reader {
         // Two tables would answer each other's cursors with snapshots for ever. A retry lets the other one take over.
         let is_pinned = self.has_seen_two_tables && !is_retry;
         let (query, label) = (self.query.clone(), self.label.clone());
-        let is_extended = self.is_extended || label.is_some();
-        self.unanswered_extended += u64::from(is_extended);
-        Some(Ask { query, cursor: self.cursor, is_pinned, page_bytes: self.page_bytes, is_extended, label })
-    }
-
-    /// Returns whether the reader continues after a refusal, with the asks of an older table.
-    #[doc(hidden)]
-    pub fn falls_back(&mut self, refusal: &str) -> bool {
-        let falls_back = refusal == UNREADABLE && self.unanswered_extended > 0 && self.label.is_none();
-        if falls_back {
-            (self.is_extended, self.due) = (false, Duration::ZERO);
-            self.unanswered_extended -= 1;
-        }
-        falls_back
+        Some(Ask { query, cursor: self.cursor, is_pinned, page_bytes: self.page_bytes, label })
     }
 
     /// Sets the label that access rules require of this reader's pages. The table answers a new one with a snapshot.
@@ -145,10 +127,7 @@ impl Reader {
                 self.on_second_table(changes);
             }
             (self.previous_incarnation, self.counters) = (incarnation, Counters::default());
-            // The table may have been upgraded.
-            self.is_extended = true;
         }
-        self.unanswered_extended = 0;
         if let Some(asked) = self.asked.take().filter(|_| !self.is_between_rounds) {
             let is_fast = now < asked + TARGET_PAGE_TIME;
             let page_bytes = if is_fast { self.page_bytes * 2 } else { self.page_bytes / 2 };

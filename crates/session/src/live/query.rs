@@ -233,7 +233,6 @@ impl QueryTask {
         match reply {
             Some(Reply::Page(page)) => _ = self.reader.on_page(&page, self.started.elapsed(), &mut self.changes),
             Some(Reply::Started) => self.reader.ask_again(),
-            Some(Reply::Refused(reason)) if self.reader.falls_back(&reason) => {}
             Some(Reply::Refused(reason)) => {
                 let setting = limiting_setting(&reason).map(|name| format!(" (its setting `{name}`)"));
                 return Err(RejectionKind::InUse.refusal(reason + &setting.unwrap_or_default()).into());
