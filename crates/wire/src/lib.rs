@@ -84,7 +84,7 @@ pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, s
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use too_old::{explain_old_broker, refuse_old_client};
-pub use versions::{BROKER_VERSIONS, CLIENT_VERSIONS, can_encode, supports_signatures};
+pub use versions::{BROKER_VERSIONS, CLIENT_VERSIONS, supports_signatures};
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate
 /// the version of the messages.
