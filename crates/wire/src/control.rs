@@ -4,7 +4,6 @@ use crate::frame::{PREFIX_SIZE, put_fields, put_frame};
 use crate::layout::Reader;
 use crate::{
     Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed,
-    supports_signatures,
 };
 use bytes::{Bytes, BytesMut};
 use enroute_protocol::{CloseReason, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
@@ -85,19 +84,6 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireE
         true => put_frame(out, Kind::Signed, |out| signed::put(message, out)),
         false => put_frame(out, Kind::Message, |out| codec::put(out, Kind::Message, message)),
     }
-}
-
-/// Like [`encode_message`], for a neighbour that speaks this version of the broker protocol. It omits the signature if
-/// that version does not [support signatures](supports_signatures).
-///
-/// # Errors
-/// The message exceeds the limits. `out` is unchanged then.
-pub fn encode_message_in(version: u16, message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
-    if supports_signatures(version) {
-        return encode_message(message, out);
-    }
-    check_texts(message)?;
-    put_frame(out, Kind::Message, |out| codec::put(out, Kind::Message, message))
 }
 
 /// The size in bytes of the frame that [`encode_message`] appends.

@@ -64,7 +64,7 @@ pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,
 };
-pub use control::{ControlFrame, Goodbye, MAX_CONTROL, encode_message, encode_message_in, message_size};
+pub use control::{ControlFrame, Goodbye, MAX_CONTROL, encode_message, message_size};
 pub use error::WireError;
 pub use event::{
     DataFrame, MAX_DESTINATIONS, MAX_EVENT, MAX_EXTENSION, encode_event_frame, encode_event_header, event_frame_size,
@@ -84,7 +84,7 @@ pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, s
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use too_old::{explain_old_broker, refuse_old_client};
-pub use versions::{BROKER_VERSIONS, CLIENT_VERSIONS, supports_signatures};
+pub use versions::{BROKER_VERSIONS, CLIENT_VERSIONS};
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate
 /// the version of the messages.
