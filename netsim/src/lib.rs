@@ -45,7 +45,6 @@
 //!
 //! On request, it checks that all tables equal those of a fresh build, or that they are empty.
 
-mod compat;
 mod experiment;
 #[doc(hidden)]
 pub mod fleet;
@@ -57,8 +56,6 @@ mod scenario;
 mod wire;
 mod world;
 
-pub use compat::step::Step;
-pub use compat::wrong_step;
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 #[doc(hidden)]
@@ -80,7 +77,6 @@ pub use report::{ClientLine, LinkLine, Moment, Report, Settle, TableLine};
 pub use report::{export, html};
 pub use scenario::action::{Action, Order};
 pub use scenario::chaos::Chaos;
-#[doc(hidden)]
 pub use scenario::compression::Compression;
 pub use scenario::error::ScenarioError;
 #[doc(hidden)]
@@ -98,7 +94,7 @@ pub use scenario::run::Run;
 #[doc(hidden)]
 pub use scenario::runner::{Runner, variant_names};
 pub use scenario::script::{Actions, Script};
-pub use scenario::step::{Damage, SeekTarget, StepExt, Stream};
+pub use scenario::step::{Damage, SeekTarget, Step, Stream};
 pub use scenario::topology::{Shape, Topology};
 pub use scenario::traffic::{Domain, Traffic, read_event, read_filter};
 pub use scenario::{Audience, BoundPlan, ClientPlan, ClonePlan, LeafPlan, Scenario, Times};
@@ -112,13 +108,6 @@ pub use world::restrictions::Bounds;
 pub use world::{Settings, World};
 
 use rand::{RngExt, SeedableRng};
-
-/// Old name of [`history`].
-pub mod book {
-    /// Old name of [`History`](crate::history::History).
-    pub use crate::history::History as Book;
-    pub use crate::history::{Audience, Copies, Subscription, Verdict, number_of, numbered};
-}
 
 /// The random generator of a simulation.
 pub type Random = rand_chacha::ChaCha8Rng;

@@ -6,7 +6,7 @@
 use crate::log::Reader;
 use crate::trial::{Act, Fault};
 use enroute_client::Mode;
-use enroute_netsim::{Random, StepExt as Step, seeded};
+use enroute_netsim::{Random, Step, seeded};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@ use crate::trial::{Act, Trial};
 use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, Findings, Moment, Report, Scenario, Script, Settle, StepExt as Step};
+use enroute_netsim::{Action, Findings, Moment, Report, Scenario, Script, Settle, Step};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;

@@ -30,7 +30,7 @@ pub(crate) async fn network(scenario: &Scenario, layout: &Layout, settings: Sett
         namespaces,
     };
     let mut network = Network::with_leaves(plans, layout.settings.uplinks.keys().copied().collect()).await?;
-    let compression = scenario.links.compression().map(|it| ("compression", it.name()));
+    let compression = scenario.links.compression.map(|it| ("compression", it.name()));
     for broker in 0..network.brokers() {
         let region = layout.regions.get(&broker).map(|name| ("region", name.as_str()));
         let settings = region.into_iter().chain(compression);

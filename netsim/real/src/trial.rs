@@ -4,7 +4,7 @@
 
 use crate::log::Reader;
 use crate::random::RandomFaults;
-use enroute_netsim::{Scenario, ScenarioError, StepExt as Step, parse_with_faults, read_text};
+use enroute_netsim::{Scenario, ScenarioError, Step, parse_with_faults, read_text};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -91,9 +91,9 @@ pub struct Trial {
 }
 
 impl From<Scenario> for Trial {
-    fn from(scenario: Scenario) -> Trial {
-        let acts = scenario.each_step().map(Act::Step).collect();
-        Trial { scenario: scenario.with_steps([]), acts }
+    fn from(mut scenario: Scenario) -> Trial {
+        let acts = scenario.steps.drain(..).map(Act::Step).collect();
+        Trial { scenario, acts }
     }
 }
 
@@ -126,7 +126,8 @@ impl Trial {
 
     /// The scenario with the steps that the simulator also knows.
     pub(crate) fn without_faults(&self) -> Scenario {
-        self.scenario.clone().with_steps(self.acts.iter().filter_map(Act::step).cloned())
+        let steps = self.acts.iter().filter_map(Act::step).cloned().collect();
+        Scenario { steps, ..self.scenario.clone() }
     }
 
     /// The scenario's random seed.

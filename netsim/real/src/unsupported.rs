@@ -3,7 +3,7 @@
 use crate::network::Change;
 use crate::trial::{Act, Trial};
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{LinkPlan, LinkSettings, Names, Runner, Scenario, Script, StepExt as Step, Times};
+use enroute_netsim::{LinkPlan, LinkSettings, Names, Runner, Scenario, Script, Step, Times};
 use std::collections::BTreeMap;
 
 /// Names the first feature of a scenario that real brokers do not support, if there is one.
@@ -40,8 +40,9 @@ pub fn warnings(trial: &Trial) -> Vec<String> {
 /// The settings of a scenario that have no effect on real brokers.
 pub(crate) fn ignored_settings(scenario: &Scenario) -> impl Iterator<Item = &'static str> + use<> {
     let links = &scenario.links;
-    let limits_keys = scenario.each_step().any(|step| matches!(step, Step::Configure { key_bytes: Some(_), .. }));
-    let limits_readers = scenario.each_step().any(|step| matches!(step, Step::Configure { reader_bytes: Some(_), .. }));
+    let limits_keys = scenario.steps.iter().any(|step| matches!(step, Step::Configure { key_bytes: Some(_), .. }));
+    let limits_readers =
+        scenario.steps.iter().any(|step| matches!(step, Step::Configure { reader_bytes: Some(_), .. }));
     let default = LinkSettings::default();
     let settings = [
         (links.jitter_us != default.jitter_us, "links.jitter_us"),
@@ -111,7 +112,7 @@ mod tests {
             let scenario = Scenario::parse(&format!("{network}\n[[step]]\ndo = '{name}'\n{fields}")).expect(name);
             let scenario = Scenario { folder: directory.join(""), ..scenario };
             let mut script = Script::new(&scenario, 1).expect(name);
-            let step = scenario.each_step().next().expect(name).undeferred().clone();
+            let step = scenario.steps[0].undeferred().clone();
             if Change::of_step(&step, &script.names).is_none() {
                 let mut actions = script.expand(0, step).expect(name);
                 assert!(actions.all(|action| !matches!(action, Action::OnlyVirtual(_))), "{name}");

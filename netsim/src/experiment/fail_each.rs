@@ -124,10 +124,10 @@ impl Ranking {
         let layout = Layout::of(&Run::new(scenario.clone(), seed)?.world);
         let cases = if brokers { layout.crashes() } else { layout.cuts() };
         // The expected counts hold only for the intact network.
-        scenario.edit_steps(|steps| steps.retain(|step| !matches!(step, Step::Expect { .. })));
-        let settled = scenario.each_step().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
-        let publishes = |step: Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
-        let place = scenario.each_step().skip(settled).position(publishes).map(|place| place + settled);
+        scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
+        let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
+        let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
+        let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
         let place = place
             .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
         let Outcome { report: whole, deliveries: intact, parents, early_losses } = run(&scenario, seed, None)?;

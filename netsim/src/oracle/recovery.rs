@@ -19,7 +19,7 @@ use std::time::Duration;
 /// One copy serves the live readers, and one those that are behind.
 const SHARED_COPIES: usize = 2;
 
-/// See [`StepExt::MeasureRecovery`](crate::StepExt::MeasureRecovery).
+/// See [`Step::MeasureRecovery`](crate::Step::MeasureRecovery).
 #[derive(Debug, Default)]
 pub(crate) struct RecoveryRules {
     pub(crate) within: Duration,

@@ -130,7 +130,7 @@ pub(crate) fn settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<cra
         }
 
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<crate::LinkSettings, A::Error> {
-            super::compression::read_links(map)
+            crate::LinkSettings::deserialize(serde::de::value::MapAccessDeserializer::new(map))
         }
     }
     deserializer.deserialize_any(SettingsOrLinks)
@@ -160,7 +160,7 @@ mod tests {
             ("null", None),
         ] {
             let step = serde_json::from_str(&format!(r#"{{"do":"slow","link":["a","b"],"bandwidth":{written}}}"#));
-            assert!(matches!(step, Ok(crate::StepExt::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
+            assert!(matches!(step, Ok(crate::Step::Slow { bandwidth, .. }) if bandwidth == expected), "{step:?}");
         }
     }
 

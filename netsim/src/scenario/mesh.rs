@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan of a scenario that begins with that step.
 pub(super) fn plan(scenario: &Scenario, settings: &Settings, names: &Names) -> Result<Option<MeshPlan>, ScenarioError> {
-    let first = scenario.each_step().next();
+    let first = scenario.steps.first().cloned();
     let Some(Step::ChooseLinks { regions, split, between_us, firewalled, fixed, min_links, max_links }) = first else {
         return Ok(None);
     };

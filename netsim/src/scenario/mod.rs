@@ -26,7 +26,7 @@ pub(crate) mod topology;
 pub(crate) mod traffic;
 pub(crate) mod units;
 
-pub(crate) use step::StepExt as Step;
+pub(crate) use step::Step;
 
 use crate::{Capacity, Domain, Leaves, Lines, LinkPlan, LinkSettings, Population, ScenarioError, Topology, read_text};
 use enroute_broker::Config;
@@ -59,7 +59,7 @@ pub struct Scenario {
     #[serde(default, rename = "clone", skip_serializing_if = "Vec::is_empty")]
     pub clones: Vec<ClonePlan>,
     /// The defaults for all links, or a list of individual links.
-    #[serde(default, deserialize_with = "link_plan::settings", serialize_with = "compression::write_links")]
+    #[serde(default, deserialize_with = "link_plan::settings")]
     pub links: LinkSettings,
     /// The CPU cost of events. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,8 +110,8 @@ pub struct Scenario {
     #[serde(default)]
     pub publish_on_answers: bool,
     /// The steps, in order. All brokers are started before the first one.
-    #[serde(default, rename = "step", with = "crate::compat")]
-    pub steps: Vec<crate::Step>,
+    #[serde(default, rename = "step")]
+    pub steps: Vec<Step>,
     /// The directory of the file, against which other paths are resolved.
     #[serde(skip)]
     pub folder: PathBuf,
@@ -264,7 +264,7 @@ impl Scenario {
     fn listed_links(&self) -> impl Iterator<Item = (parse::Field<'static>, &LinkPlan)> {
         let in_list = |list| move |(place, plan)| ((list, place, ""), plan);
         let of_topology = self.topology.links.iter().enumerate().map(in_list("topology"));
-        of_topology.chain(self.links.listed().enumerate().map(in_list("links")))
+        of_topology.chain(self.links.each.iter().enumerate().map(in_list("links")))
     }
 
     /// Reads a scenario from a file.

@@ -26,7 +26,7 @@ impl PartialEq for Lines {
 }
 
 impl Lines {
-    pub(crate) fn of(text: &str, table: &DeTable<'_>) -> Lines {
+    fn of(text: &str, table: &DeTable<'_>) -> Lines {
         let mut lines = Lines::default();
         let mut starts = vec![0];
         starts.extend(text.match_indices('\n').map(|(place, _)| place + 1));
@@ -130,7 +130,7 @@ fn parse_steps<F: DeserializeOwned>(
     Ok((Scenario { lines, ..scenario }, faults))
 }
 
-pub(crate) fn name_of<'a>(step: &'a Written<'_>) -> Option<&'a str> {
+fn name_of<'a>(step: &'a Written<'_>) -> Option<&'a str> {
     step.get_ref().get("do")?.get_ref().as_str()
 }
 
@@ -178,11 +178,7 @@ fn ignored_fields(step: &Written<'_>) -> Option<String> {
 }
 
 /// Reads a step. An error has the line of the wrong field.
-pub(crate) fn read_step<T: DeserializeOwned>(
-    step: &Written<'_>,
-    place: usize,
-    lines: &Lines,
-) -> Result<T, ScenarioError> {
+fn read_step<T: DeserializeOwned>(step: &Written<'_>, place: usize, lines: &Lines) -> Result<T, ScenarioError> {
     T::deserialize(step.clone().into_deserializer()).map_err(|error| {
         let field = culprit::<T>(step, error.message()).unwrap_or_default();
         lines.name(("step", place, field), ScenarioError::value(error.message()))

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
 
-/// The parameters of [`crate::StepExt::Replay`].
+/// The parameters of [`crate::Step::Replay`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Playback {
     pub(crate) file: PathBuf,
@@ -48,7 +48,7 @@ impl Playback {
     /// Checks that the step says who publishes.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         if self.speed.is_some() && self.time.is_none() {
-            // Released scenarios may have this, so it is not refused.
+            // Existing scenarios may have this, so it is not refused.
             static WARNING: Once = Once::new();
             WARNING.call_once(|| eprintln!("netsim: `replay` ignores `speed` unless `time` names an attribute"));
         }

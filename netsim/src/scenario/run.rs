@@ -9,7 +9,6 @@ use crate::{Extended, Findings, Moment, Report, Scenario, ScenarioError, Script,
 /// A scenario that is ready to run.
 pub struct Run {
     scenario: Scenario,
-    steps: Vec<Step>,
     seed: u64,
     pub(crate) world: World,
     script: Script,
@@ -28,8 +27,7 @@ impl Run {
         let script = Script::over(&scenario, &settings)?;
         let mut world = World::new(settings);
         world.net.transport.keep_alive_ms = scenario.times.keep_alive_ms;
-        let steps: Vec<Step> = scenario.each_step().collect();
-        for step in &steps {
+        for step in &scenario.steps {
             if let Step::FailOver { broker, .. } = step.undeferred() {
                 world.hosts[script.names.broker(broker)?].is_replicated = true;
             }
@@ -38,7 +36,7 @@ impl Run {
         if scenario.publish_on_answers {
             world.publish_on_answers();
         }
-        Ok(Run { scenario, steps, seed, world, script, injected: None })
+        Ok(Run { scenario, seed, world, script, injected: None })
     }
 
     /// The network, for traces and progress.
@@ -75,7 +73,7 @@ impl Run {
 
     /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
-        let Run { scenario, steps, seed, mut world, mut script, mut injected } = self;
+        let Run { scenario, seed, mut world, mut script, mut injected } = self;
         match scenario.settled {
             true => world.start_settled(),
             false => world.start_all(),
@@ -86,8 +84,8 @@ impl Run {
         if scenario.settled {
             world.settle_if_recorded();
         }
-        let (end, mut moments) = (steps.len(), Vec::new());
-        for (number, step) in steps.into_iter().enumerate() {
+        let (end, mut moments) = (scenario.steps.len(), Vec::new());
+        for (number, step) in scenario.steps.iter().cloned().enumerate() {
             moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
             if let Some((_, injected)) = injected.take_if(|(place, _)| *place == number) {
                 world.play(number, script.expand(number, injected)?);

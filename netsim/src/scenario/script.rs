@@ -97,8 +97,8 @@ impl Script {
             seed: settings.seed,
             turn: 0,
         };
-        for (number, step) in scenario.each_step().enumerate() {
-            let read = script.expand(number, step).map(drop);
+        for (number, step) in scenario.steps.iter().enumerate() {
+            let read = script.expand(number, step.clone()).map(drop);
             read.map_err(|error| scenario.lines.name_step(number, error))?;
         }
         script.traffic = traffic();

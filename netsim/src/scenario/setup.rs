@@ -33,7 +33,7 @@ pub(crate) struct ClientSpec {
 /// The settings of a scenario's world.
 pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, ScenarioError> {
     scenario.links.check()?;
-    let keep_alive_ms = scenario.links.compression().and(scenario.times.keep_alive_ms);
+    let keep_alive_ms = scenario.links.compression.and(scenario.times.keep_alive_ms);
     ensure(keep_alive_ms.is_none_or(|it| KEEP_ALIVE_MS.contains(&it)), "times.keep_alive_ms must be from 50 to 60000")?;
     scenario.capacity.as_ref().map_or(Ok(()), |capacity| capacity.check())?;
     check_leaves(scenario)?;

@@ -8,13 +8,10 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 /// A step of a scenario. Times are virtual.
-///
-/// [`Scenario::steps`](crate::Scenario::steps) holds each step as a [`Step`](crate::Step), which has variants for only
-/// some of them. `From` converts in both directions without a loss.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
-pub enum StepExt {
+pub enum Step {
     /// Waits until the network has converged, then runs all checks.
     Settle {
         /// The time limit, whose excess is a violation. Default: one minute after the last `later` step, and after
@@ -203,7 +200,7 @@ pub enum StepExt {
         /// The delay in milliseconds.
         after_ms: u64,
         /// The fault or repair.
-        step: Box<StepExt>,
+        step: Box<Step>,
     },
     /// Cuts a link. Like all faults, this has no effect where it does not apply.
     Cut {
@@ -840,52 +837,50 @@ pub struct Stream {
     pub even: bool,
 }
 
-impl StepExt {
+impl Step {
     /// The step's name in a scenario file.
-    #[doc(hidden)]
     pub fn name(&self) -> String {
         let fields = serde_json::to_value(self).unwrap_or_default();
         fields["do"].as_str().unwrap_or_default().to_owned()
     }
 
     /// The step itself, or the one that it schedules.
-    #[doc(hidden)]
-    pub fn undeferred(&self) -> &StepExt {
-        if let StepExt::Later { step, .. } = self { step } else { self }
+    pub fn undeferred(&self) -> &Step {
+        if let Step::Later { step, .. } = self { step } else { self }
     }
 
     /// The client that the step uses.
     pub(crate) fn client(&self) -> Option<&String> {
         match self {
-            StepExt::Subscribe { client, .. }
-            | StepExt::Unsubscribe { client, .. }
-            | StepExt::SubscribeDurably { client, .. }
-            | StepExt::Acknowledge { client, .. }
-            | StepExt::Forget { client, .. }
-            | StepExt::FindDurable { client, .. }
-            | StepExt::Join { client, .. }
-            | StepExt::Leave { client, .. }
-            | StepExt::Request { client, .. }
-            | StepExt::Advertise { client, .. }
-            | StepExt::Unadvertise { client, .. }
-            | StepExt::Disconnect { client }
-            | StepExt::Connect { client }
-            | StepExt::StallClient { client, .. }
-            | StepExt::Expect { client, .. }
-            | StepExt::Produce { client, .. }
-            | StepExt::SubscribeSince { client, .. }
-            | StepExt::Purge { client, .. }
-            | StepExt::KeepPublishing { client, .. }
-            | StepExt::PublishOnce { client, .. }
-            | StepExt::Retain { client, .. }
-            | StepExt::Retire { client, .. }
-            | StepExt::WaitUploaded { client, .. }
-            | StepExt::Sleep { retired_by: Some(client), .. }
-            | StepExt::Seek { client, .. }
-            | StepExt::CreateFromStart { client, .. }
-            | StepExt::ConsumeByKey { client, .. }
-            | StepExt::ChangeFilter { client, .. } => Some(client),
-            StepExt::Publish { client, .. } => client.as_ref(),
+            Step::Subscribe { client, .. }
+            | Step::Unsubscribe { client, .. }
+            | Step::SubscribeDurably { client, .. }
+            | Step::Acknowledge { client, .. }
+            | Step::Forget { client, .. }
+            | Step::FindDurable { client, .. }
+            | Step::Join { client, .. }
+            | Step::Leave { client, .. }
+            | Step::Request { client, .. }
+            | Step::Advertise { client, .. }
+            | Step::Unadvertise { client, .. }
+            | Step::Disconnect { client }
+            | Step::Connect { client }
+            | Step::StallClient { client, .. }
+            | Step::Expect { client, .. }
+            | Step::Produce { client, .. }
+            | Step::SubscribeSince { client, .. }
+            | Step::Purge { client, .. }
+            | Step::KeepPublishing { client, .. }
+            | Step::PublishOnce { client, .. }
+            | Step::Retain { client, .. }
+            | Step::Retire { client, .. }
+            | Step::WaitUploaded { client, .. }
+            | Step::Sleep { retired_by: Some(client), .. }
+            | Step::Seek { client, .. }
+            | Step::CreateFromStart { client, .. }
+            | Step::ConsumeByKey { client, .. }
+            | Step::ChangeFilter { client, .. } => Some(client),
+            Step::Publish { client, .. } => client.as_ref(),
             _ => None,
         }
     }
@@ -893,13 +888,13 @@ impl StepExt {
     /// The link that the step acts on.
     pub(crate) fn link(&self) -> Option<&[String; 2]> {
         match self {
-            StepExt::Cut { link }
-            | StepExt::Heal { link }
-            | StepExt::DialAgain { link }
-            | StepExt::Slow { link, .. }
-            | StepExt::Stall { link, .. }
-            | StepExt::Flap { link, .. } => Some(link),
-            StepExt::Later { step, .. } => step.link(),
+            Step::Cut { link }
+            | Step::Heal { link }
+            | Step::DialAgain { link }
+            | Step::Slow { link, .. }
+            | Step::Stall { link, .. }
+            | Step::Flap { link, .. } => Some(link),
+            Step::Later { step, .. } => step.link(),
             _ => None,
         }
     }
@@ -907,32 +902,32 @@ impl StepExt {
     /// The brokers that the step depends on.
     pub(crate) fn brokers(&self) -> Vec<&String> {
         match self {
-            StepExt::Crash { broker }
-            | StepExt::Restart { broker }
-            | StepExt::FillDisk { broker, .. }
-            | StepExt::FailDisk { broker }
-            | StepExt::SetRetention { broker, .. }
-            | StepExt::Backup { broker, .. }
-            | StepExt::Stop { broker }
-            | StepExt::Configure { broker, .. }
-            | StepExt::ExpectTombstones { broker, .. }
-            | StepExt::StartReader { broker, .. }
-            | StepExt::StartWorkers { broker, .. }
-            | StepExt::ReconnectReader { broker: Some(broker), .. }
-            | StepExt::EditSet { broker, .. }
-            | StepExt::SetArchive { broker, .. }
-            | StepExt::Sleep { broker, .. }
-            | StepExt::Suspend { broker, .. }
-            | StepExt::Retire { broker, .. }
-            | StepExt::Restore { broker, .. }
-            | StepExt::DamageLog { broker, .. }
-            | StepExt::FailOver { broker, .. }
-            | StepExt::StartGateway { broker, .. }
-            | StepExt::ConnectDevice { broker, .. }
-            | StepExt::SkipIds { broker, .. }
-            | StepExt::SetClock { broker, .. } => vec![broker],
-            StepExt::Lie { broker, of } => vec![broker, of],
-            StepExt::Later { step, .. } => step.brokers(),
+            Step::Crash { broker }
+            | Step::Restart { broker }
+            | Step::FillDisk { broker, .. }
+            | Step::FailDisk { broker }
+            | Step::SetRetention { broker, .. }
+            | Step::Backup { broker, .. }
+            | Step::Stop { broker }
+            | Step::Configure { broker, .. }
+            | Step::ExpectTombstones { broker, .. }
+            | Step::StartReader { broker, .. }
+            | Step::StartWorkers { broker, .. }
+            | Step::ReconnectReader { broker: Some(broker), .. }
+            | Step::EditSet { broker, .. }
+            | Step::SetArchive { broker, .. }
+            | Step::Sleep { broker, .. }
+            | Step::Suspend { broker, .. }
+            | Step::Retire { broker, .. }
+            | Step::Restore { broker, .. }
+            | Step::DamageLog { broker, .. }
+            | Step::FailOver { broker, .. }
+            | Step::StartGateway { broker, .. }
+            | Step::ConnectDevice { broker, .. }
+            | Step::SkipIds { broker, .. }
+            | Step::SetClock { broker, .. } => vec![broker],
+            Step::Lie { broker, of } => vec![broker, of],
+            Step::Later { step, .. } => step.brokers(),
             _ => self.link().into_iter().flatten().collect(),
         }
     }

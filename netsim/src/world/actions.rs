@@ -82,11 +82,6 @@ impl World {
         self.until_crash = Some(number);
     }
 
-    /// Old name of [`World::crash_after_output`].
-    pub fn crash_behind(&mut self, number: u64) {
-        self.crash_after_output(number);
-    }
-
     /// Counts a broker's output. Returns true if that has crashed it.
     pub(crate) fn count_down_to_crash(&mut self, host: usize) -> bool {
         let Some(left) = &mut self.until_crash else { return false };

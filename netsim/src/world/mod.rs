@@ -304,11 +304,6 @@ impl World {
         self.scheduler.limit = Some(limit);
     }
 
-    /// Old name of [`World::set_max_events`].
-    pub fn set_most_happenings(&mut self, most: u64) {
-        self.set_max_events(most);
-    }
-
     /// The virtual time.
     pub fn now(&self) -> Time {
         self.now

@@ -11,7 +11,7 @@ const METERED_KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// The time after which a client has taken a delivery that its broker counts.
 const TAKING_TIME: Duration = Duration::from_millis(1);
 
-/// See [`StepExt::Configure`](crate::StepExt::Configure).
+/// See [`Step::Configure`](crate::Step::Configure).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Profile {
     pub(crate) keep_unwanted_local: bool,

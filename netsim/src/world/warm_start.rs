@@ -100,11 +100,6 @@ impl World {
         }
     }
 
-    /// Old name of [`World::end_warm_start`].
-    pub fn go_on(&mut self) {
-        self.end_warm_start();
-    }
-
     /// Queues a message in the bypass during a warm start. Returns the message if it must use the link.
     pub(crate) fn intercept(&mut self, from: usize, message: Message) -> Option<Message> {
         let Some(bypass) = &mut self.bypass else { return Some(message) };

@@ -3,7 +3,6 @@
 mod ages;
 mod casts_and_nesting;
 mod compare;
-mod compatibility;
 mod confirmations;
 mod crashes;
 mod deletions;
@@ -23,6 +22,7 @@ mod leaves;
 mod long_runs;
 #[cfg(unix)]
 mod manual;
+mod many_fields;
 mod mesh;
 mod mqtt;
 mod operations;

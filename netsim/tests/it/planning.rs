@@ -147,9 +147,7 @@ fn random_faults_break_no_guarantee_on_the_wire() {
             let mode = ["auto", "on", "off"][seed as usize % 3];
             let text = plain.to_toml().replace("[links]\n", &format!("[links]\ncompression = '{mode}'\n"));
             let scenario = Scenario::parse(&text).unwrap();
-            assert!(
-                scenario.links.compression().is_some() && Scenario::parse(&scenario.to_toml()).unwrap() == scenario
-            );
+            assert!(scenario.links.compression.is_some() && Scenario::parse(&scenario.to_toml()).unwrap() == scenario);
             let report = Run::new(scenario, seed).and_then(Run::run).unwrap();
             assert!(report.is_good(), "seed {seed}: {:?}", report.complaints);
         }

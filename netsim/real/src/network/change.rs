@@ -4,7 +4,7 @@ use super::Network;
 use crate::RealError;
 use crate::process::Profile;
 use crate::proxy::Slowness;
-use enroute_netsim::{Action, Names, StepExt as Step};
+use enroute_netsim::{Action, Names, Step};
 use std::time::Duration;
 
 /// A link, or one of its directions.
@@ -57,7 +57,7 @@ impl Change {
         })
     }
 
-    /// The change for a valid step that the released [`Action`] has no variant for.
+    /// The change for a valid step that [`Action`] has no variant for.
     pub(crate) fn of_step(step: &Step, names: &Names) -> Option<Change> {
         if let Step::Slow { link, control_us, events_us, bandwidth } = step {
             let delay = Duration::from_micros(*control_us.max(events_us));

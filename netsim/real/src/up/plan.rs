@@ -7,7 +7,7 @@ use crate::network::Change;
 use crate::process::broker_variables;
 use crate::unsupported::{ignored_settings, refused_settings};
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Scenario, StepExt as Step, fleet};
+use enroute_netsim::{Scenario, Step, fleet};
 use serde_json::json;
 
 const SHAPES: [&str; 6] = ["line", "ring", "star", "tree", "clique", "random"];
@@ -41,12 +41,12 @@ impl Plan {
             return Err(format!("the leaf '{}' has no uplinks", brokers[leaf]).into());
         }
         let (mut profiles, mut skipped) = (Vec::new(), trial.acts.len() - scenario.steps.len());
-        for (number, step) in scenario.each_step().enumerate() {
-            match &step {
+        for (number, step) in scenario.steps.iter().enumerate() {
+            match step {
                 Step::Configure { broker, .. } => {
                     layout.names.broker(broker)?;
                     let refused = "real brokers support `configure` only with metered and keep_unwanted_local";
-                    profiles.push(Change::of_step(&step, &layout.names).ok_or(refused)?);
+                    profiles.push(Change::of_step(step, &layout.names).ok_or(refused)?);
                 }
                 Step::ChooseLinks { .. } if number > 0 => {
                     return Err("`choose-links` must be the first step".into());

@@ -147,11 +147,11 @@ pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioErro
 impl Compared {
     /// Like [`compare()`], and also returns the report of the Enroute run.
     pub(super) fn run(scenario: Scenario, seed: u64) -> Result<(Report, Compared), ScenarioError> {
-        let steps: Vec<String> = scenario.each_step().map(|step| step.name()).collect();
+        let steps: Vec<String> = scenario.steps.iter().map(Step::name).collect();
         let unmatched = ENROUTE_ONLY_STEPS.into_iter().filter(|name| steps.iter().any(|step| step == name));
         let mut warnings =
             Vec::from_iter(unmatched.map(|name| format!("only Enroute carries the traffic of `{name}` steps")));
-        if scenario.each_step().any(|step| has_guarantee(&step)) {
+        if scenario.steps.iter().any(has_guarantee) {
             warnings.push("the other schemes send reliable and durable events as best-effort ones".into());
         }
         let (report, world, Workload { asked, trips, graph, start_bytes, tables, .. }) = record(scenario, seed)?;

@@ -112,7 +112,7 @@ impl WideArea {
         }));
         steps.push(settle);
         let clients = [objects, people].concat();
-        Ok(Scenario { seed: self.seed, topology, settled: true, clients, ..Scenario::default() }.with_steps(steps))
+        Ok(Scenario { seed: self.seed, topology, settled: true, clients, steps, ..Scenario::default() })
     }
 
     fn point(&self, parties: usize) -> Result<Point, ScenarioError> {

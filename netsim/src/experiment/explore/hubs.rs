@@ -74,13 +74,11 @@ impl Regions {
             min_links: 3,
             max_links: 8,
         };
-        scenario.edit_steps(|steps| {
-            let start = steps.iter().take_while(|step| matches!(step, Step::SetArchive { .. })).count();
-            steps.splice(start..start, calm_period());
-            steps.insert(0, choose_links);
-            // The queue groups have ended by then. Each would get a copy of its own.
-            steps.extend(calm_period());
-        });
+        let start = scenario.steps.iter().take_while(|step| matches!(step, Step::SetArchive { .. })).count();
+        scenario.steps.splice(start..start, calm_period());
+        scenario.steps.insert(0, choose_links);
+        // The queue groups have ended by then. Each would get a copy of its own.
+        scenario.steps.extend(calm_period());
         scenario
     }
 }

@@ -221,7 +221,7 @@ fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
-        let waits = scenario.each_step().map(|step| if let Step::Wait { ms, .. } = step { ms } else { 0 });
+        let waits = scenario.steps.iter().map(|step| if let Step::Wait { ms, .. } = step { *ms } else { 0 });
         let per_broker =
             MAX_EVENTS_PER_BROKER * brokers.div_ceil(10) + waits.sum::<u64>() / 1_000 * IDLE_EVENTS_PER_SECOND;
         run.world_mut().set_max_events(per_broker * brokers);
@@ -327,7 +327,7 @@ mod tests {
         let explore = Explore { seeds: 1, first_seed: 4, brokers: 6, failures: 1, shrink_runs: 300 };
         let mut scenario = schedule(4, 6).expect("a good size");
         let client = scenario.clients[0].name.clone();
-        scenario.edit_steps(|steps| steps.insert(60, Step::Expect { client, received: 1_000_000 }));
+        scenario.steps.insert(60, Step::Expect { client, received: 1_000_000 });
         let complaint = complaints(&scenario).remove(0);
         let failed = explore.shrink_failure(scenario, complaint);
         assert!(failed.shrunk.steps.len() < 20 && failed.shrunk.clients.len() == 1, "{}", failed.shrunk.to_toml());

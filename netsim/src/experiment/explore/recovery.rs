@@ -82,7 +82,7 @@ pub(super) fn recovery_schedule(seed: u64) -> Scenario {
         clients: generator.clients(),
         ..Scenario::default()
     };
-    scenario.with_steps(generator.steps())
+    Scenario { steps: generator.steps(), ..scenario }
 }
 
 impl Generator {

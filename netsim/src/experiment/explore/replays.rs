@@ -94,7 +94,7 @@ pub(super) fn replay_schedule(seed: u64) -> Scenario {
         clients: generator.sources.iter().map(publisher).collect(),
         ..Scenario::default()
     };
-    scenario.with_steps(generator.steps())
+    Scenario { steps: generator.steps(), ..scenario }
 }
 
 impl Generator {

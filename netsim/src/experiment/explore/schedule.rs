@@ -130,7 +130,7 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
         publish_on_answers,
         ..Scenario::default()
     };
-    Ok(scenario.with_steps(steps))
+    Ok(Scenario { steps, ..scenario })
 }
 
 /// A generator of filters and events. A third of the seeds use expressions and arrays in all their generators.

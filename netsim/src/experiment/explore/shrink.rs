@@ -91,10 +91,10 @@ fn frees_log(steps: &[Step], place: usize) -> bool {
 
 /// The indices of the removable steps, including the final publications and the last check.
 fn steps(scenario: &Scenario) -> Vec<usize> {
-    let steps: Vec<Step> = scenario.each_step().collect();
-    let tail = tail(&steps);
+    let steps = &scenario.steps;
+    let tail = tail(steps);
     let may = |&place: &usize| match place < tail {
-        true => !is_for_settling(&steps, place) && !frees_log(&steps, place),
+        true => !is_for_settling(steps, place) && !frees_log(steps, place),
         false => matches!(steps[place], Step::Publish { .. }),
     };
     let mut places: Vec<usize> = (0..steps.len()).filter(may).collect();
@@ -106,10 +106,10 @@ fn steps(scenario: &Scenario) -> Vec<usize> {
 }
 
 fn without_steps(scenario: &Scenario, places: &[usize]) -> Scenario {
-    let kept = scenario.each_step().enumerate().filter(|(place, _)| !places.contains(place));
-    let mut steps = kept.map(|(_, step)| step).collect();
+    let kept = scenario.steps.iter().enumerate().filter(|(place, _)| !places.contains(place));
+    let mut steps = kept.map(|(_, step)| step.clone()).collect();
     merge_waits(&mut steps);
-    scenario.clone().with_steps(steps)
+    Scenario { steps, ..scenario.clone() }
 }
 
 /// Merges consecutive waits.
@@ -134,10 +134,8 @@ fn without_clients(scenario: &Scenario, names: &[String]) -> Scenario {
     let mut smaller = scenario.clone();
     let gone: BTreeSet<&String> = names.iter().collect();
     smaller.clients.retain(|client| !gone.contains(&client.name));
-    smaller.edit_steps(|steps| {
-        steps.retain(|step| step.client().is_none_or(|client| !gone.contains(client)));
-        merge_waits(steps);
-    });
+    smaller.steps.retain(|step| step.client().is_none_or(|client| !gone.contains(client)));
+    merge_waits(&mut smaller.steps);
     smaller
 }
 
@@ -161,16 +159,14 @@ fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     smaller.topology.names.retain(|name| !gone.contains(name));
     smaller.topology.brokers = smaller.topology.names.len();
     smaller.topology.links.retain(|link| !link.ends.iter().any(|end| gone.contains(end)));
-    smaller.edit_steps(|steps| {
-        steps.retain(|step| !step.brokers().iter().any(|broker| gone.contains(*broker)));
-        for step in steps {
-            if let Step::Partition { groups } = step {
-                for group in groups {
-                    group.retain(|name| !gone.contains(name));
-                }
+    smaller.steps.retain(|step| !step.brokers().iter().any(|broker| gone.contains(*broker)));
+    for step in &mut smaller.steps {
+        if let Step::Partition { groups } = step {
+            for group in groups {
+                group.retain(|name| !gone.contains(name));
             }
         }
-    });
+    }
     let clients = smaller.clients.iter().filter(|client| gone.contains(&client.broker));
     let clients: Vec<String> = clients.map(|client| client.name.clone()).collect();
     without_clients(&smaller, &clients)
@@ -193,10 +189,8 @@ fn without_links(scenario: &Scenario, gone: &[[String; 2]]) -> Scenario {
         let name = leaf.name.clone();
         leaf.uplinks.retain(|uplink| !is_gone(&[name.clone(), uplink.clone()]));
     }
-    smaller.edit_steps(|steps| {
-        steps.retain(|step| step.link().is_none_or(|link| !is_gone(link)));
-        merge_waits(steps);
-    });
+    smaller.steps.retain(|step| step.link().is_none_or(|link| !is_gone(link)));
+    merge_waits(&mut smaller.steps);
     smaller
 }
 
@@ -231,10 +225,9 @@ mod tests {
         let broker = drawn.clients[0].broker.clone();
         let crash = Step::Crash { broker: broker.clone() };
         let mut scenario = drawn;
-        scenario.edit_steps(|steps| steps.insert(20, crash.clone()));
+        scenario.steps.insert(20, crash.clone());
         let small = shrink(scenario, 2_000, |scenario| {
-            scenario.each_step().any(|step| step == crash)
-                && scenario.clients.iter().any(|client| client.broker == broker)
+            scenario.steps.contains(&crash) && scenario.clients.iter().any(|client| client.broker == broker)
         });
         assert_eq!(
             (small.topology.names.len(), small.clients.len(), small.topology.links.len()),
@@ -242,7 +235,7 @@ mod tests {
             "{small:?}"
         );
         assert!(small.clients[0].subscribe.is_empty() && small.clients[0].advertise.is_empty());
-        let steps: Vec<Step> = small.each_step().collect();
+        let steps: Vec<Step> = small.steps.clone();
         assert_eq!(steps[..tail(&steps)], [crash]);
     }
 }

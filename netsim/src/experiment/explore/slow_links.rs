@@ -41,11 +41,9 @@ pub fn slow_link_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenari
     scenario.name = format!("faults on slow links with seed {seed}");
     scenario.links.measured = true;
     (scenario.links.bandwidth, scenario.links.delay_us) = (Some(bandwidth), [1_000, delay_us]);
-    scenario.edit_steps(|steps| {
-        for step in steps.iter_mut().filter(|step| matches!(step, Step::Settle { .. })) {
-            *step = SETTLE;
-        }
-    });
+    for step in scenario.steps.iter_mut().filter(|step| matches!(step, Step::Settle { .. })) {
+        *step = SETTLE;
+    }
     Ok(scenario)
 }
 
@@ -94,8 +92,7 @@ impl CatchUp {
             ..LinkSettings::default()
         };
         let name = format!("catch-up on slow links with seed {seed}");
-        Scenario { name, seed, topology, leaf_plans, links, clients: clients.into(), ..Scenario::default() }
-            .with_steps(steps)
+        Scenario { name, seed, topology, leaf_plans, links, clients: clients.into(), steps, ..Scenario::default() }
     }
 
     fn network(&mut self, hubs: &[String]) -> (Topology, Vec<LeafPlan>) {

@@ -11,7 +11,7 @@ use crate::scenario::units::{rate, whole};
 use crate::wire::{Channel, Passage};
 use crate::world::network::impairments::Impairments;
 use crate::world::network::transport::TimedWire;
-use crate::{LinkPlan, Random, ScenarioError};
+use crate::{Compression, LinkPlan, Random, ScenarioError};
 use enroute_broker::{DroppedCopies, EventFrame, LinkId, Message, Time};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,9 @@ pub enum Dial {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LinkSettings {
+    /// The brokers' setting `compression`. With it, the report counts the bytes on the wire.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compression: Option<Compression>,
     /// The one-way delay in microseconds, drawn once per link.
     pub delay_us: [u64; 2],
     /// The maximum extra delay per message, in microseconds. Messages stay in order.
@@ -68,6 +71,7 @@ pub struct LinkSettings {
 impl Default for LinkSettings {
     fn default() -> LinkSettings {
         LinkSettings {
+            compression: None,
             delay_us: [1_000, 10_000],
             jitter_us: 0,
             detection_us: [1_000, 500_000],

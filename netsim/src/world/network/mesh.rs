@@ -22,7 +22,7 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 /// After this many decisions without an action, the next ones are skipped until their input changes.
 const MAX_QUIET_DECISIONS: u32 = 8;
 
-/// See [`StepExt::ChooseLinks`](crate::StepExt::ChooseLinks).
+/// See [`Step::ChooseLinks`](crate::Step::ChooseLinks).
 #[derive(Clone, Debug)]
 pub(crate) struct MeshPlan {
     /// The placement of each core broker.

@@ -53,7 +53,7 @@ impl Network {
             slowest: edges.iter().map(|edge| edge.delay).max().unwrap_or(0).saturating_sub(max_default_delay),
             max_default_delay,
             edges,
-            transport: transport::Transport { compression: settings.link.compression(), keep_alive_ms: None },
+            transport: transport::Transport { compression: settings.link.compression, keep_alive_ms: None },
             ..Network::default()
         }
     }

@@ -149,8 +149,7 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
     }
     additions.apply(&mut steps, has_final_outage, last_outage);
-    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, ..Scenario::default() }
-        .with_steps(steps)
+    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
 }
 
 /// Sometimes gives a leaf more filters than a feed request can carry. They have no attribute in common and match no
