@@ -58,21 +58,19 @@ mod world;
 
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
-#[doc(hidden)]
-pub use experiment::fail_each::Ranking;
 pub use experiment::fail_each::{Failure, Failures, fail_each};
 #[doc(hidden)]
 pub use experiment::study::{Study, StudyOptions};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
 pub use oracle::history::Verdict;
+pub use oracle::unjudged::Unjudged;
+pub use report::coverage::Coverage;
 pub use report::diff::{Change, Difference, diff};
-pub use report::extended::Extended;
-#[doc(hidden)]
-pub use report::findings::Findings;
 pub use report::incidents::Incident;
 pub use report::latency::{Delays, Histogram};
 pub use report::metrics::{Count, LinkTally};
+pub use report::usage::LinkUsage;
 pub use report::{ClientLine, LinkLine, Moment, Report, Settle, TableLine};
 pub use report::{export, html};
 pub use scenario::action::{Action, Order};

@@ -56,11 +56,7 @@ pub use random::{Kind, RandomFaults};
 pub use run::{Settings, beside, run};
 pub use trial::{Fault, Trial};
 #[doc(hidden)]
-pub use {
-    platform::StopSignals,
-    run::{examine, find_broker, measure},
-    unsupported::warnings,
-};
+pub use {platform::StopSignals, run::find_broker, unsupported::warnings};
 
 use enroute_netsim::ScenarioError;
 use std::time::Duration;

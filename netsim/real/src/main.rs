@@ -3,7 +3,7 @@
 use clap::Parser;
 use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
-use enroute_real::{RealError, Settings, StopSignals, Trial, examine, find_broker, fleet, ordinary, up, warnings};
+use enroute_real::{RealError, Settings, StopSignals, Trial, find_broker, fleet, ordinary, run, up, warnings};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -133,7 +133,7 @@ async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealE
     for warning in warnings(&trial) {
         eprintln!("netsim: warning: {warning}");
     }
-    let report = in_folder(keep, |folder| examine(trial, Settings { program, folder, seed, namespaces })).await?;
+    let report = in_folder(keep, |folder| run(trial, Settings { program, folder, seed, namespaces })).await?;
     if let Some(warning) = report.warning() {
         eprintln!("netsim: warning: {warning}");
     }

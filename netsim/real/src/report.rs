@@ -2,7 +2,7 @@
 
 use crate::oracle::Oracle;
 use crate::run::Run;
-use enroute_netsim::{ClientLine, LinkLine, Report, TableLine};
+use enroute_netsim::{ClientLine, LinkLine, LinkUsage, Report, TableLine, Unjudged};
 
 impl Run {
     /// Builds the report. Figures that only the simulator can measure are zero.
@@ -15,6 +15,7 @@ impl Run {
             delay_us: link.wire.delay.as_micros() as u64,
             bandwidth: link.wire.bandwidth,
             tally: traffic.tally(link.ends),
+            usage: Some(LinkUsage::measured(link.wire_bytes())),
             ..LinkLine::default()
         });
         let tables = self.statuses.iter().map(|(&broker, status)| TableLine {
@@ -27,7 +28,8 @@ impl Run {
             ..TableLine::default()
         });
         let (links, tables) = (links.collect(), tables.collect());
-        self.oracle.with(|oracle| Report {
+        let has_disconnects = self.clients.iter().any(|it| it.session.is_none() || it.sessions > 1);
+        let report = self.oracle.with(|oracle| Report {
             real: true,
             name: self.scenario.name.clone(),
             seed: self.seed,
@@ -49,8 +51,14 @@ impl Run {
             tables,
             settles: self.settles.clone(),
             complaints: oracle.history.complaints().to_vec(),
+            early_losses: oracle.early_losses,
+            uncounted: match has_disconnects {
+                true => Unjudged::of_disconnects(oracle.skipped, oracle.while_disconnected),
+                false => Unjudged::default(),
+            },
             ..Report::default()
-        })
+        });
+        Report { overloaded: report.find_overloads(), ..report }
     }
 
     fn client_lines(&self, names: &[&str], oracle: &Oracle) -> Vec<ClientLine> {

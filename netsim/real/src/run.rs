@@ -10,7 +10,7 @@ use crate::trial::{Act, Trial};
 use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Action, Findings, Moment, Report, Scenario, Script, Settle, Step};
+use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, Step};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -349,39 +349,7 @@ impl Run {
 /// # Errors
 /// If the scenario needs the simulator, or a broker fails to start. Violations are not errors; the report lists them.
 pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<Report, RealError> {
-    Ok(measure(trial.into(), settings).await?.0)
-}
-
-/// Like [`run`], but also returns the bytes that have crossed each link from each of its ends.
-///
-/// # Errors
-/// Those of [`run`].
-pub async fn measure(trial: Trial, settings: Settings) -> Result<(Report, Vec<[u64; 2]>), RealError> {
-    play(trial, settings).await.map(|outcome| (outcome.report, outcome.wire_bytes))
-}
-
-/// Like [`run`], with everything that the program prints.
-///
-/// # Errors
-/// Those of [`run`].
-pub async fn examine(trial: Trial, settings: Settings) -> Result<Findings, RealError> {
-    let Outcome { report, wire_bytes, early_losses, disconnects } = play(trial, settings).await?;
-    let findings = Findings::measured(report, wire_bytes).with_early_losses(early_losses);
-    Ok(match disconnects {
-        Some((skipped, while_disconnected)) => findings.with_disconnects(skipped, while_disconnected),
-        None => findings,
-    })
-}
-
-struct Outcome {
-    report: Report,
-    wire_bytes: Vec<[u64; 2]>,
-    early_losses: u64,
-    /// The arguments of [`Findings::with_disconnects`], if a client was ever disconnected.
-    disconnects: Option<(u64, u64)>,
-}
-
-async fn play(trial: Trial, settings: Settings) -> Result<Outcome, RealError> {
+    let trial = trial.into();
     if let Some(what) = simulator_only(&trial) {
         return Err(RealError::OnlyVirtual { what });
     }
@@ -389,13 +357,10 @@ async fn play(trial: Trial, settings: Settings) -> Result<Outcome, RealError> {
     let mut run = Run::start(trial, settings).await?;
     run.steps(script).await?;
     let report = run.report();
-    let wire_bytes = run.network.all_links().iter().map(|link| link.wire_bytes()).collect();
-    let has_disconnects = run.clients.iter().any(|it| it.session.is_none() || it.sessions > 1);
-    let disconnects = has_disconnects.then(|| run.oracle.with(|oracle| (oracle.skipped, oracle.while_disconnected)));
     for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }
-    Ok(Outcome { report, wire_bytes, disconnects, early_losses: run.oracle.with(|oracle| oracle.early_losses) })
+    Ok(report)
 }
 
 /// The path of an executable in the same directory as `program`.

@@ -2,7 +2,6 @@
 
 use crate::experiment::in_parallel;
 use crate::experiment::isolation::Layout;
-use crate::report::findings::join;
 use crate::report::latency::Subscriber;
 use crate::report::print::{milliseconds, table};
 use crate::scenario::Step;
@@ -38,6 +37,7 @@ pub struct Failures {
     /// The random seed.
     pub seed: u64,
     /// The run without a failure.
+    #[serde(serialize_with = "write_whole")]
     pub whole: Report,
     /// The runs with a failure, worst first.
     pub failures: Vec<Failure>,
@@ -62,39 +62,13 @@ pub struct Failure {
     pub busiest_bytes: u64,
     /// The violations.
     pub complaints: Vec<String>,
-}
-
-/// The deliveries that a failure costs, against the run without a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Impact {
-    pub(crate) missing: u64,
-    pub(crate) late: Option<u64>,
+    /// The deliveries that are missing, against the run without a failure.
+    pub missing: u64,
+    /// The deliveries that are late, against the same run.
+    pub late: u64,
 }
 
 type Deliveries = BTreeMap<Subscriber, Histogram>;
-
-impl Impact {
-    fn of(intact: &Deliveries, failed: &Deliveries) -> Impact {
-        let mut missing = 0;
-        let mut late = 0;
-        let none = Histogram::default();
-        for (subscriber, usual) in intact {
-            let (usual, now) = (usual.delays(), failed.get(subscriber).unwrap_or(&none));
-            missing += usual.deliveries.saturating_sub(now.delays().deliveries);
-            late += now.count_above(usual.max_us + LATE_US);
-        }
-        Impact { missing, late: Some(late) }
-    }
-}
-
-/// [`Failures`] with the impact of each. Only this project's programs use this type, and it may change.
-#[derive(Clone, Debug)]
-pub struct Ranking {
-    failures: Failures,
-    impacts: Vec<Impact>,
-    /// The deliveries that the run without a failure has lost before its first `settle`.
-    early_losses: u64,
-}
 
 /// Runs a scenario without a failure, and once for each link or core broker. The failure happens during the first
 /// publishing step after the first `settle`.
@@ -102,77 +76,47 @@ pub struct Ranking {
 /// # Errors
 /// If the scenario is invalid or publishes nothing.
 pub fn fail_each(
-    scenario: Scenario,
+    mut scenario: Scenario,
     seed: u64,
     brokers: bool,
     progress: impl Fn(usize, usize) + Sync,
 ) -> Result<Failures, ScenarioError> {
-    Ranking::of(scenario, seed, brokers, progress).map(|ranking| ranking.failures)
-}
-
-impl Ranking {
-    /// See [`fail_each`].
-    ///
-    /// # Errors
-    /// If the scenario is invalid or publishes nothing.
-    pub fn of(
-        mut scenario: Scenario,
-        seed: u64,
-        brokers: bool,
-        progress: impl Fn(usize, usize) + Sync,
-    ) -> Result<Ranking, ScenarioError> {
-        let layout = Layout::of(&Run::new(scenario.clone(), seed)?.world);
-        let cases = if brokers { layout.crashes() } else { layout.cuts() };
-        // The expected counts hold only for the intact network.
-        scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
-        let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
-        let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
-        let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
-        let place = place
-            .ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
-        let Outcome { report: whole, deliveries: intact, parents, early_losses } = run(&scenario, seed, None)?;
-        let parts = layout.parts(None, &parents);
-        progress(1, cases.len() + 1);
-        let after_ms = duration_us(&whole, place) / 4_000;
-        let fail = |number: usize| {
-            let fault = cases[number];
-            let what = layout.names(fault.brokers());
-            let step = match &what[..] {
-                [from, to] => Step::Cut { link: [from.clone(), to.clone()] },
-                broker => Step::Crash { broker: broker.concat() },
-            };
-            let step = Step::Later { after_ms, step: Box::new(step) };
-            // The report is not kept, because it is about as large as its network.
-            let Outcome { report, deliveries, parents, .. } = run(&scenario, seed, Some((place, step)))?;
-            let cut_off = layout.names(&layout.cut_off(fault, &parts, &parents));
-            let mut failure = Failure::of(what, cut_off, &report);
-            if failure.lost <= whole.total.lost() {
-                // These losses also occur without the failure.
-                failure.outage_us = 0;
-            }
-            Ok((failure, Impact::of(&intact, &deliveries)))
+    let layout = Layout::of(&Run::new(scenario.clone(), seed)?.world);
+    let cases = if brokers { layout.crashes() } else { layout.cuts() };
+    // The expected counts hold only for the intact network.
+    scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
+    let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
+    let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
+    let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
+    let place =
+        place.ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
+    let Outcome { report: whole, deliveries: intact, parents } = run(&scenario, seed, None)?;
+    let parts = layout.parts(None, &parents);
+    progress(1, cases.len() + 1);
+    let after_ms = duration_us(&whole, place) / 4_000;
+    let fail = |number: usize| {
+        let fault = cases[number];
+        let what = layout.names(fault.brokers());
+        let step = match &what[..] {
+            [from, to] => Step::Cut { link: [from.clone(), to.clone()] },
+            broker => Step::Crash { broker: broker.concat() },
         };
-        let results = in_parallel(cases.len(), fail, |done, all| progress(done + 1, all + 1));
-        let mut results = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
-        results.sort_by_key(|(it, impact)| Reverse((it.complaints.len(), *impact, it.outage_us, it.delays.p99_us)));
-        let (failures, impacts) = results.into_iter().unzip();
-        Ok(Ranking { failures: Failures { name: scenario.name, seed, whole, failures }, impacts, early_losses })
-    }
-
-    /// As [`Findings::warning`](crate::Findings::warning).
-    pub fn warning(&self) -> Option<String> {
-        self.failures.whole.early_loss_warning(self.early_losses)
-    }
-
-    /// Whether no run had a violation.
-    pub fn is_good(&self) -> bool {
-        self.failures.is_good()
-    }
-
-    /// Renders it as an HTML page.
-    pub fn page(&self) -> String {
-        crate::html::ranking_page(&self.failures, &self.impacts)
-    }
+        let step = Step::Later { after_ms, step: Box::new(step) };
+        // The report is not kept, because it is about as large as its network.
+        let Outcome { report, deliveries, parents } = run(&scenario, seed, Some((place, step)))?;
+        let cut_off = layout.names(&layout.cut_off(fault, &parts, &parents));
+        let mut failure = Failure::of(what, cut_off, &report);
+        if failure.lost <= whole.total.lost() {
+            // These losses also occur without the failure.
+            failure.outage_us = 0;
+        }
+        failure.count_impact(&intact, &deliveries);
+        Ok(failure)
+    };
+    let results = in_parallel(cases.len(), fail, |done, all| progress(done + 1, all + 1));
+    let mut failures = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
+    failures.sort_by_key(|it| Reverse((it.complaints.len(), it.missing, it.late, it.outage_us, it.delays.p99_us)));
+    Ok(Failures { name: scenario.name, seed, whole, failures })
 }
 
 /// The results of one run.
@@ -181,7 +125,6 @@ struct Outcome {
     deliveries: Deliveries,
     /// The uplink that each leaf uses in the end.
     parents: BTreeMap<usize, usize>,
-    early_losses: u64,
 }
 
 fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result<Outcome, ScenarioError> {
@@ -190,8 +133,7 @@ fn run(scenario: &Scenario, seed: u64, failure: Option<(usize, Step)>) -> Result
     run.world.metrics.latency.subscribers = Some(Deliveries::new());
     let (report, world) = run.run_and_keep()?;
     let parents = world.net.parents();
-    let early_losses = world.metrics.early_losses.unwrap_or(0);
-    Ok(Outcome { report, deliveries: world.metrics.latency.subscribers.unwrap_or_default(), parents, early_losses })
+    Ok(Outcome { report, deliveries: world.metrics.latency.subscribers.unwrap_or_default(), parents })
 }
 
 /// The duration of a publishing step. A burst takes no time, so it counts until its last delivery.
@@ -216,6 +158,18 @@ impl Failure {
             delays: report.delays,
             busiest_bytes: report.links.iter().map(|line| line.tally.event_bytes).max().unwrap_or(0),
             complaints: report.complaints.clone(),
+            missing: 0,
+            late: 0,
+        }
+    }
+
+    fn count_impact(&mut self, intact: &Deliveries, failed: &Deliveries) {
+        let none = Histogram::default();
+        for (subscriber, usual) in intact {
+            let usual = usual.delays();
+            let now = failed.get(subscriber).unwrap_or(&none);
+            self.missing += usual.deliveries.saturating_sub(now.delays().deliveries);
+            self.late += now.count_above(usual.max_us + LATE_US);
         }
     }
 
@@ -224,7 +178,8 @@ impl Failure {
         self.what.join(" - ")
     }
 
-    fn cells(&self, Impact { missing, late }: Impact, deliveries: u64) -> Vec<String> {
+    fn cells(&self, deliveries: u64) -> Vec<String> {
+        let Failure { missing, late, .. } = *self;
         let Delays { p50_us, p99_us, max_us, .. } = self.delays;
         let name = if self.what.is_empty() { "none".to_owned() } else { self.name() };
         let off = match &self.cut_off[..] {
@@ -233,9 +188,11 @@ impl Failure {
             [one, more @ ..] => format!("{one} and {} more", more.len()),
         };
         let share = format!("{:.2}", 100.0 * missing as f64 / deliveries.max(1) as f64);
-        let late = late.map_or_else(|| "-".to_owned(), |late| late.to_string());
         let numbers = [self.outage_us, p50_us, p99_us, max_us].map(milliseconds);
-        [name, off, missing.to_string(), share, late, self.lost.to_string()].into_iter().chain(numbers).collect()
+        [name, off, missing.to_string(), share, late.to_string(), self.lost.to_string()]
+            .into_iter()
+            .chain(numbers)
+            .collect()
     }
 }
 
@@ -245,23 +202,18 @@ impl Failures {
         self.whole.is_good() && self.failures.iter().all(|failure| failure.complaints.is_empty())
     }
 
-    /// The impacts as far as the totals show them.
-    pub(crate) fn estimated_impacts(&self) -> Vec<Impact> {
-        let missing = |it: &Failure| self.whole.delays.deliveries.saturating_sub(it.delays.deliveries);
-        self.failures.iter().map(|failure| Impact { missing: missing(failure), late: None }).collect()
-    }
-
     /// The rows below [`HEAD`], beginning with the run without a failure.
-    pub(crate) fn rows(&self, impacts: &[Impact]) -> impl Iterator<Item = Vec<String>> {
-        let none = Failure::of(Vec::new(), Vec::new(), &self.whole).cells(Impact { missing: 0, late: Some(0) }, 1);
-        let others = self.failures.iter().zip(impacts);
-        [none].into_iter().chain(others.map(|(failure, impact)| failure.cells(*impact, self.whole.delays.deliveries)))
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Vec<String>> {
+        let none = Failure::of(Vec::new(), Vec::new(), &self.whole).cells(1);
+        [none].into_iter().chain(self.failures.iter().map(|failure| failure.cells(self.whole.delays.deliveries)))
     }
+}
 
-    fn write(&self, f: &mut fmt::Formatter<'_>, impacts: &[Impact]) -> fmt::Result {
+impl fmt::Display for Failures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (brokers, runs) = (self.whole.brokers, self.failures.len());
         writeln!(f, "{}: {brokers} brokers, seed {}; {runs} runs with one failure each\n", self.name, self.seed)?;
-        table(f, &HEAD, &self.rows(impacts).collect::<Vec<_>>())?;
+        table(f, &HEAD, &self.rows().collect::<Vec<_>>())?;
         let whole = Failure::of(Vec::new(), Vec::new(), &self.whole);
         let parting = self.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();
         writeln!(f, "\n{parting} of {runs} failures partition the network")?;
@@ -275,27 +227,20 @@ impl Failures {
     }
 }
 
-impl fmt::Display for Failures {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.estimated_impacts())
+/// Writes the figures of the run without a failure. The JSON of `fail-each` has neither its usage nor its coverage.
+fn write_whole<S: Serializer>(report: &Report, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut map = serializer.serialize_map(None)?;
+    macro_rules! entries {
+        ($($field:ident)*) => {
+            $(map.serialize_entry(stringify!($field), &report.$field)?;)*
+        };
     }
-}
-
-impl fmt::Display for Ranking {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.failures.write(f, &self.impacts)
-    }
-}
-
-impl Serialize for Ranking {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (Failures { name, seed, whole, failures }, mut map) = (&self.failures, serializer.serialize_map(None)?);
-        map.serialize_entry("name", name)?;
-        map.serialize_entry("seed", seed)?;
-        map.serialize_entry("whole", whole)?;
-        map.serialize_entry("failures", &join(failures, &self.impacts))?;
-        map.end()
-    }
+    entries!(
+        real name seed brokers virtual_time_us publications refused unanswered unjudged partial total delays
+        delay_counts incidents steps places clients links load_span_us events calm_publications calm_crossings
+        calm_shortest calm_shared_tree stretch flooding seconds control tables settles closes complaints
+    );
+    map.end()
 }
 
 #[cfg(test)]

@@ -67,15 +67,14 @@ struct Outcome {
 
 impl Outcome {
     fn of(scenario: Scenario, seed: u64, compares: bool) -> Result<Outcome, ScenarioError> {
-        let (report, early_losses, compared) = if compares {
+        let (report, compared) = if compares {
             let (report, compared) = Compared::run(scenario, seed)?;
-            // A comparison lets the network converge before the first step.
-            (report, 0, Some(compared))
+            (report, Some(compared))
         } else {
-            let (report, world) = Run::new(scenario, seed)?.run_and_keep()?;
-            (report, world.metrics.early_losses.unwrap_or(0), None)
+            (Run::new(scenario, seed)?.run()?, None)
         };
-        let warning = report.early_loss_warning(early_losses);
+        // A comparison lets the network converge before the first step.
+        let warning = report.warning().filter(|_| !compares);
         let measures = measures(&report).to_vec();
         let titled = || measures.iter().map(|&(what, value)| (column_title(what), value)).collect();
         let schemes = compared.as_ref().map_or_else(|| vec![("enroute", titled())], Compared::figures);
@@ -130,7 +129,7 @@ impl Study {
         self.swept.is_good()
     }
 
-    /// The first [`Findings::warning`](crate::Findings::warning) of any run.
+    /// The first [`Report::warning`](crate::Report::warning) of any run.
     pub fn warning(&self) -> Option<String> {
         self.warning.clone()
     }

@@ -15,9 +15,9 @@ pub(crate) struct Awaited {
     pub(crate) has_consumer: bool,
 }
 
-/// See the [module documentation](self).
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Unjudged {
+/// The deliveries that no [`Verdict`](crate::Verdict) counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unjudged {
     /// The deliveries that have no path.
     pub(crate) cut_off: u64,
     /// Those that have a path, but no connected consumer.
@@ -35,6 +35,11 @@ pub(crate) struct Unjudged {
 }
 
 impl Unjudged {
+    /// The publications and deliveries that disconnected clients of real brokers have left out.
+    pub fn of_disconnects(skipped: u64, while_disconnected: u64) -> Unjudged {
+        Unjudged { skipped, while_disconnected, may_lack_more: true, ..Unjudged::default() }
+    }
+
     pub(crate) fn missing(&self) -> u64 {
         self.cut_off + self.without_consumer + self.overdue + self.while_disconnected
     }

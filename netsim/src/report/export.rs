@@ -1,6 +1,6 @@
 //! Writes a report as CSV files, one per table, for pandas and spreadsheets.
 
-use crate::{ClientLine, Delays, Findings, LinkLine, LinkTally, Report, TableLine, Verdict};
+use crate::{ClientLine, Delays, LinkLine, LinkTally, Report, TableLine, Verdict};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
     links(report, folder)?;
     load(report, folder)?;
     brokers(report, folder)?;
-    times(report, folder)
+    times(report, folder)?;
+    usage(report, folder)
 }
 
 /// Writes a CSV file. `head` has the column names, separated by commas.
@@ -121,14 +122,14 @@ fn load(report: &Report, folder: &Path) -> io::Result<()> {
 }
 
 /// Writes the usage of each link, and a row for each direction and interval with a backlog.
-pub(super) fn usage(findings: &Findings, folder: &Path) -> io::Result<()> {
+fn usage(report: &Report, folder: &Path) -> io::Result<()> {
     fn cell(value: Option<impl ToString>) -> String {
         value.map(|value| value.to_string()).unwrap_or_default()
     }
-    let span = findings.report().load_span_us;
+    let span = report.load_span_us;
     let mut links = Vec::new();
     let mut backlogs = Vec::new();
-    for (LinkLine { ends: [from, to], .. }, it) in findings.links() {
+    for (LinkLine { ends: [from, to], .. }, it) in report.link_usage() {
         let bytes = [0, 1].map(|side| cell(it.wire_bytes.map(|pair| pair[side])));
         let shares = [0, 1].map(|side| cell(it.utilisation.map(|pair| pair[side])));
         let others = [it.max_backlog, it.drain_us, it.month_bytes, it.month_bytes_with_headers].map(cell);

@@ -1,10 +1,9 @@
 //! The results of a run, and the measurements and formats behind them.
 
+pub(crate) mod coverage;
 pub(crate) mod cycles;
 pub(crate) mod diff;
 pub mod export;
-pub(crate) mod extended;
-pub(crate) mod findings;
 pub mod html;
 pub(crate) mod incidents;
 pub(crate) mod latency;
@@ -13,17 +12,18 @@ pub(crate) mod metrics;
 pub(crate) mod period;
 pub(crate) mod print;
 pub(crate) mod usage;
+mod usage_table;
 pub(crate) mod verdict;
 
 use crate::world::network::link::Edge;
-use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};
-use serde::Serialize;
+use crate::{Count, Coverage, Delays, Incident, LinkTally, Scenario, Unjudged, Verdict, World};
+use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use usage::Overload;
+use usage::{Basis, LinkUsage, Overload};
 
 /// All figures of a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Report {
     /// Whether real brokers ran in real time. Figures that only the simulator can measure are then zero.
     pub real: bool,
@@ -59,8 +59,6 @@ pub struct Report {
     pub places: BTreeMap<String, [i32; 2]>,
     /// The figures of each client, and then of each reader.
     pub clients: Vec<ClientLine>,
-    /// The figures of each link.
-    pub links: Vec<LinkLine>,
     /// The length of an interval in [`LinkLine::load`], in microseconds.
     pub load_span_us: u64,
     /// The events that crossed links, with their bytes.
@@ -89,6 +87,27 @@ pub struct Report {
     pub closes: BTreeMap<String, u64>,
     /// The violations.
     pub complaints: Vec<String>,
+    /// The time to which the usage of the links refers. Real brokers have no rates.
+    #[serde(rename = "workload_us", serialize_with = "write_length")]
+    pub basis: Option<Basis>,
+    /// Describes the links and CPUs that could not keep up with their load. The events that wait for a link in a log count
+    /// only if its usage was measured.
+    pub overloaded: Vec<String>,
+    /// The figures of each link.
+    pub links: Vec<LinkLine>,
+    /// What the oracle has checked and excused.
+    #[serde(flatten)]
+    pub coverage: Coverage,
+    /// The deliveries that were lost before the first `settle` and the first fault. The verdicts count them too.
+    #[serde(skip)]
+    pub early_losses: u64,
+    /// The deliveries that no verdict counts.
+    #[serde(skip)]
+    pub uncounted: Unjudged,
+}
+
+fn write_length<S: Serializer>(basis: &Option<Basis>, serializer: S) -> Result<S::Ok, S::Error> {
+    basis.map(|basis| basis.length().as_micros() as u64).serialize(serializer)
 }
 
 /// The figures of one client.
@@ -119,7 +138,7 @@ pub struct Moment {
 }
 
 /// The figures of one link.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct LinkLine {
     /// The names of its ends.
     pub ends: [String; 2],
@@ -132,6 +151,9 @@ pub struct LinkLine {
     pub tally: LinkTally,
     /// The bytes that each end sent per interval ([`Report::load_span_us`]). Trailing empty intervals are omitted.
     pub load: Vec<[u64; 2]>,
+    /// Its usage, if that was [measured](crate::Run::run_with_usage).
+    #[serde(flatten)]
+    pub usage: Option<LinkUsage>,
 }
 
 /// The figures of one broker.
@@ -188,11 +210,11 @@ impl Settle {
 const OVERLOAD_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl LinkLine {
-    fn describe_overload(&self, overload: Option<Overload>) -> Option<String> {
+    fn describe_overload(&self) -> Option<String> {
         let LinkLine { ends: [from, to], tally: LinkTally { dropped, longest_wait_us, .. }, .. } = self;
         let mut wait = Duration::from_micros(*longest_wait_us);
         let mut backlog = String::new();
-        if let Some(Overload { longest_wait, events, drain }) = overload {
+        if let Some(Overload { longest_wait, events, drain }) = self.usage.as_ref().and_then(|it| it.overload) {
             wait = wait.max(longest_wait);
             backlog = format!(", and a backlog of {events} took {:.1} s to drain", drain.as_secs_f64());
         }
@@ -209,15 +231,9 @@ impl Report {
         self.total.missed + self.total.duplicates + self.total.wrong == 0 && self.complaints.is_empty()
     }
 
-    /// Describes the links and CPUs that could not keep up with their load. This report knows only the links' queues,
-    /// whereas `netsim run` also counts the events that wait for a link in a log.
-    pub fn overloaded(&self) -> Vec<String> {
-        self.overloaded_with(|_| None)
-    }
-
-    /// The same, given the overload that the backlog of each link shows.
-    fn overloaded_with(&self, overload_of: impl Fn(usize) -> Option<Overload>) -> Vec<String> {
-        let links = self.links.iter().enumerate().filter_map(|(link, line)| line.describe_overload(overload_of(link)));
+    /// Describes the links and CPUs that could not keep up with their load.
+    pub fn find_overloads(&self) -> Vec<String> {
+        let links = self.links.iter().filter_map(LinkLine::describe_overload);
         let brokers = self.tables.iter().filter_map(|line| {
             let wait = Duration::from_micros(line.longest_wait_us);
             (wait > OVERLOAD_THRESHOLD)
@@ -239,7 +255,15 @@ impl Report {
     pub(crate) fn of(world: &mut World, scenario: &Scenario, seed: u64, steps: Vec<Moment>) -> Report {
         let tables = table_lines(world);
         let mut load = std::mem::take(&mut world.metrics.load.links);
+        let mut record = world.metrics.usage.take();
         let world = &*world;
+        let mut usage = |link: usize, edge: &Edge| {
+            let usage = record.as_mut()?.of(link, edge, world.now, world.metrics.load.span_us);
+            Some(match world.net.transport.compression {
+                Some(_) => usage,
+                None => LinkUsage { wire_bytes: None, month_bytes_with_headers: None, ..usage },
+            })
+        };
         let broker = |host: usize| world.hosts[host].name.to_string();
         let clients = world.clients.iter().enumerate().map(|(number, client)| ClientLine {
             client: client.name.to_string(),
@@ -254,10 +278,12 @@ impl Report {
             bandwidth: edge.bandwidth,
             tally: world.metrics.links[link],
             load: std::mem::take(&mut load[link]),
+            usage: usage(link, edge),
         });
+        let links = links.collect();
         let millidegrees = |degrees: f64| (degrees * 1e3).round() as i32;
         let places = scenario.topology.places.iter();
-        Report {
+        let report = Report {
             real: false,
             name: scenario.name.clone(),
             seed,
@@ -275,7 +301,6 @@ impl Report {
             steps,
             places: places.map(|(name, place)| (name.clone(), place.map(millidegrees))).collect(),
             clients: clients.chain(world.reader_lines()).collect(),
-            links: links.collect(),
             load_span_us: world.metrics.load.span_us,
             events: world.metrics.events,
             calm_publications: world.metrics.calm_publications,
@@ -290,7 +315,14 @@ impl Report {
             settles: world.metrics.settles.clone(),
             closes: world.metrics.closes.clone(),
             complaints: world.complaints().to_vec(),
-        }
+            basis: record.map(|record| record.basis()),
+            overloaded: Vec::new(),
+            links,
+            coverage: Coverage::of(&world.oracle.history),
+            early_losses: world.metrics.early_losses.unwrap_or(0),
+            uncounted: world.unjudged(),
+        };
+        Report { overloaded: report.find_overloads(), ..report }
     }
 }
 

@@ -8,18 +8,7 @@ pub(super) const MAX_ROWS: usize = 40;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.overloaded(), |_| Ok(()))
-    }
-}
-
-impl Report {
-    /// Writes the report, with a further section after its links.
-    pub(super) fn write(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        overloaded: &[String],
-        section: impl FnOnce(&mut fmt::Formatter<'_>) -> fmt::Result,
-    ) -> fmt::Result {
+        self.write_verdict(f)?;
         let links = self.links.len();
         writeln!(f, "{}: {} brokers, {links} links, seed {}", self.name, self.brokers, self.seed)?;
         let time = if self.real { "real processes" } else { "virtual time" };
@@ -34,17 +23,20 @@ impl Report {
         self.write_clients(f)?;
         self.write_incidents(f)?;
         self.write_links(f)?;
-        section(f)?;
+        self.write_usage(f)?;
         self.write_control(f)?;
         self.write_tables(f)?;
-        if !overloaded.is_empty() {
-            writeln!(f, "\noverloaded: {}", overloaded.len())?;
-            overloaded.iter().take(MAX_ROWS).try_for_each(|line| writeln!(f, "  {line}"))?;
+        if !self.overloaded.is_empty() {
+            writeln!(f, "\noverloaded: {}", self.overloaded.len())?;
+            self.overloaded.iter().take(MAX_ROWS).try_for_each(|line| writeln!(f, "  {line}"))?;
         }
         writeln!(f, "\nviolations: {}", self.violations())?;
-        self.complaints.iter().try_for_each(|complaint| writeln!(f, "  {complaint}"))
+        self.complaints.iter().try_for_each(|complaint| writeln!(f, "  {complaint}"))?;
+        self.coverage.fmt(f)
     }
+}
 
+impl Report {
     /// The comparison with the shortest paths. It is `None` if no event crossed a link of a converged network.
     pub(crate) fn path_comparison(&self) -> Option<String> {
         let Report { calm_publications, calm_crossings, calm_shortest, calm_shared_tree, .. } = self;
@@ -138,6 +130,15 @@ impl Report {
         let mut lines: Vec<Vec<String>> = links.into_iter().map(cells).collect();
         shorten(&mut lines, head.len());
         table(f, &head, &lines)
+    }
+
+    fn write_usage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (head, rows) = self.usage_table();
+        if rows.is_empty() {
+            return Ok(());
+        }
+        writeln!(f, "\n{}", self.usage_heading())?;
+        table(f, &head, &rows)
     }
 
     fn write_control(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -24,8 +24,8 @@ const MIN_WAIT: Duration = Duration::from_millis(100);
 const MIN_BUSY_SHARE: f64 = 0.75;
 
 /// The usage of a link. A pair has the direction from its first end, and then the reverse.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct LinkUsage {
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct LinkUsage {
     /// The TCP payload of the whole run, if it was counted.
     pub(crate) wire_bytes: Option<[u64; 2]>,
     /// The share of the workload's time in which it sends, if the bandwidth is limited.
@@ -52,6 +52,11 @@ pub(crate) struct Overload {
 }
 
 impl LinkUsage {
+    /// The usage of a real link, of which only the bytes from each end are known.
+    pub fn measured(wire_bytes: [u64; 2]) -> LinkUsage {
+        LinkUsage { wire_bytes: Some(wire_bytes), ..LinkUsage::default() }
+    }
+
     /// The utilisation of the busier direction.
     pub(crate) fn max_utilisation(&self) -> Option<f64> {
         self.utilisation.map(|[there, back]| there.max(back))
@@ -133,8 +138,8 @@ pub(crate) struct Usage {
 }
 
 /// The time to which the rates refer.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Basis {
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Basis {
     /// The period of the workload, and the time of the `wait` steps outside it.
     Workload { period: Duration, waited: Duration },
     /// A broker or a link goes down repeatedly, in a workload of this length that begins at this time.

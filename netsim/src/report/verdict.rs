@@ -1,21 +1,10 @@
 //! The first lines of a text report: what was delivered, what was lost and why, and whether that is a violation.
 
 use crate::Report;
-use crate::oracle::unjudged::Unjudged;
 use std::fmt;
 
 /// The steps that a scenario usually publishes with.
 const PUBLISHING_STEPS: [&str; 5] = ["publish", "replay", "traffic", "keep-publishing", "chaos"];
-
-/// The losses that a [`Report`] has no field for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct FurtherLosses {
-    /// The losses before the first `settle` and the first fault. The report counts them too.
-    pub(super) early: u64,
-    /// See [`Extended::undetectable`](crate::Extended::undetectable).
-    pub(super) undetectable: u64,
-    pub(super) unjudged: Unjudged,
-}
 
 /// A number with its noun.
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
@@ -36,23 +25,23 @@ fn in_seconds(violation: &str) -> String {
 }
 
 impl Report {
-    pub(super) fn write_verdict(&self, f: &mut fmt::Formatter<'_>, further: FurtherLosses) -> fmt::Result {
-        writeln!(f, "Verdict: {}", self.headline(further))?;
+    pub(super) fn write_verdict(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Verdict: {}", self.headline())?;
         let published = counted(self.publications as u64, "event", "events");
         // The verdicts lack the deliveries to a subscriber that was cut off or gone when the network converged.
         let delivered =
-            (self.delays.deliveries + further.unjudged.untimed).max(self.total.received + self.total.optional);
+            (self.delays.deliveries + self.uncounted.untimed).max(self.total.received + self.total.optional);
         writeln!(f, "  Published: {published}. Delivered to subscribers: {delivered}.")?;
         // The oracle of real brokers does not see where an event was lost, and blames a link by default.
-        let is_all_early = self.real && further.early > 0 && further.early == self.total.lost();
+        let is_all_early = self.real && self.early_losses > 0 && self.early_losses == self.total.lost();
         let losses = self.losses().into_iter().filter(|_| !is_all_early);
-        for (count, what) in losses.chain(self.findings(further)).filter(|(count, _)| *count > 0) {
+        for (count, what) in losses.chain(self.findings()).filter(|(count, _)| *count > 0) {
             writeln!(f, "  {count} {what}")?;
         }
         if is_all_early {
-            writeln!(f, "  {} lost because the network was not ready. {}", further.early, self.remedy())?;
-        } else if further.early > 0 {
-            writeln!(f, "  {} of the losses came before the network was ready. {}", further.early, self.remedy())?;
+            writeln!(f, "  {} lost because the network was not ready. {}", self.early_losses, self.remedy())?;
+        } else if self.early_losses > 0 {
+            writeln!(f, "  {} of the losses came before the network was ready. {}", self.early_losses, self.remedy())?;
         }
         if let Some(first) = self.complaints.first() {
             writeln!(f, "  First violation: {}", in_seconds(first.lines().next().unwrap_or_default()))?;
@@ -60,8 +49,9 @@ impl Report {
         writeln!(f)
     }
 
-    fn headline(&self, FurtherLosses { undetectable, unjudged, .. }: FurtherLosses) -> String {
-        let missing = self.total.lost() + undetectable + unjudged.missing();
+    fn headline(&self) -> String {
+        let unjudged = &self.uncounted;
+        let missing = self.total.lost() + self.coverage.undetectable + unjudged.missing();
         if self.violations() > 0 {
             let violations = counted(self.violations() as u64, "violation", "violations");
             format!("{violations} of a guarantee or a check. The list is at the end.")
@@ -97,9 +87,9 @@ impl Report {
     }
 
     /// The counts of everything else but a proper delivery.
-    fn findings(&self, further: FurtherLosses) -> [(u64, &'static str); 12] {
+    fn findings(&self) -> [(u64, &'static str); 12] {
         let total = &self.total;
-        let unjudged = &further.unjudged;
+        let unjudged = &self.uncounted;
         [
             (total.missed, "lost without a fault that explains it. This is a violation."),
             (total.duplicates, "delivered again. This is a violation."),
@@ -124,7 +114,7 @@ impl Report {
                 "not published, because the publisher was disconnected or its broker was down. Add `connect` or \
                  `restart`, and then `settle`, before it publishes.",
             ),
-            (further.undetectable, "lost where no surviving process could know it."),
+            (self.coverage.undetectable, "lost where no surviving process could know it."),
             (self.refused, "refused by the publisher's broker, and so not published."),
             (self.unanswered, "not acknowledged to the publisher, because its broker went down."),
             (self.unjudged as u64, "still in flight at the end, and not checked."),
@@ -137,8 +127,9 @@ impl Report {
         format!("Add the step {{ do = \"settle\" }} before {place}.")
     }
 
-    /// The warning for a run that has lost this many deliveries before its first `settle` and its first fault.
-    pub(crate) fn early_loss_warning(&self, lost: u64) -> Option<String> {
+    /// A warning if the scenario lacks a first `settle`, and has lost deliveries for that reason.
+    pub fn warning(&self) -> Option<String> {
+        let lost = self.early_losses;
         (lost > 0).then(|| {
             format!(
                 "the run lost {} without a fault, before the network was ready. {}",

@@ -4,7 +4,7 @@ use crate::report::period::Pace;
 use crate::report::usage::Usage;
 use crate::scenario::Step;
 use crate::scenario::setup::network;
-use crate::{Extended, Findings, Moment, Report, Scenario, ScenarioError, Script, World};
+use crate::{Moment, Report, Scenario, ScenarioError, Script, World};
 
 /// A scenario that is ready to run.
 pub struct Run {
@@ -53,22 +53,13 @@ impl Run {
         self.run_and_keep().map(|(report, _)| report)
     }
 
-    /// Like [`Run::run`], with the figures that [`Report`] has no field for.
+    /// Like [`Run::run`], with the usage of each link.
     ///
     /// # Errors
     /// As [`Run::run`].
-    pub fn run_extended(self) -> Result<Extended<Report>, ScenarioError> {
-        self.run_and_keep().map(|(report, world)| Extended::of(report, world))
-    }
-
-    /// Like [`Run::run_extended`], with the usage of each link.
-    ///
-    /// # Errors
-    /// As [`Run::run`].
-    #[doc(hidden)]
-    pub fn run_with_usage(mut self) -> Result<Findings, ScenarioError> {
+    pub fn run_with_usage(mut self) -> Result<Report, ScenarioError> {
         self.world.metrics.usage = Some(Usage::default());
-        self.run_and_keep().map(|(report, world)| Findings::of(report, world))
+        self.run()
     }
 
     /// Like [`Run::run`], but also returns the final world.

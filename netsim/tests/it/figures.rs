@@ -1,7 +1,7 @@
 //! The figures that a planner reads depend on their own link, and not on the simulator's test fixtures.
 
 use crate::planning::{assert_near, report};
-use enroute_netsim::{Findings, Ranking, Run, Scenario};
+use enroute_netsim::{Report, Run, Scenario, fail_each};
 use serde_json::{Value, json};
 
 const SETTLE: &str = "{ do = 'settle' }";
@@ -11,11 +11,11 @@ const MINUTE: &str = "{ do = 'wait', ms = 60_000 }";
 const HOUR: &str = "{ do = 'wait', ms = 3_600_000 }";
 const BACKEND: &str = "{ do = 'subscribe-durably', client = 'hub-1', name = 'all', filter = 'x = 1' }";
 
-fn run(network: &str, steps: &[&str]) -> Findings {
+fn run(network: &str, steps: &[&str]) -> Report {
     let scenario = Scenario::parse(&format!("{network}\nstep = [{}]", steps.join(", "))).unwrap();
-    let findings = Run::new(scenario, 1).and_then(Run::run_with_usage).unwrap();
-    assert!(findings.is_good(), "{findings}");
-    findings
+    let report = Run::new(scenario, 1).and_then(Run::run_with_usage).unwrap();
+    assert!(report.is_good(), "{report}");
+    report
 }
 
 fn figures(network: &str, steps: &[&str]) -> Value {
@@ -115,9 +115,9 @@ fn single_outages_of_different_parts_stay_outside_the_workload() {
 
 #[test]
 fn a_burst_has_no_month_however_long_it_drains() {
-    let findings = run(&sites("8 kbit/s"), &[BACKEND, SETTLE, &readings(500, 0)]);
-    assert!(findings.to_string().contains("no month, because the workload takes less than a second"), "{findings}");
-    let south = serde_json::to_value(findings).unwrap()["links"][1].take();
+    let report = run(&sites("8 kbit/s"), &[BACKEND, SETTLE, &readings(500, 0)]);
+    assert!(report.to_string().contains("no month, because the workload takes less than a second"), "{report}");
+    let south = serde_json::to_value(report).unwrap()["links"][1].take();
     assert!(south["drain_us"].as_u64() > Some(1_000_000) && south["utilisation"].is_array(), "{south}");
     assert!(south["month_bytes"].is_null() && south["month_bytes_with_headers"].is_null(), "{south}");
 }
@@ -250,7 +250,7 @@ fn a_leaf_belongs_to_the_part_of_the_uplink_that_it_uses() {
         clients_per_broker = 1
         step = [{ do = 'settle' }, { do = 'publish', count = 8, gap_us = 1_000_000 }]";
     let [cuts, crashes] = [false, true].map(|brokers| {
-        serde_json::to_value(Ranking::of(Scenario::parse(text).unwrap(), 1, brokers, |_, _| {}).unwrap()).unwrap()
+        serde_json::to_value(fail_each(Scenario::parse(text).unwrap(), 1, brokers, |_, _| {}).unwrap()).unwrap()
     });
     for (ranking, what, cut_off) in [
         (&cuts, json!(["middle", "spare"]), json!(["spare", "south", "below"])),

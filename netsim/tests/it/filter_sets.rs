@@ -7,8 +7,8 @@ use serde_json::json;
 #[test]
 fn a_random_schedule_edits_sets_under_faults() {
     let explore = Explore { seeds: 1, first_seed: 2, brokers: 4, failures: 1, shrink_runs: 0 };
-    let explored = explore.run_extended(|_, _| {}).expect("a good size");
-    assert!(explored.report.is_good(), "{explored}");
+    let explored = explore.run(|_, _| {}).expect("a good size");
+    assert!(explored.is_good(), "{explored}");
     for name in ["set_edits", "set_matches_required", "set_workers_crashed", "set_partial_failures"] {
         assert!(json!(explored)["exercised"][name].is_u64(), "{name}: {explored}");
     }
@@ -53,8 +53,8 @@ fn run_with_set(network: &str, home: &str, segments: u8, steps: &str, seed: u64)
         ]"#,
         ["one", "two", "three"].map(put).concat(),
     );
-    let report = Scenario::parse(&scenario).and_then(|it| Run::new(it, seed)?.run_extended()).unwrap();
-    assert!(report.report.is_good(), "{report}");
+    let report = Scenario::parse(&scenario).and_then(|it| Run::new(it, seed)?.run()).unwrap();
+    assert!(report.is_good(), "{report}");
     for name in ["set_partial_failures", "set_messages_carried", "nacks_delayed"] {
         assert!(json!(report)["exercised"][name].is_u64(), "{name}: {report}");
     }

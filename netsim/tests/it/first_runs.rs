@@ -1,6 +1,6 @@
 //! The first lines of a text report, and the warning about a missing `settle`.
 
-use enroute_netsim::{Findings, Report, Run, Scenario, Verdict};
+use enroute_netsim::{Report, Run, Scenario, Verdict};
 use enroute_testkit::TempDir;
 use std::process::Command;
 
@@ -19,7 +19,7 @@ fn text(steps: &[&str]) -> String {
     )
 }
 
-fn run(steps: &[&str]) -> Findings {
+fn run(steps: &[&str]) -> Report {
     Run::new(Scenario::parse(&text(steps)).unwrap(), 1).and_then(Run::run_with_usage).unwrap()
 }
 
@@ -84,9 +84,9 @@ fn disconnected_clients_are_named_as_the_cause() {
 #[test]
 fn real_brokers_blame_no_link_for_their_early_losses() {
     let total = Verdict { expected: 20, lost_with_link: 20, ..Verdict::default() };
-    let findings = Findings::measured(Report { real: true, total, ..Report::default() }, Vec::new());
-    assert!(findings.to_string().contains("20 lost on the way"));
-    let text = findings.with_early_losses(20).to_string();
+    let report = Report { real: true, total, ..Report::default() };
+    assert!(report.to_string().contains("20 lost on the way"));
+    let text = Report { early_losses: 20, ..report }.to_string();
     assert!(text.contains("20 lost because the network was not ready") && !text.contains("on the way"), "{text}");
 }
 
@@ -100,9 +100,9 @@ fn only_losses_before_the_first_settle_and_the_first_fault_draw_the_warning() {
         (&[WAIT, PUBLISH, CRASH], false),
         (&[SETTLE, PUBLISH, CRASH], false),
     ] {
-        let findings = run(steps);
-        assert!(findings.report().total.lost() > 0, "{steps:?}");
-        assert_eq!(findings.warning().map(|it| it.contains("lost 20 deliveries")), warns.then_some(true), "{steps:?}");
+        let report = run(steps);
+        assert!(report.total.lost() > 0, "{steps:?}");
+        assert_eq!(report.warning().map(|it| it.contains("lost 20 deliveries")), warns.then_some(true), "{steps:?}");
     }
 }
 

@@ -9,10 +9,10 @@ const REPAIR: &str = "{ do = 'heal-all' }, { do = 'restart-all' }, { do = 'conne
 /// Runs a scenario, and returns its report with the numbers of events and copies that have entered regions.
 fn try_run(settings: &str, steps: &str, seed: u64) -> Result<(Report, [u64; 2]), String> {
     let scenario = Scenario::parse(&format!("{settings}\nstep = [{steps}]"));
-    let run = scenario.and_then(|it| Run::new(it, seed)?.run_extended()).map_err(|error| error.to_string())?;
+    let run = scenario.and_then(|it| Run::new(it, seed)?.run()).map_err(|error| error.to_string())?;
     let exercised = &serde_json::to_value(&run).expect("plain data")["exercised"];
     let count = |what| exercised[format!("{what} that entered a region")].as_u64().unwrap_or(0);
-    Ok((run.report, ["events", "copies"].map(count)))
+    Ok((run, ["events", "copies"].map(count)))
 }
 
 fn run(settings: &str, steps: &str, seed: u64) -> (Report, [u64; 2]) {

@@ -9,9 +9,9 @@ const NETWORK: &str = "topology = { shape = 'line', brokers = 2 }\nclient = [{ n
 
 /// Runs a scenario that must have no violation, and returns the counts of its operations.
 fn exercised(scenario: Scenario) -> Value {
-    let extended = Run::new(scenario, 1).and_then(Run::run_extended).expect("a good scenario");
-    assert!(extended.report.is_good(), "{extended}");
-    json!(extended)["exercised"].take()
+    let report = Run::new(scenario, 1).and_then(Run::run).expect("a good scenario");
+    assert!(report.is_good(), "{report}");
+    json!(report)["exercised"].take()
 }
 
 fn text(steps: &[&str]) -> String {
@@ -97,7 +97,7 @@ fn an_invalid_step_is_refused_with_its_line() {
 fn random_schedules_exercise_every_operation() {
     let explore = Explore { seeds: size(4, 12), first_seed: 1, brokers: 4, failures: 1, shrink_runs: 0 };
     let explored = explore.run_only(Some(ScheduleKind::Mqtt), |_, _| {}).expect("a good size");
-    assert!(explored.report.is_good(), "{explored}");
+    assert!(explored.is_good(), "{explored}");
     for name in [
         "keys_refused",
         "keys_repeated",

@@ -19,7 +19,7 @@ fn ordinary_faults_only_delay_events() {
     for (brokers, seeds) in [(4, 12), (7, 3)] {
         let explore = Explore { seeds, first_seed: 1, brokers, failures: 1, shrink_runs: 0 };
         let explored = explore.run_only(Some(ScheduleKind::Ordinary), |_, _| {}).expect("a good size");
-        assert!(explored.report.is_good() && explored.to_string().contains("reader deliveries required"), "{explored}");
+        assert!(explored.is_good() && explored.to_string().contains("reader deliveries required"), "{explored}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The bytes on the wire, silent links, and the figures for planning.
 
-use enroute_netsim::{Ranking, Run, Scenario, schedule, slow_link_schedule};
+use enroute_netsim::{Run, Scenario, fail_each, schedule, slow_link_schedule};
 use serde_json::Value;
 
 const PAIR: &str = "topology = { names = ['a', 'b'], links = [['a', 'b', 20_000]] }";
@@ -16,9 +16,9 @@ fn scenario(network: &str, steps: &[&str]) -> Scenario {
 
 /// The JSON report of a run that must have no violation.
 pub(crate) fn report(network: &str, steps: &[&str]) -> Value {
-    let findings = Run::new(scenario(network, steps), 1).and_then(Run::run_with_usage).unwrap();
-    assert!(findings.is_good(), "{findings}");
-    serde_json::to_value(findings).unwrap()
+    let report = Run::new(scenario(network, steps), 1).and_then(Run::run_with_usage).unwrap();
+    assert!(report.is_good(), "{report}");
+    serde_json::to_value(report).unwrap()
 }
 
 fn publish(mode: &str, count: u32, gap_us: u32) -> String {
@@ -131,7 +131,7 @@ fn failures_are_ranked_by_missing_and_then_by_late_deliveries() {
         topology = { names = ['x', 'y', 'a', 'b'], links = [['a', 'x'], ['x', 'y'], ['a', 'y'], ['y', 'b']] }";
     let scenario = scenario(network, &[DURABLY, "{ do = 'settle' }", &publish("durable", 200, 50_000)]);
     let [links, brokers] = [false, true].map(|brokers| {
-        serde_json::to_value(Ranking::of(scenario.clone(), 1, brokers, |_, _| {}).unwrap()).unwrap()["failures"].take()
+        serde_json::to_value(fail_each(scenario.clone(), 1, brokers, |_, _| {}).unwrap()).unwrap()["failures"].take()
     });
     assert_eq!([&links[0]["what"][1], &links[1]["what"][1], &brokers[3]["what"][0]], ["b", "a", "x"]);
     for outage in [&links[0], &brokers[0], &brokers[1], &brokers[2]] {

@@ -83,10 +83,10 @@ impl Setup {
                 {{ ends = ['standby', 'far'], delay_us = {delay_us}, bandwidth = {bandwidth} }},
             ]"
         );
-        let run = Scenario::parse(&text).and_then(|scenario| Run::new(scenario, 1)?.run_extended()).unwrap();
+        let run = Scenario::parse(&text).and_then(|scenario| Run::new(scenario, 1)?.run()).unwrap();
         println!("{name}: {}", json!(run)["exercised"]);
-        assert_eq!(run.report.total.received, run.report.total.expected, "{name}");
-        run.report.complaints
+        assert_eq!(run.total.received, run.total.expected, "{name}");
+        run.complaints
     }
 
     fn passes(self, name: &str, seconds: u64, steps: &str) {

@@ -37,7 +37,7 @@ fn a_late_convergence_is_counted_and_reported() {
     assert_eq!((report.total.expected, report.total.received), (2_000, 2_000), "{report}");
     let [complaint] = &report.complaints[..] else { panic!("{report}") };
     assert!(complaint.contains("not converged after 60 s") && complaint.contains("the link to b"), "{complaint}");
-    assert!(report.delays.max_us > 100_000_000 && report.overloaded().len() == 1, "{report}");
+    assert!(report.delays.max_us > 100_000_000 && report.overloaded.len() == 1, "{report}");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_busy_processor_delays_events() {
     let slow = format!("{PAIR}\ncapacity = {{ slower = 2_000 }}\nlinks = {{ delay_us = [1_000, 1_000] }}");
     let report = two(&slow, &format!("{{ do = 'settle' }}, {}", publish(2_000, 100)));
     assert!(report.delays.max_us > 1_000_000 && report.tables[0].busy_us > 1_000_000, "{report}");
-    assert!(report.is_good() && report.overloaded().iter().any(|line| line.contains("CPU")), "{report}");
+    assert!(report.is_good() && report.overloaded.iter().any(|line| line.contains("CPU")), "{report}");
 }
 
 #[test]

@@ -26,8 +26,8 @@ fn workers_with_ordering_keys_delay_and_give_up_through_faults() {
         ]"#
     );
     for seed in 1..=3 {
-        let report = Scenario::parse(&scenario).and_then(|it| Run::new(it, seed)?.run_extended()).unwrap();
-        assert!(report.report.is_good(), "{report}");
+        let report = Scenario::parse(&scenario).and_then(|it| Run::new(it, seed)?.run()).unwrap();
+        assert!(report.is_good(), "{report}");
         for name in ["nacks_delayed", "nacks_given_up", "jobs_checked"] {
             assert!(json!(report)["exercised"][name].is_u64(), "{name}: {report}");
         }

@@ -89,8 +89,8 @@ fn the_schedules_of_past_faults_pass() {
 #[test]
 fn a_report_names_the_entry_of_an_undetectable_loss() {
     let scenario = read_scenario("tests/schedules", "leaf-leaves-a-hub-after-two-days.toml");
-    let report = Run::new(scenario, 0).and_then(Run::run_extended).unwrap();
-    assert_eq!(report.undetectable, 1);
+    let report = Run::new(scenario, 0).and_then(Run::run).unwrap();
+    assert_eq!(report.coverage.undetectable, 1);
     assert!(report.to_string().contains("1 see \"If a leaf loses a hub that is cut off or crashes\""), "{report}");
 }
 
@@ -98,7 +98,7 @@ fn a_report_names_the_entry_of_an_undetectable_loss() {
 fn count_gaps(name: &str) -> Option<u64> {
     let scenario = read_scenario("tests/schedules", name);
     let seed = scenario.seed;
-    let report = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
+    let report = Run::new(scenario, seed).and_then(Run::run).unwrap();
     serde_json::json!(report)["exercised"]["gaps_checked"].as_u64()
 }
 
@@ -138,9 +138,9 @@ fn an_event_from_before_a_subscription_is_no_gap() {
 fn count_exercised(name: &str, check: &str) -> Option<u64> {
     let scenario = read_scenario("tests/schedules", name);
     let seed = scenario.seed;
-    let extended = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
-    assert!(extended.report.is_good(), "{}", extended.report);
-    serde_json::json!(extended)["exercised"][check].as_u64()
+    let report = Run::new(scenario, seed).and_then(Run::run).unwrap();
+    assert!(report.is_good(), "{report}");
+    serde_json::json!(report)["exercised"][check].as_u64()
 }
 
 #[test]

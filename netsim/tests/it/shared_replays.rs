@@ -82,9 +82,9 @@ impl Setup {
             wait(10),
             wait(seconds),
         );
-        let run = Scenario::parse(&text).and_then(|scenario| Run::new(scenario, 1)?.run_extended()).unwrap();
+        let run = Scenario::parse(&text).and_then(|scenario| Run::new(scenario, 1)?.run()).unwrap();
         println!("{name}: {}", json!(run)["exercised"]);
-        run.report.complaints
+        run.complaints
     }
 
     fn passes(self, name: &str, readers: &str, seconds: u64, steps: &str) {

@@ -82,9 +82,9 @@ fn a_confirmed_upload_is_stored_whatever_fails_meanwhile() {
             steps.push(format!("'wait', ms = {}", [50, 10_000][random.random_range(0..2)]));
         }
         let scenario = Scenario::parse(&scenario(&steps)).expect("good steps");
-        let extended = Run::new(scenario, seed).and_then(Run::run_extended).expect("a good scenario");
-        assert!(extended.report.is_good(), "seed {seed}: {extended}");
-        let count = |name: &str| json!(extended)["exercised"][name].as_u64().unwrap_or(0);
+        let report = Run::new(scenario, seed).and_then(Run::run).expect("a good scenario");
+        assert!(report.is_good(), "seed {seed}: {report}");
+        let count = |name: &str| json!(report)["exercised"][name].as_u64().unwrap_or(0);
         confirmed += count("uploads_confirmed");
         unconfirmed += count("uploads_unconfirmed");
     }

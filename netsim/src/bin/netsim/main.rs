@@ -7,8 +7,8 @@ use clap::Parser;
 use enroute_netsim::fleet::{Plan, simulate};
 use enroute_netsim::import::Import;
 use enroute_netsim::{
-    Difference, Explore, Explored, Extended, Findings, Ranking, Run, Scenario, ScenarioError, ScheduleKind, Study,
-    StudyOptions, Sweep, WideArea,
+    Difference, Explore, Explored, Failures, Report, Run, Scenario, ScenarioError, ScheduleKind, Study, StudyOptions,
+    Sweep, WideArea,
 };
 use serde::Serialize;
 use std::ffi::OsString;
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
         }
         Command::Explore { seeds, first_seed, brokers, kind, failures, shrink_runs, out, json } => {
             explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, kind, &out)
-                .map(|it| print(&it, json, it.report.is_good()))
+                .map(|it| print(&it, json, it.is_good()))
         }
     };
     match done {
@@ -151,14 +151,14 @@ fn import(file: &Path, import: &Import) -> Result<(), Failure> {
     Ok(())
 }
 
-fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf>) -> Result<Ranking, Failure> {
+fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf>) -> Result<Failures, Failure> {
     let wrong = |error| Failure::Scenario { path: file.to_owned(), error };
     let scenario = Scenario::read(file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
-    let failures = progress(|told| Ranking::of(scenario, seed, brokers, told)).map_err(wrong)?;
-    warn(failures.warning());
+    let failures = progress(|told| enroute_netsim::fail_each(scenario, seed, brokers, told)).map_err(wrong)?;
+    warn(failures.whole.warning());
     if let Some(path) = html {
-        write(path, |path| std::fs::write(path, failures.page()))?;
+        write(path, |path| std::fs::write(path, enroute_netsim::html::failures_page(&failures)))?;
     }
     Ok(failures)
 }
@@ -187,14 +187,14 @@ fn write(path: PathBuf, write: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
     write(&path).map_err(|error| Failure::Write { path, error })
 }
 
-fn explore(explore: &Explore, kind: Option<ScheduleKind>, out: &Path) -> Result<Extended<Explored>, Failure> {
+fn explore(explore: &Explore, kind: Option<ScheduleKind>, out: &Path) -> Result<Explored, Failure> {
     // Fail before the exploration rather than after it.
     std::fs::create_dir_all(out).map_err(|error| Failure::Write { path: out.to_owned(), error })?;
     let explored =
         explore.run_only(kind, |done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
     show_progress("");
     let explored = explored.map_err(Failure::Explore)?;
-    for failed in &explored.report.failures {
+    for failed in &explored.failures {
         let path = out.join(format!("explore-{}.toml", failed.seed));
         let text = format!("# {}\n{}", failed.shrunk_complaint.replace('\n', " "), failed.shrunk.to_toml());
         std::fs::write(&path, text).map_err(|error| Failure::Write { path: path.clone(), error })?;
@@ -209,7 +209,7 @@ fn run(
     trace: Option<PathBuf>,
     html: Option<PathBuf>,
     csv: Option<PathBuf>,
-) -> Result<Findings, Failure> {
+) -> Result<Report, Failure> {
     let wrong = |error| Failure::Scenario { path: file.clone(), error };
     let scenario = Scenario::read(&file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
@@ -226,10 +226,10 @@ fn run(
     let report = report.map_err(wrong)?;
     warn(report.warning());
     if let Some(path) = html {
-        write(path, |path| std::fs::write(path, report.page()))?;
+        write(path, |path| std::fs::write(path, enroute_netsim::html::page(&report)))?;
     }
     if let Some(folder) = csv {
-        write(folder, |folder| report.export(folder))?;
+        write(folder, |folder| enroute_netsim::export::write(&report, folder))?;
     }
     Ok(report)
 }

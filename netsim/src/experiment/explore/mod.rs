@@ -25,10 +25,8 @@ pub use schedule::schedule;
 pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
-use crate::oracle::undetectable::Excused;
-use crate::report::extended::Exercised;
 use crate::scenario::Step;
-use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
+use crate::{Coverage, Report, Run, Scenario, ScenarioError, Verdict};
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
@@ -94,6 +92,12 @@ pub struct Explored {
     pub virtual_time_us: u64,
     /// The failing seeds, in order.
     pub failures: Vec<Failed>,
+    /// What the oracle has checked and excused in all runs.
+    #[serde(flatten)]
+    pub coverage: Coverage,
+    /// The failing seeds, by the kind of the schedule that failed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_kinds: BTreeMap<&'static str, Vec<u64>>,
 }
 
 /// A schedule that failed.
@@ -117,8 +121,7 @@ pub struct Failed {
 struct Outcome {
     publications: u64,
     total: Verdict,
-    excused: Excused,
-    exercised: Exercised,
+    coverage: Coverage,
     virtual_time_us: u64,
     /// The schedule that failed, and its first violation.
     failure: Option<(ScheduleKind, Scenario, String)>,
@@ -131,18 +134,10 @@ impl Explore {
     /// # Errors
     /// If the number of brokers is invalid.
     pub fn run(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Explored, ScenarioError> {
-        self.run_extended(progress).map(|extended| extended.report)
-    }
-
-    /// Like [`Explore::run`], with the figures that [`Explored`] has no field for.
-    ///
-    /// # Errors
-    /// As [`Explore::run`].
-    pub fn run_extended(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Extended<Explored>, ScenarioError> {
         self.run_only(None, progress)
     }
 
-    /// Like [`Explore::run_extended`]. With a `kind`, each seed runs only its schedule of that kind.
+    /// Like [`Explore::run`]. With a `kind`, each seed runs only its schedule of that kind.
     ///
     /// # Errors
     /// As [`Explore::run`].
@@ -150,27 +145,22 @@ impl Explore {
         &self,
         kind: Option<ScheduleKind>,
         progress: impl Fn(u64, usize) + Sync,
-    ) -> Result<Extended<Explored>, ScenarioError> {
+    ) -> Result<Explored, ScenarioError> {
         schedule(self.first_seed, self.brokers)?;
         silence_reported_panics();
         let outcomes = self.outcomes(kind, progress);
-        let mut failed_kinds: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
-        let mut excused = Excused::new();
-        let mut exercised = Exercised::new();
         for outcome in outcomes {
             explored.take(&outcome);
-            add_counts(&mut excused, outcome.excused);
-            add_counts(&mut exercised, outcome.exercised);
             if let Some((kind, scenario, complaint)) = outcome.failure {
-                failed_kinds.entry(kind.name()).or_default().push(scenario.seed);
+                explored.failed_kinds.entry(kind.name()).or_default().push(scenario.seed);
                 explored.failures.push(self.shrink_failure(scenario, complaint));
             }
             if explored.failures.len() >= self.failures {
                 break;
             }
         }
-        Ok(Extended { report: explored, undetectable: excused.values().sum(), excused, exercised, failed_kinds })
+        Ok(explored)
     }
 
     /// Runs the seeds, and returns their outcomes in order.
@@ -206,18 +196,13 @@ impl Explored {
         self.seeds += 1;
         self.publications += outcome.publications;
         self.total.add(&outcome.total);
+        self.coverage.add(&outcome.coverage);
         self.virtual_time_us += outcome.virtual_time_us;
     }
 }
 
-fn add_counts<K: Ord>(total: &mut BTreeMap<K, u64>, counts: BTreeMap<K, u64>) {
-    for (key, count) in counts {
-        *total.entry(key).or_default() += count;
-    }
-}
-
 /// Runs a scenario, and converts a panic to a violation.
-fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
+fn run(scenario: &Scenario) -> Result<Report, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
@@ -226,7 +211,7 @@ fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
             MAX_EVENTS_PER_BROKER * brokers.div_ceil(10) + waits.sum::<u64>() / 1_000 * IDLE_EVENTS_PER_SECOND;
         run.world_mut().set_max_events(per_broker * brokers);
         run.world.readers.are_unlisted = true;
-        run.run_extended()
+        run.run()
     };
     IS_PANIC_REPORTED.set(true);
     let result = catch_unwind(AssertUnwindSafe(run));
@@ -244,7 +229,7 @@ fn words(panic: &(dyn Any + Send)) -> String {
 }
 
 fn complaints(scenario: &Scenario) -> Vec<String> {
-    run(scenario).map_or_else(|complaint| vec![complaint], |extended| extended.report.complaints)
+    run(scenario).map_or_else(|complaint| vec![complaint], |report| report.complaints)
 }
 
 fn explore(seed: u64, brokers: usize, only: Option<ScheduleKind>) -> Outcome {
@@ -257,9 +242,8 @@ fn explore(seed: u64, brokers: usize, only: Option<ScheduleKind>) -> Outcome {
             }
             Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
         };
-        let complaint = report.map_or_else(Some, |Extended { report, excused, exercised, .. }| {
-            add_counts(&mut outcome.exercised, exercised);
-            add_counts(&mut outcome.excused, excused);
+        let complaint = report.map_or_else(Some, |report| {
+            outcome.coverage.add(&report.coverage);
             outcome.publications += report.publications as u64;
             outcome.total.add(&report.total);
             outcome.virtual_time_us += report.virtual_time_us;
@@ -314,7 +298,10 @@ impl fmt::Display for Explored {
             let brokers = shrunk.topology.names.len() + shrunk.leaf_plans.len();
             writeln!(f, "  shrunk to {} steps on {brokers} brokers: {shrunk_complaint}", shrunk.steps.len())?;
         }
-        Ok(())
+        for (kind, seeds) in &self.failed_kinds {
+            writeln!(f, "failed with --kind {kind}: seeds {seeds:?}")?;
+        }
+        self.coverage.fmt(f)
     }
 }
 

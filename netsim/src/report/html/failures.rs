@@ -2,7 +2,7 @@
 
 use super::map::draw_map;
 use super::{begin, heading, list, table, tiles};
-use crate::experiment::fail_each::{HEAD, Impact};
+use crate::experiment::fail_each::HEAD;
 use crate::report::print::milliseconds;
 use crate::{Failure, Failures};
 use std::collections::BTreeMap;
@@ -13,10 +13,6 @@ const MAX_ROWS: usize = 200;
 
 /// Renders the results of `fail-each` as an HTML page.
 pub fn page(failures: &Failures) -> String {
-    render(failures, &failures.estimated_impacts())
-}
-
-pub(crate) fn render(failures: &Failures, impacts: &[Impact]) -> String {
     let (runs, whole) = (failures.failures.len(), &failures.whole);
     let parting = failures.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();
     let verdict = match parting {
@@ -46,10 +42,10 @@ pub(crate) fn render(failures: &Failures, impacts: &[Impact]) -> String {
     list(&mut page, "wrong", &wrong);
     let note = "Wider and redder links cost more deliveries when the link or one of its brokers fails.";
     heading(&mut page, "Critical links", note);
-    let of_failure = BTreeMap::from_iter(failures.failures.iter().map(|failure| &failure.what[..]).zip(impacts));
+    let of_failure = BTreeMap::from_iter(failures.failures.iter().map(|failure| (&failure.what[..], failure)));
     let weights = whole.links.iter().map(|line| {
         let failed = [&line.ends[..], &line.ends[..1], &line.ends[1..]];
-        let harm = |impact: &&Impact| impact.missing + impact.late.unwrap_or(0);
+        let harm = |failure: &&Failure| failure.missing + failure.late;
         let worst = failed.iter().filter_map(|what| of_failure.get(what)).map(harm).max().unwrap_or(0);
         (worst as f64, format!("{worst} deliveries missing or late"))
     });
@@ -57,7 +53,7 @@ pub(crate) fn render(failures: &Failures, impacts: &[Impact]) -> String {
     let note = "The worst is first. Deliveries are missing or late against the run without a failure. An outage is \
                 the time during which events were lost on their way to a connected subscriber.";
     heading(&mut page, "All failures", note);
-    table(&mut page, "failures", &HEAD, &failures.rows(impacts).take(MAX_ROWS + 1).collect::<Vec<_>>());
+    table(&mut page, "failures", &HEAD, &failures.rows().take(MAX_ROWS + 1).collect::<Vec<_>>());
     if let more @ 1.. = runs.saturating_sub(MAX_ROWS) {
         let _ = writeln!(page, "<p class=\"note\">and {more} more (use --json to list them)</p>");
     }

@@ -8,10 +8,9 @@ mod plots;
 mod usage;
 
 pub use failures::page as failures_page;
-pub(crate) use failures::render as ranking_page;
 
 use crate::report::print::milliseconds;
-use crate::{Findings, LinkLine, Report};
+use crate::{LinkLine, Report};
 use plots::{Row, bars, delays, over_time};
 use std::fmt::Write;
 
@@ -19,11 +18,6 @@ const STYLE: &str = include_str!("style.css");
 
 /// Renders a report as an HTML page.
 pub fn page(report: &Report) -> String {
-    render(report, None)
-}
-
-/// The same with the usage of the links, if it was measured.
-pub(super) fn render(report: &Report, findings: Option<&Findings>) -> String {
     let verdict = if report.is_good() { "all checks passed" } else { "checks failed" };
     let mut page = begin(&report.name, verdict);
     let time = if report.real { "real time" } else { "virtual time" };
@@ -38,11 +32,9 @@ pub(super) fn render(report: &Report, findings: Option<&Findings>) -> String {
     );
     tiles(&mut page, &summary(report));
     list(&mut page, "wrong", &report.complaints);
-    list(&mut page, "overloaded", &findings.map_or_else(|| report.overloaded(), Findings::overloaded));
-    usage::network(&mut page, report, findings);
-    if let Some(findings) = findings {
-        usage::links(&mut page, findings);
-    }
+    list(&mut page, "overloaded", &report.overloaded);
+    usage::network(&mut page, report);
+    usage::links(&mut page, report);
     busiest(&mut page, report);
     heading(
         &mut page,
@@ -224,7 +216,7 @@ mod tests {
             step = [{ do = 'settle' }, { do = 'publish', count = 50, gap_us = 10000 }, { do = 'settle' }]";
         let scenario = Scenario::parse(text).expect("a scenario");
         let run = Run::new(scenario.clone(), 1).expect("a good scenario");
-        let page = run.run_with_usage().expect("a good scenario").page();
+        let page = page(&run.run_with_usage().expect("a good scenario"));
         check(&page);
         assert!(page.matches("<rect").count() > 30 && page.contains("1.00 times the shortest"), "{page}");
         assert!(!page.contains("<i>&lt;") && page.contains("&lt;i&gt;"), "{page}");

@@ -3,8 +3,8 @@
 use super::axes::{self, Tick, linear_ticks, round_numbers};
 use super::escape;
 use crate::Report;
-use crate::report::findings::size;
 use crate::report::print::milliseconds;
+use crate::report::usage_table::size;
 use std::fmt::Write;
 
 /// The widths of a plot and of its bar labels, in pixels.

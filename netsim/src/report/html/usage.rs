@@ -3,8 +3,8 @@
 use super::map::draw_map;
 use super::plots::{WIDTH, outages, whole_ticks};
 use super::{axes, heading, key, table};
-use crate::report::findings::percent;
-use crate::{Findings, Report};
+use crate::Report;
+use crate::report::usage_table::percent;
 use std::cmp::Reverse;
 use std::fmt::Write;
 
@@ -12,8 +12,8 @@ use std::fmt::Write;
 const MAX_BACKLOGS: usize = 4;
 
 /// Draws the map by utilisation, or by volume if no link has a bandwidth.
-pub(super) fn network(page: &mut String, report: &Report, findings: Option<&Findings>) {
-    let shares = Vec::from_iter(findings.iter().flat_map(|it| it.links()).map(|(_, it)| it.max_utilisation()));
+pub(super) fn network(page: &mut String, report: &Report) {
+    let shares = Vec::from_iter(report.link_usage().map(|(_, it)| it.max_utilisation()));
     let hint = "Hover over a link or broker for its figures.";
     if shares.iter().any(Option::is_some) {
         let scale = "Colour and width show a link's utilisation: grey is idle or unlimited, yellow 25 % and red full.";
@@ -27,11 +27,11 @@ pub(super) fn network(page: &mut String, report: &Report, findings: Option<&Find
     }
 }
 
-pub(super) fn links(page: &mut String, findings: &Findings) {
-    let (head, rows) = findings.table();
-    heading(page, "Link usage", &format!("The {}. A backlog is counted in events.", findings.basis()));
+pub(super) fn links(page: &mut String, report: &Report) {
+    let (head, rows) = report.usage_table();
+    heading(page, "Link usage", &format!("The {}. A backlog is counted in events.", report.usage_heading()));
     table(page, "usage", &head, &rows);
-    let directions = findings.links().flat_map(|(line, usage)| {
+    let directions = report.link_usage().flat_map(|(line, usage)| {
         let name = |side: usize| format!("{} to {}", line.ends[side], line.ends[1 - side]);
         [0, 1].map(|side| (name(side), Vec::from_iter(usage.backlog.iter().map(|pair| pair[side]))))
     });
@@ -42,7 +42,7 @@ pub(super) fn links(page: &mut String, findings: &Findings) {
         let note = "The events that wait for a link, in a queue or a log. Vertical lines are faults and repairs.";
         heading(page, "Largest backlogs", note);
         key(page, &Vec::from_iter(backlogs.iter().map(|(name, _)| name.as_str())));
-        draw_backlogs(page, findings.report(), &backlogs);
+        draw_backlogs(page, report, &backlogs);
     }
 }
 
