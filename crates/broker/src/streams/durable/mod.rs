@@ -19,7 +19,7 @@
 //! | [`FilterSets`](sets::FilterSets) | the filters of all sets |
 //! | [`SubscriptionStore`](subscriptions::SubscriptionStore) | the filters of the other subscriptions, and the starts of all |
 //! | [`Scans`](scan::Scans) | the reads of ranges of the log, for tasks other than delivery |
-//! | [`Adoptions`](compat::Adoptions) | the backlogs of release 0.1.1 that move into sessions |
+//! | [`Adoptions`](migrate::Adoptions) | the backlogs of old durable subscriptions that move into sessions |
 //! | [`Consumers`](consumers::Consumers) | the attached clients, their open events and their reads |
 //! | [`Backfills`](backfills::Backfills) | the replays for subscriptions that start in the past |
 //! | [`Counting`](counting::Counting) | the backlogs whose size is unknown |
@@ -40,7 +40,6 @@
 
 mod backfills;
 mod carrying;
-mod compat;
 mod consumers;
 mod counting;
 mod dispatch;
@@ -49,6 +48,7 @@ mod inspect;
 mod lookup;
 mod lower;
 mod memory;
+mod migrate;
 mod producers;
 mod requests;
 mod retained;

@@ -1,6 +1,6 @@
 //! The owners that an appended event reaches, borrowed together, because consumers and backfills append events too.
 
-use super::compat::Adoptions;
+use super::migrate::Adoptions;
 use super::retained::RetainedStore;
 use super::schedule::Schedule;
 use super::sessions::SessionStore;

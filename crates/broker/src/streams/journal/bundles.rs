@@ -5,7 +5,8 @@
 //! 2. A bundle has no effect until the entry of an eviction lists it, so a crash can neither lose nor repeat a message.
 //! 3. The listed bundles cover disjoint ranges of the deleted log, and [reads](super::reads) of backlogs go to them.
 //!
-//! Release 0.1.3 takes a bundle for an edit of an unknown set, which it ignores, and reports its messages as a gap.
+//! A bundle is stored as an edit of a set that does not exist. The eviction begins with one loss for each carried set,
+//! which the reader skips by count.
 
 use super::entry::{decode, encode, read_entry, to_bytes};
 use super::notes::Note;
@@ -95,7 +96,7 @@ impl Ledger {
             subscription.acked.add((Position::default(), upto));
             self.notes.failed_names.forget(name, (Position::default(), upto));
         }
-        // The first losses are only for release 0.1.3.
+        // The first losses are placeholders for the carried sets.
         for eviction in losses.iter().skip(sets.len()) {
             self.change(&eviction.name, |subscription| subscription.evict(eviction));
         }
@@ -117,11 +118,11 @@ impl Journal {
         let bundles = self.ledger.notes.bundles.0.values().filter(|it| it.at > upto).chain(&carried.bundles);
         let waiting: BTreeSet<_> = bundles.flat_map(|it| it.waiting(&self.ledger)).map(|(set, _)| set).collect();
         carried.sets.retain(|set| waiting.contains(set));
-        let gap_for_older_release = |name: &Arc<str>| {
+        let placeholder = |name: &Arc<str>| {
             let gap = Some(Gap { after: cx.own_id(self.ledger.subscriptions[name].cursor()), until: cx.own_id(upto) });
             Eviction { name: name.clone(), events: 0, expired: 0, dead_letters: 0, gap }
         };
-        let losses = carried.sets.iter().map(gap_for_older_release).chain(losses).collect();
+        let losses = carried.sets.iter().map(placeholder).chain(losses).collect();
         let sets = carried.sets.clone();
         let note = (!sets.is_empty()).then(|| Note::Carried(carried).to_event()).flatten();
         self.append(&LogRecord::Evicted { upto, losses }, note.as_ref(), OnCommit::Nothing, cx);

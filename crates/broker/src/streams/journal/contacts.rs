@@ -80,13 +80,6 @@ impl Journal {
         }
     }
 
-    /// Starts the time until the retirement of a source whose position comes from a log of release 0.1.1.
-    pub(crate) fn note_absent_source(&mut self, source: BrokerId, cx: &mut Context) {
-        if !self.ledger.sources.contains_key(&source) {
-            self.note_source(source, cx);
-        }
-    }
-
     /// Records a source, as soon as the log has begun.
     pub(crate) fn note_source(&mut self, source: BrokerId, cx: &mut Context) {
         cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
@@ -94,7 +87,7 @@ impl Journal {
         if self.stored.is_set() {
             self.record_sources(cx);
         } else if self.roster_record(source).is_some_and(|record| record.entry.is_leaf()) {
-            // A leaf before release 0.1.3 sends no hello, so only its durable events show that it has a log.
+            // Until the hello of a leaf arrives, only its durable events show that it has a log.
             self.record_roster(cx);
         }
     }

@@ -1,7 +1,7 @@
 //! Records which of the stored delays are still open, and which losses a stored table can recover from.
 //!
-//! A change is stored as a gap of the subscription with the empty name, which does not exist, so that earlier releases
-//! ignore the entry. A gap without an end counts as a loss unless such an entry has begun a delay of its source.
+//! A change is stored as a gap of the subscription with the empty name, which does not exist.
+//! A gap without an end counts as a loss unless such an entry has begun a delay of its source.
 
 use super::notes::Note;
 use super::{Journal, Ledger, LogRecord, OnCommit};
@@ -17,8 +17,6 @@ pub(crate) enum DelayChange {
     Begun = 0,
     /// The events have arrived, or their loss has a gap of its own.
     Ended = 1,
-    /// The events are no longer expected. Only release 0.1.4 writes this, and stores no gap for the loss.
-    Lost = 2,
 }
 
 /// Whether a durable subscription feeds a stored table, and therefore counts only losses among its gaps.
@@ -39,26 +37,20 @@ impl DelayChange {
     fn encode(self, (origin, stream): Origin) -> Gap {
         Gap::unreachable(EventId { origin, incarnation: stream as u64, sequence: self as u64 })
     }
+}
 
-    fn decode(Gap { after, .. }: Gap) -> Option<(DelayChange, Origin)> {
-        let changes = [DelayChange::Begun, DelayChange::Ended, DelayChange::Lost];
-        let stream = Stream::ALL.into_iter().find(|it| *it as u64 == after.incarnation)?;
-        Some((changes.into_iter().find(|it| *it as u64 == after.sequence)?, (after.origin, stream)))
-    }
+/// The number of a stored [`DelayChange`], and its stream.
+pub(super) fn decode_step(Gap { after, .. }: Gap) -> Option<(u64, Origin)> {
+    let stream = Stream::ALL.into_iter().find(|it| *it as u64 == after.incarnation)?;
+    Some((after.sequence, (after.origin, stream)))
 }
 
 impl Ledger {
     pub(super) fn apply_delay(&mut self, encoded: Gap) {
-        let Some((change, origin)) = DelayChange::decode(encoded) else { return };
-        match change {
-            DelayChange::Begun => self.history.begin_delay(origin),
-            DelayChange::Ended => self.history.end_delay(origin),
-            DelayChange::Lost => self.history.abandon_delay(origin),
-        }
-        if change == DelayChange::Lost {
-            for (_, table) in self.subscriptions.iter_mut().filter(|(name, _)| is_table(name)) {
-                table.details.gaps += 1;
-            }
+        match decode_step(encoded) {
+            Some((step, origin)) if step == DelayChange::Begun as u64 => self.history.begin_delay(origin),
+            Some((step, origin)) if step == DelayChange::Ended as u64 => self.history.end_delay(origin),
+            _ => self.apply_old_delay(encoded),
         }
     }
 

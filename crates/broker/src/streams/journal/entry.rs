@@ -7,6 +7,7 @@
 
 use super::ledger::Ledger;
 use super::lineage::{Branch, Run};
+use super::migrate;
 use super::retained::RetainedRecord;
 use crate::envelope::ArchiveEntry;
 use crate::envelope::{EventRange, Origin, Stream, Trail};
@@ -21,8 +22,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The newest format of the log that this release reads and writes. Format 1 has the entries and checkpoints of releases
-/// 0.1.1 and 0.1.2.
+/// The newest format of the log that this release reads and writes. Format 1 has no lineage, roster,
+/// archive, filter sets or tables.
 pub const LOG_FORMAT: u32 = 2;
 
 /// The most memory that a decoder may claim. No checkpoint is that long.
@@ -52,8 +53,8 @@ pub(crate) enum LogRecord {
     Cursors(Vec<(Origin, Position)>),
     /// Events that any durable subscription may have wanted are lost.
     GapForAll(Gap),
-    /// A subscription was created or got another filter. Only release 0.1.1 wrote this; see [`LogRecord::Defined`].
-    Subscribed { name: Arc<str>, filter: Filter },
+    /// An old form of [`LogRecord::Defined`]. It is never written, and [`read_entry`] converts it.
+    Subscribed(migrate::Subscribed),
     /// A consumer acknowledged everything up to a position, and in early logs the positions in `acked`. That shortened
     /// the backlog by `events`, and the oldest remaining event was stored at `next`.
     Acknowledged { name: Arc<str>, upto: Position, acked: Vec<Position>, events: u64, next: Option<Time> },
@@ -234,7 +235,7 @@ pub(crate) fn read_entry(bytes: &Bytes) -> Option<(LogRecord, Option<Event>)> {
     let (record, rest) = decode(bytes)?;
     let event = bytes.slice(bytes.len() - rest.len()..);
     let event = if event.is_empty() { None } else { Some(Event::from_bytes(event, &Limits::default()).ok()?) };
-    Some((record, event))
+    Some((migrate::record(record), event))
 }
 
 pub(super) fn encode<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {

@@ -15,8 +15,8 @@ pub(crate) struct History {
     pub(crate) incarnations: BTreeMap<u64, Incarnation>,
     /// Lost ranges: from the last position before each to the last one in it.
     pub(crate) gaps: BTreeMap<Position, Position>,
-    /// Whether `incarnations` reaches back to the first entry of the log. It does not in a log that release 0.1.1
-    /// began, or after [`MAX_RECORDS`] restarts.
+    /// Whether `incarnations` reaches back to the first entry of the log. It does not in a
+    /// [migrated](super::migrate) log, or after [`MAX_RECORDS`] restarts.
     is_complete: bool,
     /// The start of each gap that was reported because its source was unreachable, oldest first. While such gaps are
     /// only a [delay](super::delays), its [`mark`] precedes them.

@@ -1,7 +1,7 @@
 //! The state that results from the entries of the log. Each segment starts with a checkpoint of it.
 //!
-//! A checkpoint is the fields that release 0.1.1 wrote, then the byte [`EXTENSION_FORMAT`], then the fields marked
-//! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
+//! A checkpoint is the fields that serde writes, then the byte [`EXTENSION_FORMAT`], then the fields marked
+//! `#[serde(skip)]` here. Optional sections follow, each after its tag.
 //! Those of sets and states take their content from the [blocks](Checkpoint), in order.
 
 use super::acked::before;
@@ -12,6 +12,7 @@ use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
+use super::migrate;
 use super::notes::{Note, Notes};
 use super::pieces::Pieces;
 use super::retained::RetainedMap;
@@ -30,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const EXTENSION_FORMAT: u8 = 1;
+pub(super) const EXTENSION_FORMAT: u8 = 1;
 /// The tags of the optional sections.
 const RETAINED_SECTION: u8 = 1;
 const SESSIONS_SECTION: u8 = 2;
@@ -133,7 +134,8 @@ impl Ledger {
         let mut blocks = blocks.into_iter();
         let (mut ledger, rest) = decode::<Ledger>(bytes)?;
         ledger.scope.is_unknown = ledger.publishes;
-        let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
+        let extension = migrate::checkpoint_extension(rest);
+        let rest = extension.strip_prefix(&[EXTENSION_FORMAT])?;
         let (fields, rest) = decode(rest)?;
         (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
         let ((sources, details), mut rest) = decode::<(_, Vec<Details>)>(rest)?;
@@ -299,7 +301,8 @@ impl Ledger {
                     subscription.extend_span(at);
                 }
             }
-            LogRecord::Subscribed { name, filter } => _ = self.define(name, filter, at),
+            // `read_entry` has converted it.
+            LogRecord::Subscribed(_) => {}
             LogRecord::Defined { name, filter, settings, seek } => {
                 // A table fetches the history of other sources again, which reveals what is really lost.
                 let inherits_gaps = !is_table(name) || !self.history.gaps.is_empty();
@@ -450,7 +453,6 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::encode;
     use super::*;
     use crate::streams::journal::Settings;
 
@@ -468,19 +470,6 @@ mod tests {
             let opened = Ledger::from_checkpoint(&ledger.to_checkpoint().to_bytes()).unwrap();
             assert_eq!((opened.scope.is_unknown, &opened.scope), (is_unknown, &ledger.scope));
         }
-    }
-
-    #[test]
-    fn a_checkpoint_of_release_0_1_1_opens_with_default_details() {
-        let mut ledger = Ledger::default();
-        ledger.apply(at(1), &LogRecord::Subscribed { name: "all".into(), filter: Filter::always() }, None);
-        let mut released = Vec::new();
-        encode(&ledger, &mut released);
-        let opened = Ledger::from_checkpoint(&released).unwrap();
-        let subscription = &opened.subscriptions["all"];
-        assert_eq!((subscription.cursor(), &subscription.details), (at(1), &Details::default()));
-        released.push(EXTENSION_FORMAT + 1);
-        assert_eq!(Ledger::from_checkpoint(&released), None, "a newer format is refused");
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod invariants;
 mod keys;
 mod ledger;
 mod lineage;
+mod migrate;
 mod notes;
 mod pieces;
 mod producers;

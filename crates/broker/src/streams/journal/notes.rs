@@ -1,9 +1,7 @@
-//! The state that releases before 0.1.4 do not know, stored so that they can still open the log.
+//! The state that is stored without a kind of entry of its own.
 //!
 //! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in its last
-//! blocks, to which no section refers. An earlier release ignores both. Without them, a gap reaches more readers, a set
-//! retries all names of a message, and the messages in [bundles](super::bundles) are reported as lost.
-//! Release 0.1.4 ignores the notes that it does not know.
+//! blocks, to which no section refers. A note that this release does not know is ignored.
 
 use super::bundles::{Bundles, Carried};
 use super::delays::is_delay_of;

@@ -1,7 +1,6 @@
 //! The stored claims on producer ids, and the digests of the producers' first events.
 //!
-//! Each record is a block of one [state](super::states) that belongs to no subscription. Release 0.1.3 keeps such a
-//! state without reading it, so these records need no new log format.
+//! Each record is a block of one [state](super::states) that belongs to no subscription.
 
 use super::entry::{LogRecord, decode, encode};
 use super::{Journal, Ledger, OnCommit, StateRecord};
@@ -49,7 +48,7 @@ impl Ledger {
     pub(crate) fn producer_record(&self, producer: &str) -> Option<ProducerRecord> {
         let block = self.states.of(&state_name())?.get(&block_number(producer))?;
         let ((name, record), _) = decode::<(String, ProducerRecord)>(block)?;
-        // Release 0.1.3 deletes an id without its record.
+        // In a migrated log, a record may have outlived its id.
         (name == producer && self.publishers.contains_key(producer)).then_some(record)
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct Subscription {
     pub(crate) set: Option<Box<FilterTable>>,
 }
 
-/// The state of a subscription that release 0.1.1 did not store.
+/// The state of a subscription that the extension of a checkpoint holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Details {
     pub(crate) settings: Settings,
@@ -114,7 +114,7 @@ impl Subscription {
         self.span.include(at, self.cursor());
     }
 
-    /// Whether the log is known to have no event and no gap for it. Release 0.1.1 did not record where gaps are.
+    /// Whether the log is known to have no event and no gap for it. A migrated log does not record where gaps are.
     pub(super) fn has_nothing_to_read(&self, last_missing: Position) -> bool {
         let is_known = !self.details.needs_count && self.details.complete_after.is_some();
         is_known && self.waiting == 0 && last_missing <= self.cursor()

@@ -2,11 +2,11 @@
 
 use super::Durables;
 use crate::interest::{Network, Requester};
-use crate::streams::durable::compat::{only_guards_unseen, unannounced_losses};
 use crate::streams::durable::consumers::Terms;
 use crate::streams::durable::homes::announce_home;
 use crate::streams::durable::inspect::{Locate, Located};
 use crate::streams::durable::lower::Lower;
+use crate::streams::durable::migrate::{only_guards_unseen, unannounced_losses};
 use crate::streams::durable::requests::{Caller, check_room_for};
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Seek, Settings, Subscription};

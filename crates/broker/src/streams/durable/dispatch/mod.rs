@@ -19,11 +19,11 @@ mod tests;
 pub(crate) use arrivals::Arrival;
 
 use super::backfills::Backfills;
-use super::compat::Adoptions;
 use super::consumers::{Consumers, StoredEvent};
 use super::counting::Counting;
 use super::lookup::Lookups;
 use super::lower::Lower;
+use super::migrate::Adoptions;
 use super::producers::Producers;
 use super::retained::RetainedStore;
 use super::retention::Retention;

@@ -7,6 +7,7 @@ use crate::envelope::max_event_bytes;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::durable::lower::Lower;
+use crate::streams::durable::migrate::old_import_keys;
 use crate::streams::durable::producers::Sequence;
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{KeyRecord, LogRecord, OnCommit};
@@ -108,11 +109,10 @@ impl Durables {
             return Err(RejectionKind::InvalidArgument.refusal(message));
         };
         lower.journal.check_log()?;
+        let named = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
         let former = former_owner.map(|owner| KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime()));
-        let key = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
-        let imported = former.is_some().then_some(key.under_import_owner());
-        // Release 0.1.5 stored the key of an import under its name, and earlier ones under the client's own owner.
-        for candidate in imported.into_iter().chain([key]).chain(former) {
+        let key = if former.is_some() { named.under_import_owner() } else { named };
+        for candidate in [key].into_iter().chain(old_import_keys(named, former)) {
             let Some(at) = lower.journal.find_key(&candidate, &mut net.cx)? else { continue };
             self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
             return Ok(());
@@ -125,7 +125,7 @@ impl Durables {
         lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
         self.retention.check_event(&event, &mut self.sets, lower.journal, &mut net.cx)?;
         let names = self.subscriptions.add_to_backlog(&event, lower.journal, &net.cx);
-        let record = LogRecord::PublishedOnce(imported.unwrap_or(key));
+        let record = LogRecord::PublishedOnce(key);
         let action = OnCommit::Publish(client, request, event.unshared(), names);
         stores!(self).append_published(&record, &event, action, lower.journal, net);
         Ok(())

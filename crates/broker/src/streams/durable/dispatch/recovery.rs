@@ -2,7 +2,7 @@
 
 use super::Durables;
 use crate::interest::Network;
-use crate::streams::durable::compat::remove_adopted_by;
+use crate::streams::durable::migrate::remove_adopted_by;
 use crate::streams::durable::sets::{CutOff, LastEvent};
 use crate::streams::durable::stores::{Incoming, stores};
 use crate::streams::journal::{Journal, LogRecord, read_entry, report_unreadable_entry};
@@ -75,7 +75,7 @@ impl Durables {
                 journal.count_recovered(std::slice::from_ref(&message.set), at, stored);
             }
             (LogRecord::Defined { name, .. }, _) if journal.ledger().is_set(name) => {}
-            (LogRecord::Subscribed { name, filter } | LogRecord::Defined { name, filter, .. }, _) => {
+            (LogRecord::Defined { name, filter, .. }, _) => {
                 self.subscriptions.register(name, &Arc::new(filter.clone()), net)
             }
             (LogRecord::Deleted { name }, _) => self.subscriptions.unregister(name, net),

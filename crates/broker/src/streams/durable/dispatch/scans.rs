@@ -3,10 +3,10 @@
 use super::Durables;
 use crate::context::Context;
 use crate::interest::Network;
-use crate::streams::durable::compat::AdoptionScan;
 use crate::streams::durable::counting::{Count, needs_count};
 use crate::streams::durable::inspect::{Locate, Located, Peek, Redeliver, check_outcome};
 use crate::streams::durable::lower::Lower;
+use crate::streams::durable::migrate::AdoptionScan;
 use crate::streams::durable::requests::Caller;
 use crate::streams::durable::scan::{Outcome, Scan};
 use crate::streams::durable::stores::stores;

@@ -6,13 +6,12 @@
 //!
 //! The layer above decides who may change a session, and carries the deliveries to the holders.
 
-mod compat;
-
 mod losses;
 mod merge;
 mod overlap;
 mod passing;
 mod queue;
+mod status;
 
 pub(crate) use queue::Body;
 

@@ -1,4 +1,4 @@
-//! The keys in a checkpoint: their number, and then their entries in the order of the log, which release 0.1.4 needs.
+//! The keys in a checkpoint: their number, and then their entries in the order of the log.
 //!
 //! Neither direction makes a copy of the whole table, for which a broker near its limit has no memory.
 

@@ -1,4 +1,4 @@
-//! The backlogs of sessions in the form of durable subscriptions, which they were in release 0.1.1.
+//! The backlogs of sessions, which the status lists in the form of durable subscriptions.
 
 use super::SessionStore;
 use crate::DurableSubscriptionStatus;

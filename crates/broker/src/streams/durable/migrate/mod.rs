@@ -1,11 +1,11 @@
-//! Supports the subscriptions and logs that earlier releases have stored.
+//! Supports the subscriptions, losses and idempotency keys that earlier releases have stored.
 
 mod adopt;
 
 pub(super) use adopt::{Adopted, AdoptionScan, Adoptions, remove_adopted_by};
 
 use crate::context::Context;
-use crate::streams::journal::Journal;
+use crate::streams::journal::{Journal, KeyRecord};
 use crate::{Attachment, FilterChange, Gap};
 use enroute_covering::filter_covers;
 use enroute_filter::{Filter, Limits};
@@ -34,6 +34,12 @@ pub(super) fn unannounced_losses(name: &str, journal: &Journal, cx: &Context) ->
     let read_from = cursor.max(journal.ledger().last_missing).max(journal.ledger().evicted_upto);
     let positions = journal.positions(cx);
     positions.losses().filter(|loss| read_from < loss.until).map(|loss| loss.range.to_gap(cx.identity.id)).collect()
+}
+
+/// The old forms of the idempotency key of an import, which is an event with a `former` owner. Release 0.1.5 stored the
+/// key under the import's name, and earlier ones under the client's own owner.
+pub(super) fn old_import_keys(named: KeyRecord, former: Option<KeyRecord>) -> impl Iterator<Item = KeyRecord> {
+    former.into_iter().flat_map(move |former| [named, former])
 }
 
 /// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
