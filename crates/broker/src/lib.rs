@@ -132,7 +132,8 @@ pub use enroute_protocol::*;
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{
     Lane, announced_run, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control,
-    is_housekeeping, is_recoverable, is_urgent, response_without_event, restore_tests, without_event, without_retained,
+    is_housekeeping, is_recoverable, is_statement, is_urgent, response_without_event, restore_tests, without_event,
+    without_retained,
 };
 pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,

@@ -69,6 +69,7 @@ pub(crate) fn refused_settings(scenario: &Scenario) -> impl Iterator<Item = &'st
         (scenario.log_parts.is_some(), "log_parts"),
         (scenario.signed, "signed"),
         (!scenario.bounds.is_empty(), "bound"),
+        (scenario.links.lost_statements > 0.0, "links.lost_statements"),
         (scenario.links.self_dials, "links.self_dials"),
         (scenario.links.cost != [1, 1], "links.cost"),
         (scenario.capacity.is_some(), "capacity"),

@@ -16,6 +16,7 @@ use enroute_broker::{
     Time, TrafficKind,
 };
 use rand::RngExt;
+use rand::RngExt;
 use std::time::Duration;
 
 /// Whether a message only renews a lease.
@@ -323,6 +324,10 @@ impl World {
             self.count_region_copy([host, to], &frame);
             self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
+        if self.net.edges[edge].uplink && self.loses_statement(&frame) {
+            self.metrics.links[edge].dropped += 1;
+            return self.oracle.disturb();
+        }
         if !self.net.is_full(number, side, &frame, bytes, self.now) {
             return self.queue_event(link, frame, leaves);
         }
@@ -343,6 +348,11 @@ impl World {
         for frame in replacements {
             self.queue_event(link, frame, leaves);
         }
+    }
+
+    fn loses_statement(&mut self, frame: &EventFrame) -> bool {
+        let share = self.settings.link.lost_statements;
+        share > 0.0 && enroute_broker::is_statement(&frame.event) && self.random.random_bool(share)
     }
 
     /// Queues a frame that leaves its broker's CPU at some time, whatever the limit of the queue is.

@@ -90,3 +90,29 @@ fn a_confirmed_upload_is_stored_whatever_fails_meanwhile() {
     }
     assert!(confirmed > 20 && unconfirmed > 20, "{confirmed} calls have succeeded, and {unconfirmed} have failed");
 }
+
+#[test]
+fn a_site_uploads_and_receives_everything_although_statements_are_lost() {
+    let mut dropped = 0;
+    for seed in 0..size(12, 200) {
+        let mut random = seeded(seed, "statements");
+        let mut steps = beginning();
+        steps.push("'subscribe-durably', client = 'sensor', name = 'commands', filter = 'n >= 100'".into());
+        steps.push("'settle', within_ms = 600_000".into());
+        for n in 0..6 {
+            let [fault, repair] = draw_fault(&mut random);
+            steps.extend([publish("sensor", "durable", n), publish("backend", "durable", 100 + n), fault]);
+            steps.push(format!("'wait', ms = {}", [100, 5_000][random.random_range(0..2)]));
+            steps.push(repair);
+            steps.push(format!("'wait', ms = {}", [1_000, 10_000][random.random_range(0..2)]));
+        }
+        steps.push("'wait', ms = 600_000".into());
+        steps.push("'wait-uploaded', client = 'sensor', ms = 10_000".into());
+        steps.push("'wait', ms = 10_000".into());
+        let text = format!("links = {{ lost_statements = 0.2 }}{}", scenario(&steps));
+        let report = run_clean(&text, seed);
+        assert_eq!(json!(report)["exercised"]["uploads_confirmed"], 1, "seed {seed}: {report}");
+        dropped += report.links.iter().map(|link| link.dropped).sum::<u64>();
+    }
+    assert!(dropped > 20, "only {dropped} statements were lost");
+}

@@ -67,7 +67,7 @@ pub(crate) use stream::{
     Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, max_event_bytes,
     predecessor_of,
 };
-pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping};
+pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping, is_statement};
 pub use test_marks::restore_tests;
 pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, plain_part, with_marks,

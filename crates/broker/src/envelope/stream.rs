@@ -101,6 +101,13 @@ fn is_packed(body: &[u8]) -> bool {
     matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
+/// Whether a body is the signal with a broker's statement of its protocols.
+pub fn is_statement(body: &Bytes) -> bool {
+    is_housekeeping(body)
+        && StreamMessage::read(body)
+            .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Statement { .. })))
+}
+
 /// Whether a body is a statement or a message of the roster. A network without events has those too, so
 /// they are not counted as events.
 #[doc(hidden)]

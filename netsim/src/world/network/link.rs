@@ -59,6 +59,9 @@ pub struct LinkSettings {
     /// The packet loss rate, from 0 to 0.5. Each retransmission takes a round trip and delays everything after it.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub loss: f64,
+    /// The share of the statements between leaves and their hubs that an uplink drops, as a full queue would.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub lost_statements: f64,
     /// Links with their own properties, or in addition to the topology.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "crate::scenario::link_plan")]
     pub each: Vec<LinkPlan>,
@@ -81,6 +84,7 @@ impl Default for LinkSettings {
             bandwidth: None,
             queue: None,
             loss: 0.0,
+            lost_statements: 0.0,
             each: Vec::new(),
             dial: Dial::One,
             self_dials: false,
@@ -93,6 +97,7 @@ impl LinkSettings {
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         let longest = self.delay_us[0].max(self.delay_us[1]);
         ensure(longest < MAX_DELAY_US, "links.delay_us must be below 60000000 (one minute)")?;
+        ensure((0.0..=0.5).contains(&self.lost_statements), "links.lost_statements must be between 0 and 0.5")?;
         ensure((0.0..=0.5).contains(&self.loss), "links.loss must be between 0 and 0.5")
     }
 }
