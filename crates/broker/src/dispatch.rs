@@ -331,8 +331,6 @@ impl Broker {
                 retained.on_log_gap(streams, local, net);
             }
             InputExt::LogFormat(format) => streams.on_log_format(format, net),
-            InputExt::ReplicasReadRareKinds(can) => streams.journal.set_replicas_read_rare_kinds(can),
-            InputExt::OlderReplica(exists) => streams.journal.set_older_replica(exists),
             InputExt::LogCopy(ends) => streams.durables.on_log_copy(ends, &mut streams.journal, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
         }

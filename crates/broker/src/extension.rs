@@ -263,17 +263,9 @@ pub enum InputExt {
         until: Position,
     },
     /// The part of the log that receives new entries has this format from now on. Until a driver reports
-    /// [`LOG_FORMAT`](crate::LOG_FORMAT), the broker writes only entries and checkpoints that release 0.1.2 reads. A
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT), the broker writes only the entries and checkpoints of format 1. A
     /// driver reports the format after [`Input::Recovered`](crate::Input::Recovered), and again when it has raised it.
     LogFormat(u32),
-    /// Whether a replica of the log cannot read filters in encoding 5, so that the broker must not store any. Only this
-    /// project's drivers send it, and it may change.
-    #[doc(hidden)]
-    OlderReplica(bool),
-    /// Whether all replicas of the log can read the rare kinds of entries. A replicated broker stores none until then.
-    /// Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
-    ReplicasReadRareKinds(bool),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
     Stopping,

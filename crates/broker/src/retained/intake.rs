@@ -1,8 +1,7 @@
 //! The intake: the subsystem that receives the retained messages which are published at other brokers.
 //!
-//! It is a replay, which continues where the previous run stopped. That covers brokers without a map, such as those of
-//! earlier releases. Its first run also reads this broker's own log, which migrates the retained messages of release
-//! 0.1.1.
+//! It is a replay, which continues where the previous run stopped. That covers brokers without a map. Its first run
+//! also reads the retained messages that this broker's own log had before it kept a map.
 //!
 //! A leaf replays only its own log, and has a plain subscription for the rest. Its parent's map has the latest of what
 //! it has missed, whereas a replay would send every intermediate value over the uplink. A leaf that copies

@@ -2,7 +2,7 @@
 
 use super::eval::StackValue;
 use super::{Operation, Step};
-use crate::{Conjunction, Filter, FormulaTest, Number, ValueRef};
+use crate::{Conjunction, FormulaTest, Number, ValueRef};
 
 /// Reads a finite decimal number with an optional sign and exponent. ASCII white space around it is ignored.
 pub(crate) fn parse_number(text: &str) -> Option<Number> {
@@ -44,16 +44,5 @@ impl FormulaTest {
 
     pub(crate) fn needs_encoding_5(&self) -> bool {
         self.has_cast() || self.nested_depth() > 0
-    }
-}
-
-impl Filter {
-    /// Names the feature for which the filter needs encoding 5, if it does. This method is internal to Enroute.
-    #[doc(hidden)]
-    pub fn feature_of_encoding_5(&self) -> Option<&'static str> {
-        if self.conjunctions().iter().flat_map(Conjunction::formulas).any(FormulaTest::has_cast) {
-            return Some("filters with CAST");
-        }
-        self.has_nested().then_some("filters with this many exceptions or alternatives under AND")
     }
 }

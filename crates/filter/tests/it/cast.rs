@@ -41,7 +41,6 @@ fn a_cast_needs_encoding_5_wherever_it_is() {
     for text in ["NOT CAST(a AS INT) > 1", "CAST(a AS INT) IS NULL", "ANY(i IN a WHERE CAST(i.n AS REAL) + 1 > 1)"] {
         let filter = parse(text);
         assert_eq!((filter.encoding(), filter.conjunctions()[0].formulas()[0].to_bytes()[0]), (5, 5), "{text}");
-        assert_eq!(filter.feature_of_encoding_5(), Some("filters with CAST"));
         assert_eq!(filter.without_new_tests().encoding(), 1);
         assert!(Filter::from_bytes(&[&[4], &filter.to_bytes()[1..]].concat()).is_err());
     }

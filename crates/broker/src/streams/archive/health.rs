@@ -53,7 +53,8 @@ impl Archive {
             return (feed_positions >= MAX_FEED_POSITIONS).then(|| Problem::new("archive_recommended", cause, remedy));
         };
         if !self.is_active {
-            let remedy = "it needs a working log, an invitation without filters, and all replicas at this release";
+            let remedy =
+                "it needs a working log, an invitation without filters, and a log that all replicas have converted";
             return Some(Problem::new("archive_inactive", "`archive` is set, but this broker cannot archive", remedy));
         }
         let (observed, bytes) = (net.cx.now.since(self.growth.since), self.growth.bytes);

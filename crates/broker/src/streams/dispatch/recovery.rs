@@ -291,7 +291,7 @@ impl Streams {
         for (name, subscription) in ledger.subscriptions.iter().filter(|(name, _)| !is_table(name)) {
             for Gap { after, .. } in subscription.details.pending_gaps.iter().filter(|gap| gap.is_unreachable()) {
                 let waiter = Waiter::Subscription(name.clone());
-                // Release 0.1.4 has also stored some losses without an end.
+                // A stored gap without an end can also be a loss.
                 let is_delay =
                     subscription.details.backfill.is_some() || net.cx.delays.has(&Waiter::Selected, after.origin);
                 if is_delay && !net.cx.delays.has(&waiter, after.origin) {

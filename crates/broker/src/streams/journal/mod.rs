@@ -19,7 +19,6 @@ mod directory;
 mod entry;
 mod failed_names;
 mod fencing;
-mod filter_encoding;
 mod filter_table;
 mod history;
 mod invariants;
@@ -110,10 +109,6 @@ pub(crate) struct Journal {
     has_log: bool,
     /// The format of new entries, or 0 until the driver reports it.
     log_format: u32,
-    /// Whether a replica cannot read filters in encoding 5.
-    has_older_replica: bool,
-    /// Whether all replicas of a replicated log can read the [rare kinds](entry) of entries.
-    replicas_read_rare_kinds: bool,
     /// Whether this run has found that the downtime before it is unknown.
     has_marked_earlier_runs: bool,
     /// The reason why the log accepts no more entries.

@@ -54,17 +54,8 @@ impl Journal {
     pub(crate) fn mark_unknown_ages(&mut self, range: EventRange, cx: &mut Context) {
         cx.unknown_ages.insert(range);
         let is_new = self.ledger.unknown_ages.covering(range).is_none();
-        if is_new && self.takes_rare_kinds(cx) && self.last_appended().is_set() {
+        if is_new && self.records_lineage(cx) && self.last_appended().is_set() {
             self.append(&LogRecord::UnknownAges(range), None, OnCommit::Nothing, cx);
         }
-    }
-
-    /// Whether the log may get the [rare kinds](super::entry) of entries, which an older replica could not read.
-    pub(crate) fn takes_rare_kinds(&self, cx: &Context) -> bool {
-        self.records_lineage(cx) && (self.replicas_read_rare_kinds || !is_replicated(cx.identity.start_nonce))
-    }
-
-    pub(crate) fn set_replicas_read_rare_kinds(&mut self, can: bool) {
-        self.replicas_read_rare_kinds = can;
     }
 }

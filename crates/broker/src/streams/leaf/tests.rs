@@ -1,8 +1,8 @@
-use crate::streams::pacing::Pacer;
 use super::*;
 use crate::envelope::{FeedItem, Missed};
 use crate::streams::fixtures::{PEER, at, event, network};
 use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
 use crate::streams::shared::event_id;
 use enroute_filter::Conjunction;
 use std::time::Duration;

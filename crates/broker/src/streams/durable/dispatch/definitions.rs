@@ -33,9 +33,6 @@ impl Durables {
             let message = format!("the new filter does not cover the filter {outside:?} of the set '{name}'");
             return Err(RejectionKind::InvalidArgument.refusal(message));
         }
-        if *subscription.filter != *filter {
-            journal.check_encoding(filter)?;
-        }
         if change == FilterChange::Force {
             return Ok(());
         }
@@ -120,8 +117,6 @@ impl Durables {
         }
         if existing.is_some() {
             self.check_change(client, name, &filter, &settings, change, lower.journal)?;
-        } else {
-            lower.journal.check_encoding(&filter)?;
         }
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
             Some(_) if is_resumed_before_uplink(name, lower.journal, net) => {
@@ -273,7 +268,6 @@ impl Durables {
                     let message = format!("another client has just created the durable subscription '{name}'");
                     return Err(RejectionKind::AlreadyExists.refusal(message));
                 }
-                lower.journal.check_encoding(&filter)?;
                 self.define(&name, &filter, settings, Some(seek), lower, net);
                 OnCommit::Confirm(client, request, filter)
             }

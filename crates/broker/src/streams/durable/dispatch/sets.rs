@@ -114,7 +114,6 @@ impl Durables {
                 // The worker's filter stays if it can, because the worker may not be allowed a wider one.
                 let within = within.or(readable.filter(|readable| !filter_covers(readable, &existing.filter)));
                 let within = within.map_or_else(|| existing.filter.clone(), |it| Arc::new(it.clone()));
-                lower.journal.check_encoding(&within)?;
                 self.define(name, &within, settings, None, lower, net);
                 lower.journal.set_provisional(name, false, &mut net.cx);
             }

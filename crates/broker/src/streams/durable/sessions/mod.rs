@@ -195,7 +195,6 @@ impl SessionStore {
         if put.iter().flat_map(|(_, it)| &it.filter).flat_map(|it| it.conjunctions()).any(has_reserved_constraint) {
             return Err(Refusal::Reserved);
         }
-        put.iter().flat_map(|(_, it)| &it.filter).try_for_each(|filter| journal.check_encoding(filter))?;
         // A holder can always leave, which takes only one entry for each that its opening took.
         let adds_entries = session.is_none() || edit.change != Change::default();
         if adds_entries && self.unstored_bytes > MAX_UNSTORED_BYTES {

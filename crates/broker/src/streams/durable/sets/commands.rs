@@ -68,7 +68,6 @@ impl FilterSets {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         lower.journal.check_format_for_sets()?;
-        lower.journal.check_encoding(within)?;
         check_room_for(name, lower.journal, &net.cx)?;
         if self.set_count() >= MAX_SETS {
             return Err(limit("filter sets of this broker", MAX_SETS));
@@ -109,7 +108,7 @@ impl FilterSets {
             // An event on its way that matches both the old and the new filter must not be missed.
             let since = old.filter(|old| filter_overlaps(&old.filter, &named.filter)).map_or(clock.now, |it| it.since);
             let bytes = clock.encode(&named.filter, since);
-            let checked = check_filter(&named, within).and_then(|()| lower.journal.check_encoding(&named.filter));
+            let checked = check_filter(&named, within);
             if let Err(reason) = checked.and_then(|()| room.take(self, &set, &named, &bytes, old)) {
                 refused.push(named.refused(reason));
                 continue;
