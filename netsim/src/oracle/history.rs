@@ -10,7 +10,7 @@
 //! - Any other subscription **must not** receive it.
 
 use crate::oracle::undetectable::{Excused, Undetectable};
-use crate::report::extended::Exercised;
+use crate::report::coverage::Exercised;
 use enroute_filter::{Event, Filter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

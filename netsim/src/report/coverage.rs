@@ -6,6 +6,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// The number of checked operations on sessions, retained messages and idempotency keys, by kind.
+pub(crate) type Exercised = BTreeMap<&'static str, u64>;
+
 /// The oracle's checks and excuses in one run or in many.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage {
@@ -15,9 +18,8 @@ pub struct Coverage {
     /// The same deliveries, by their excuses.
     #[serde(skip)]
     excused: Excused,
-    /// The number of checked operations on sessions, retained messages and idempotency keys, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    exercised: BTreeMap<&'static str, u64>,
+    exercised: Exercised,
 }
 
 impl Coverage {

@@ -16,7 +16,6 @@ use enroute_broker::{
     Time, TrafficKind,
 };
 use rand::RngExt;
-use rand::RngExt;
 use std::time::Duration;
 
 /// Whether a message only renews a lease.

@@ -156,7 +156,7 @@ fn a_slow_site_is_overloaded_and_leaves_the_other_link_alone() {
         let line = made["overloaded"].as_array().unwrap().last().unwrap().as_str().unwrap();
         let drain = made["links"][1]["drain_us"].as_f64().unwrap() / 1e6;
         assert!(line.starts_with("link south - hub") && line.contains(&format!("{drain:.1} s to drain")), "{line}");
-        assert!(slow.to_string().contains(line) && slow.page().contains(line), "{slow}");
+        assert!(slow.to_string().contains(line) && enroute_netsim::html::page(&slow).contains(line), "{slow}");
     }
 }
 

@@ -112,7 +112,7 @@ fn a_site_uploads_and_receives_everything_although_statements_are_lost() {
         let text = format!("links = {{ lost_statements = 0.2 }}{}", scenario(&steps));
         let report = run_clean(&text, seed);
         assert_eq!(json!(report)["exercised"]["uploads_confirmed"], 1, "seed {seed}: {report}");
-        dropped += report.links.iter().map(|link| link.dropped).sum::<u64>();
+        dropped += report.links.iter().map(|link| link.tally.dropped).sum::<u64>();
     }
     assert!(dropped > 20, "only {dropped} statements were lost");
 }
