@@ -1,7 +1,7 @@
 //! A broker's core with the clock of its process, which starts at zero as that of a node does.
 
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, Input, InputExt, Time};
+use enroute_broker::{Broker, Input, Time};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -28,10 +28,6 @@ impl Process {
 
     pub(crate) fn process(&mut self, input: Input, now: Time, outputs: &mut Vec<Output>) {
         self.core.process(input, self.own(now), outputs);
-    }
-
-    pub(crate) fn process_ext(&mut self, input: InputExt, now: Time, outputs: &mut Vec<Output>) {
-        self.core.process_ext(input, self.own(now), outputs);
     }
 
     pub(crate) fn wake_at(&self) -> Option<Time> {

@@ -1,7 +1,6 @@
 //! The public API of the broker. Its methods delegate to the subsystems.
 
 use crate::common::{MatchPool, PREFETCH_BATCH, PublicationQueue};
-use crate::compat::OutputAdapter;
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
 use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
@@ -12,8 +11,8 @@ use crate::recipients::Recipients;
 use crate::retained::Retained;
 use crate::streams::{Namespace, Streams};
 use crate::{
-    BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
-    LogEntry, Members, Neighbour, Recovered, Time,
+    BrokerId, ClientId, Config, Identity, Input, Insertions, Interested, LinkId, LinkState, LogEntry, Members,
+    Neighbour, Recovered, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -21,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of outputs at which [`Broker::process_some`] stops.
-pub(crate) const OUTPUTS_PER_BATCH: usize = 64;
+const OUTPUTS_PER_BATCH: usize = 64;
 
 /// A broker as a deterministic state machine, without sockets, a clock or randomness. See [`Broker::process`].
 pub struct Broker {
@@ -35,7 +34,6 @@ pub struct Broker {
     pub(crate) overtaking: Overtaking,
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
     pub(crate) held_requests: PublicationQueue<Publisher>,
-    pub(crate) adapter: OutputAdapter,
     pub(crate) pool: MatchPool,
 }
 
@@ -56,7 +54,6 @@ impl Broker {
             waiting: PublicationQueue::default(),
             overtaking: Overtaking::default(),
             held_requests: PublicationQueue::default(),
-            adapter: OutputAdapter::default(),
             pool: MatchPool::default(),
         }
     }
@@ -113,34 +110,18 @@ impl Broker {
         self.collect_outputs(now, out, |broker| broker.dispatch_recovery(recovered, rest));
     }
 
-    /// As [`Broker::process`], for an extension input.
-    pub fn process_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
-        self.collect_outputs(now, out, |broker| broker.dispatch_ext(input));
-    }
-
     /// As [`Broker::process`] for each input, but faster. Stops early when `out` has a few dozen outputs. Returns the
     /// number of inputs that it has consumed.
     #[inline]
     pub fn process_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
-        self.process_until(OUTPUTS_PER_BATCH, inputs, now, out)
-    }
-
-    /// Processes inputs, and stops after one that leaves at least `limit` outputs or deliveries in `out`.
-    #[inline]
-    pub(crate) fn process_until(
-        &mut self,
-        limit: usize,
-        inputs: impl Iterator<Item = Input>,
-        now: Time,
-        out: &mut Vec<Output>,
-    ) -> usize {
         self.collect_outputs(now, out, |broker| {
             let mut taken = 0;
             let delivered = broker.net.cx.counters.delivered;
             for input in inputs {
                 broker.dispatch(input);
                 taken += 1;
-                if broker.net.cx.out.len() >= limit || broker.net.cx.counters.delivered - delivered >= limit as u64 {
+                let deliveries = broker.net.cx.counters.delivered - delivered;
+                if broker.net.cx.out.len() >= OUTPUTS_PER_BATCH || deliveries >= OUTPUTS_PER_BATCH as u64 {
                     break;
                 }
             }
@@ -167,14 +148,16 @@ impl Broker {
         result
     }
 
-    /// Sets the extension of the configuration. Call it before the first input.
-    pub fn configure(&mut self, config: ConfigExt) {
-        self.net.cx.reader_memory.configure(config.reader_bytes);
-        self.net.cx.config_ext = config;
-        if self.net.cx.ids.last_event == 0 {
-            self.net.cx.begin_sequence();
-        }
-        self.adapter.enable_extensions();
+    /// The current configuration.
+    pub fn config(&self) -> &Config {
+        &self.net.cx.config
+    }
+
+    /// Replaces the configuration, apart from the role and the run. A simulation uses this in place of a restart.
+    pub fn reconfigure(&mut self, config: Config) {
+        let cx = &mut self.net.cx;
+        cx.reader_memory.configure(config.reader_bytes);
+        cx.config = Config { leaf: cx.config.leaf, run: cx.config.run, ..config };
     }
 
     /// Allows [`Output::DeliverByHandles`] for a client, which is much faster than names if an event matches many
@@ -183,7 +166,7 @@ impl Broker {
         self.local.clients.use_handles(client);
     }
 
-    /// Allows [`Output::FanOut`], which only [`Broker::process`] and its variants can return. Only this project's driver
+    /// Allows [`Output::FanOut`]. Only this project's driver
     /// uses it, and it may change.
     #[doc(hidden)]
     pub fn use_fan_out(&mut self) {
@@ -238,11 +221,11 @@ impl Broker {
         self.net.cx.memory_reserve = reserve;
     }
 
-    /// Changes [`ConfigExt::key_bytes`], and evicts the keys beyond it. Only this project's driver uses it, and it may
+    /// Changes [`Config::key_bytes`], and evicts the keys beyond it. Only this project's driver uses it, and it may
     /// change.
     #[doc(hidden)]
     pub fn set_key_bytes(&mut self, bytes: usize) {
-        self.net.cx.config_ext.key_bytes = Some(bytes);
+        self.net.cx.config.key_bytes = Some(bytes);
         self.streams.journal.limit_keys(Some(bytes));
     }
 
@@ -275,7 +258,7 @@ impl Broker {
         self.streams.room_for_publishers(&self.net)
     }
 
-    /// Whether durable consumers wait for a slice of their catch-up, which [`InputExt::Idle`] would begin. Only this
+    /// Whether durable consumers wait for a slice of their catch-up, which [`Input::Idle`] would begin. Only this
     /// project's drivers use it, and it may change.
     #[doc(hidden)]
     pub fn has_idle_work(&self) -> bool {
@@ -419,7 +402,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, CommandExt, RequestId};
+    use crate::{Command, RequestId};
 
     fn broker() -> Broker {
         let Context { identity, config, .. } = Context::for_test("a", Config::default());
@@ -432,7 +415,7 @@ mod tests {
     fn handle(broker: &mut Broker, inputs: &[Input]) -> String {
         let mut out = Vec::new();
         for input in inputs {
-            broker.handle(input.clone(), Time(0), &mut out);
+            broker.process(input.clone(), Time(0), &mut out);
         }
         format!("{out:?}")
     }
@@ -451,35 +434,16 @@ mod tests {
     }
 
     #[test]
-    fn handle_some_gives_the_same_outputs_a_few_dozen_at_a_time() {
+    fn process_some_gives_the_same_outputs_a_few_dozen_at_a_time() {
         let inputs: Vec<Input> = [subscribe("most", "n >= 3")].into_iter().chain((0..100).map(publish)).collect();
         let (mut batched, mut left, mut all) = (broker(), inputs.iter().cloned(), Vec::new());
         while left.len() > 0 {
             let (before, mut out) = (left.len(), Vec::new());
-            assert_eq!(batched.handle_some(left.by_ref(), Time(0), &mut out), before - left.len());
+            assert_eq!(batched.process_some(left.by_ref(), Time(0), &mut out), before - left.len());
             assert!(out.len() < 70, "{}", out.len());
             all.extend(out);
         }
         assert_eq!(format!("{all:?}"), handle(&mut broker(), &inputs));
-    }
-
-    #[test]
-    fn extension_replies_and_handles_keep_their_order_among_the_outputs() {
-        let (mut broker, client, mut out) = (broker(), ClientId(1), Vec::new());
-        handle(&mut broker, &[Input::Recovered(Default::default()), Input::ClientConnected { client }]);
-        broker.use_handles(client);
-        handle(&mut broker, &[subscribe("a", "n >= 0"), subscribe("b", "n >= 10"), publish(0)]);
-        let command = CommandExt::ListDurable { after: None };
-        broker.process_ext(
-            InputExt::Command { client, request: RequestId(2), command, readable: None },
-            Time(0),
-            &mut out,
-        );
-        broker.process(publish(10), Time(0), &mut out);
-        let [Output::ReplyExt { .. }, Output::DeliverByHandles { handles, .. }, Output::Reply { .. }] = &out[..] else {
-            panic!("{out:?}");
-        };
-        assert_eq!((handles.matching.len(), broker.next_handles()), (2, None));
     }
 
     /// Every forwarded event is written to the list of outputs, and read from it.
@@ -497,8 +461,14 @@ mod tests {
         let inputs: Vec<Input> = (0..40).map(publish).collect();
         broker.match_batch(&inputs, 2);
         assert_eq!(broker.local.clients.index.cached_results(), 40);
-        handle(&mut broker, &inputs);
-        let handles = std::iter::from_fn(|| broker.next_handles());
+        let mut out = Vec::new();
+        for input in inputs {
+            broker.process(input, Time(0), &mut out);
+        }
+        let handles = out.into_iter().filter_map(|output| match output {
+            Output::DeliverByHandles { handles, .. } => Some(handles),
+            _ => None,
+        });
         let counts: Vec<_> = handles.map(|it| (it.matching.iter().sum::<u32>(), it.definitions.len())).collect();
         assert_eq!((counts[0], &counts[1..]), ((1, 2), &[(1, 0); 29][..]));
     }

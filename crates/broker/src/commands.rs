@@ -3,17 +3,27 @@
 use crate::broker::Broker;
 use crate::context::Receiver;
 use crate::envelope::reserved::PARENT;
+use crate::retained::Find;
+use crate::sessions::Layers;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, describe_scope, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, durable_misses, group_misses, trace_brokers, trace_leaves, trace_parent, traced};
 use crate::{ClientId, Command, Nack, Refusal, Reply, RequestId, Retry, Status, StatusExt, Time, Trace};
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 
 impl Broker {
-    pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
-        let Broker { net, local, streams, .. } = self;
-        if let Err(refusal) = local.clients.admit_client(client, &net.cx) {
+    pub(super) fn on_command(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        command: Command,
+        readable: Option<Filter>,
+    ) {
+        let Broker { net, local, streams, sessions, retained, .. } = self;
+        // A gateway needs the retained messages even if the broker has no room for another client.
+        let needs_admission = !matches!(command, Command::KeepRetained | Command::FindRetained(_));
+        if needs_admission && let Err(refusal) = local.clients.admit_client(client, &net.cx) {
             return net.cx.refuse(client, request, refusal);
         }
         match command {
@@ -45,6 +55,22 @@ impl Broker {
             }
             // The driver owns the access rules. If it has any, it handles this command itself.
             Command::ReloadAccess => net.cx.reply(client, request, Reply::Reloaded { rules: 0 }),
+            Command::KeepRetained => {
+                retained.activate(streams, local, net);
+                retained.reply_when_caught_up(client, request);
+            }
+            Command::FindRetained(query) => retained.find(Find { client, request, query, readable }, streams, net),
+            Command::Session { .. } | Command::ListSessions { .. } | Command::WatchSessions => {
+                if let Err(refusal) = sessions.on_command(client, request, command, &mut Layers { streams, local, net })
+                {
+                    net.cx.refuse(client, request, refusal);
+                }
+            }
+            command => {
+                if let Err(refusal) = streams.on_command((client, request), command, readable.as_ref(), local, net) {
+                    streams.journal.refuse_fenced(client, request, refusal, &mut net.cx);
+                }
+            }
         }
     }
 
@@ -175,7 +201,7 @@ impl Broker {
         status
     }
 
-    /// Explains where an event would go if it were published here now. `now` is as for [`Broker::handle`].
+    /// Explains where an event would go if it were published here now. `now` is as for [`Broker::process`].
     ///
     /// This costs one match, one test of each replay, and a search for near misses in at most about 65,000 filters.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
@@ -190,7 +216,7 @@ impl Broker {
             local.clients.subscriptions_at(&slots).into_iter().map(traced).chain(replays),
             streams.client_replays().chain(local.clients.all_subscriptions().map(traced)),
         );
-        let mut subscriptions = streams.durables.trace_sessions(event, &streams.journal, &net.cx);
+        let mut subscriptions = streams.durables.trace_sessions(event, &streams.journal);
         subscriptions.extend(of_clients);
         subscriptions.extend(durable_misses(event, streams.durable_filters()));
         let groups = local.groups.matching_group_names(event, net);

@@ -1,9 +1,10 @@
-//! A broker's identity, timeouts and limits.
+//! A broker's identity and configuration.
 
-use crate::BrokerId;
+use crate::{BrokerId, Placement};
 use bytes::Bytes;
 use enroute_covering::MergingConfig;
 use enroute_filter::Limits;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub struct Identity {
     pub letter_key: Option<[u8; 32]>,
 }
 
-/// The timeouts and limits of the core. The defaults suit most networks. Tests and simulations reduce them.
+/// The settings, timeouts and limits of the core. The defaults suit most networks. Tests and simulations reduce them.
 ///
 /// Most timeouts are minimums, which grow with the [measured round trips](crate::Input::RoundTrip).
 ///
@@ -117,6 +118,62 @@ pub struct Config {
     pub filters_per_broker: usize,
     /// The limits for events from neighbours.
     pub limits: Limits,
+    /// The treatment of unacknowledged events when the log reaches a retention limit.
+    pub retention: RetentionPolicy,
+    /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
+    pub retention_size: Option<u64>,
+    /// The age limit of the log, if it has one. An absent source is expected for that long, and for at least seven days.
+    /// Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub retention_age: Option<Duration>,
+    /// The map of retained messages.
+    pub retained: RetainedConfig,
+    /// Whether a leaf broker keeps the durable events that no other broker wants in its log, instead of sending them
+    /// upstream. Replays and durable subscriptions still fetch them from there.
+    pub keep_unwanted_local: bool,
+    /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`], the
+    /// leaf asks for leases of five intervals, and renews them just before every fourth heartbeat.
+    pub keep_alive: Duration,
+    /// The circumstances of this start.
+    pub run: RunConfig,
+    /// The brokers with which a leaf broker shares its MQTT client ids.
+    pub client_ids: ClientIds,
+    /// The broker's name in the roster.
+    pub name: String,
+    /// Makes a core broker with a log keep a copy of the durable events of all leaves.
+    pub archive: Option<ArchiveConfig>,
+    /// A monotonic clock that outlasts the process: its id, which is not 0, and its reading at time 0. With it, the
+    /// filters of sets keep their ages across a restart. Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub boot_clock: Option<(u64, Duration)>,
+    /// Replaces the limit on the events that wait for the holders of stored sessions without being stored. Only this
+    /// project's driver sets it, and it may change.
+    #[doc(hidden)]
+    pub passing_bytes: Option<usize>,
+    /// The most bytes of events that the tombstones of retained messages may have. Only this project's drivers set it,
+    /// and it may change.
+    #[doc(hidden)]
+    pub tombstone_bytes: Option<usize>,
+    /// The most bytes of its latest durable events that a broker keeps in memory, so that readers need not wait for the
+    /// log. Default: [`Config::stream_bytes`]. Only this project's driver sets it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub durable_cache_bytes: Option<usize>,
+    /// The estimated memory that the filters of other brokers may take. Only this project's drivers set it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub remote_filter_bytes: Option<usize>,
+    /// The estimated memory that idempotency keys may take. Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub key_bytes: Option<usize>,
+    /// The memory that readers may hold ahead of their receivers, or `usize::MAX` if it is only counted. The driver must
+    /// then answer each [`Token`](crate::output::Output::Token). Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub reader_bytes: Option<usize>,
+    /// The placement that the driver adds to this broker's link state. Only this project's drivers set it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub placement: Placement,
 }
 
 impl Default for Config {
@@ -155,6 +212,102 @@ impl Default for Config {
             brokers: 65_536,
             filters_per_broker: 4 << 20,
             limits: Limits::default(),
+            retention: RetentionPolicy::default(),
+            retention_size: None,
+            retention_age: None,
+            retained: RetainedConfig::default(),
+            keep_unwanted_local: false,
+            keep_alive: Duration::ZERO,
+            run: RunConfig::default(),
+            client_ids: ClientIds::default(),
+            name: String::new(),
+            archive: None,
+            boot_clock: None,
+            passing_bytes: None,
+            tombstone_bytes: None,
+            durable_cache_bytes: None,
+            remote_filter_bytes: None,
+            key_bytes: None,
+            reader_bytes: None,
+            placement: Placement::default(),
+        }
+    }
+}
+
+/// The retention limits of a log with an archive. Health compares them with the archive's growth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchiveConfig {
+    /// The size limit, in bytes.
+    pub retention_size: u64,
+    /// The age limit.
+    pub retention_age: Duration,
+}
+
+/// The brokers among which an MQTT client id has one session and one connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ClientIds {
+    /// All brokers. A client can resume its session anywhere.
+    #[default]
+    Network,
+    /// This leaf broker and the leaves below it. Connecting never uses the uplink.
+    Site,
+}
+
+/// The facts about a start that only the driver knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunConfig {
+    /// A random number that identifies the run.
+    pub random: u64,
+    /// Whether the wall clock is not set, or is behind an incarnation that the broker has had.
+    pub is_clock_behind: bool,
+    /// Whether the end of the log is known to be lost, as after a restore.
+    pub is_restored: bool,
+    /// Whether the wall clock was not set at the last stop or at this start, or has gone back in between. Only this
+    /// project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub is_downtime_unknown: bool,
+}
+
+/// The treatment of unacknowledged events when the log reaches a retention limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RetentionPolicy {
+    /// Delete them, count them, and report a gap to their consumers.
+    #[default]
+    Evict,
+    /// Keep them. While the log exceeds its size limit, the broker refuses durable events.
+    Refuse,
+}
+
+/// The settings of the map of retained messages. Tombstones count towards both limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetainedConfig {
+    /// The most topics. Default: 1,000,000.
+    pub max_messages: usize,
+    /// The most bytes of their events. Default: 256 MiB.
+    pub max_bytes: usize,
+    /// Whether a broker with a log keeps the map from its recovery on, before a client asks for it. Retention then
+    /// waits until the map has the retained messages in that log. Default: false.
+    pub is_kept_from_start: bool,
+    /// Whether a leaf copies only the messages that its clients subscribe to or look up. With
+    /// [`Config::keep_unwanted_local`], those that no client wants also leave it only every ten minutes. A core
+    /// broker ignores this. Default: false.
+    pub is_wanted_only: bool,
+}
+
+impl Default for RetainedConfig {
+    fn default() -> RetainedConfig {
+        RetainedConfig {
+            max_messages: 1_000_000,
+            max_bytes: 256 << 20,
+            is_kept_from_start: false,
+            is_wanted_only: false,
         }
     }
 }

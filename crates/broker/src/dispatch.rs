@@ -11,13 +11,12 @@ use crate::context::Timer;
 use crate::envelope::is_control;
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use crate::interest::{DeferredAck, Network, Uplink};
-use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
-use crate::sessions::{Layers, PeerKind, Sessions};
+use crate::sessions::{Layers, PeerKind};
 use crate::streams::Pressure;
 use crate::{
-    BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, LogEntry, Message, Neighbour,
-    Payload, Placement, Purpose, Recovered, Role, ScopeRecord,
+    BrokerId, CloseReason, EventFrame, Input, LinkId, LinkState, LogEntry, Message, Neighbour, Payload, Placement,
+    Position, Purpose, Recovered, Role, ScopeRecord,
 };
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -48,7 +47,10 @@ impl Broker {
             Input::Event { link, frame } => self.on_event(link, frame),
             Input::ClientConnected { client } => self.local.clients.on_client_connected(client),
             Input::ClientDisconnected { client } => self.on_client_disconnected(client),
-            Input::Command { client, request, command } => self.on_command(client, request, command),
+            Input::Command { client, request, command } => self.on_command(client, request, command, None),
+            Input::RestrictedCommand { client, request, command, readable } => {
+                self.on_command(client, request, *command, Some(readable))
+            }
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
             Input::Recovered(recovered) => self.on_recovered(recovered, &mut std::iter::empty()),
@@ -75,6 +77,31 @@ impl Broker {
                     self.streams.update_followed(broker, &mut self.net);
                 }
             }
+            Input::PlacedLinkState { link, record, placement } => self.on_placed_link_state(link, record, placement),
+            Input::FixedCosts(costs) => self.net.router.set_fixed_costs(costs),
+            Input::LeafRights { link, readable } => self.on_leaf_rights(link, readable),
+            Input::LeafTrust { link, is_restricted } => self.on_leaf_trust(link, is_restricted),
+            Input::LeafBound { link, bound } => self.net.interest.leaves.set_bound(link, bound),
+            Input::KeepForbiddenLocal(bound) => self.net.interest.keep_forbidden_local(bound),
+            Input::Confined(is_confined) => self.net.interest.set_confined(is_confined),
+            Input::Membership(change) => self.streams.on_membership(*change, &mut self.net),
+            Input::RetentionDue { upto, is_over_size } => {
+                self.on_retention_due(upto, if is_over_size { Pressure::Size } else { Pressure::Age })
+            }
+            Input::RoomNeeded { upto } => self.on_retention_due(upto, Pressure::Disk),
+            Input::LogGap { after, until } => self.on_log_gap(after, until),
+            Input::LogFormat(format) => self.streams.on_log_format(format, &mut self.net),
+            Input::LogCopy(ends) => {
+                self.streams.durables.on_log_copy(ends, &mut self.streams.journal, &mut self.net.cx)
+            }
+            Input::DiskRoom { bytes } => self.streams.on_disk_room(bytes, &mut self.net),
+            Input::Dismissed(clients) => {
+                self.streams.durables.dismiss(&clients, &mut self.streams.journal, &mut self.net)
+            }
+            Input::Taken(tokens) => self.on_taken(tokens),
+            Input::Idle => self.on_idle(),
+            Input::Leaving => self.on_leaving(),
+            Input::Stopping => self.on_stopping(),
             Input::Timer => {}
         }
         if gone {
@@ -93,10 +120,27 @@ impl Broker {
         self.settle_internal_receivers();
     }
 
+    fn on_idle(&mut self) {
+        self.net.cx.is_offered_idle_time = true;
+        self.streams.durables.run_slice(&mut self.streams.journal, &mut self.net)
+    }
+
+    fn on_retention_due(&mut self, upto: Position, pressure: Pressure) {
+        if !self.retained.holds_back_retention(&self.streams, &self.net.cx) {
+            self.streams.on_retention_due(upto, pressure, &mut self.net);
+        }
+    }
+
+    fn on_log_gap(&mut self, after: Position, until: Position) {
+        let Broker { net, local, streams, retained, .. } = self;
+        streams.on_log_gap(after, until, net);
+        retained.on_log_gap(streams, local, net);
+    }
+
     fn on_recovered(&mut self, recovered: Recovered, rest: &mut dyn Iterator<Item = LogEntry>) {
         self.streams.on_recovered(recovered, rest, &mut self.net);
         self.sessions.on_recovered(&mut self.streams, &mut self.net);
-        if self.net.cx.config_ext.retained.is_kept_from_start {
+        if self.net.cx.config.retained.is_kept_from_start {
             self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
         }
     }
@@ -264,80 +308,6 @@ impl Broker {
         }
     }
 
-    pub(super) fn dispatch_ext(&mut self, input: InputExt) {
-        self.on_timers();
-        let Broker { net, local, streams, retained, .. } = self;
-        match input {
-            InputExt::Dismissed(clients) => streams.durables.dismiss(&clients, &mut streams.journal, net),
-            InputExt::Taken(tokens) => self.on_taken(tokens),
-            InputExt::Leaving => self.on_leaving(),
-            InputExt::Idle => {
-                net.cx.is_offered_idle_time = true;
-                streams.durables.run_slice(&mut streams.journal, net)
-            }
-            InputExt::Stopping => self.on_stopping(),
-            InputExt::FixedCosts(costs) => net.router.set_fixed_costs(costs),
-            InputExt::PlacedLinkState { link, record, placement } => {
-                if net.router.count_control_received(link)
-                    && let Err(reason) = self.on_link_state(link, record, placement)
-                {
-                    self.close(link, reason);
-                }
-            }
-            InputExt::Command { client, request, command: CommandExt::KeepRetained, .. } => {
-                retained.activate(streams, local, net);
-                retained.reply_when_caught_up(client, request);
-            }
-            InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
-                retained.find(Find { client, request, query, readable }, streams, net)
-            }
-            InputExt::Command { client, request, command, .. } if Sessions::handles(&command) => {
-                let done = local.clients.admit_client(client, &net.cx).and_then(|()| {
-                    self.sessions.on_command(client, request, command, &mut Layers { streams, local, net })
-                });
-                if let Err(refusal) = done {
-                    net.cx.refuse(client, request, refusal);
-                }
-            }
-            InputExt::LeafTrust { link, is_restricted } => {
-                let leaf = net.interest.leaves.incarnation_on(link).map_or(net.cx.identity.id, |(leaf, _)| leaf);
-                self.sessions.set_restricted(leaf, PeerKind::Leaf(link), is_restricted)
-            }
-            InputExt::Command { client, request, command, readable } => {
-                let admitted = local.clients.admit_client(client, &net.cx);
-                let done = admitted
-                    .and_then(|()| streams.on_command_ext((client, request), command, readable.as_ref(), local, net));
-                if let Err(refusal) = done {
-                    streams.journal.refuse_fenced(client, request, refusal, &mut net.cx);
-                }
-            }
-            InputExt::LeafRights { link, readable } => {
-                net.interest.leaves.note_rights(link, &readable);
-                retained.on_leaf_rights(link, &readable, net);
-                local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
-            }
-            InputExt::LeafBound { link, bound } => net.interest.leaves.set_bound(link, bound),
-            InputExt::KeepForbiddenLocal(bound) => net.interest.keep_forbidden_local(bound),
-            InputExt::Confined(is_confined) => net.interest.set_confined(is_confined),
-            InputExt::Membership(change) => streams.on_membership(*change, net),
-            InputExt::RetentionDue { .. } | InputExt::RoomNeeded { .. }
-                if retained.holds_back_retention(streams, &net.cx) => {}
-            InputExt::RetentionDue { upto, is_over_size } => {
-                streams.on_retention_due(upto, if is_over_size { Pressure::Size } else { Pressure::Age }, net)
-            }
-            InputExt::RoomNeeded { upto } => streams.on_retention_due(upto, Pressure::Disk, net),
-            InputExt::LogGap { after, until } => {
-                streams.on_log_gap(after, until, net);
-                retained.on_log_gap(streams, local, net);
-            }
-            InputExt::LogFormat(format) => streams.on_log_format(format, net),
-            InputExt::LogCopy(ends) => streams.durables.on_log_copy(ends, &mut streams.journal, &mut net.cx),
-            InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
-        }
-        self.settle_all();
-        self.settle_internal_receivers();
-    }
-
     fn settle_all(&mut self) {
         self.settle();
         while self.streams.take_loopback(&mut self.local, &mut self.net)
@@ -484,6 +454,14 @@ impl Broker {
 
 /// The consequences of routing.
 impl Broker {
+    fn on_placed_link_state(&mut self, link: LinkId, record: Arc<LinkState>, placement: Placement) {
+        if self.net.router.count_control_received(link)
+            && let Err(reason) = self.on_link_state(link, record, placement)
+        {
+            self.close(link, reason);
+        }
+    }
+
     fn on_core_message(&mut self, link: LinkId, message: Message) -> Result<(), CloseReason> {
         match message {
             Message::Offer { held, last } => self.net.router.on_offer(link, held, last, &mut self.net.cx)?,

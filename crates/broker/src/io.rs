@@ -1,11 +1,13 @@
-//! The inputs of the core, and the values that inputs and outputs carry. These types are exhaustive and frozen.
+//! The inputs of the core, and the values that inputs and outputs carry.
 
 use crate::{
     Bound, BrokerId, ClientId, Command, EventFrame, LinkId, Message, Position, Purpose, RequestId, Role, Time,
 };
+use crate::{DeliveryToken, LinkState, Placement};
 use bytes::Bytes;
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +71,18 @@ pub enum Input {
         /// The command.
         command: Command,
     },
+    /// As [`Input::Command`], for a client that may not read all events. The broker refuses to attach it to a durable
+    /// subscription, or to show it one, whose filter exceeds its right.
+    RestrictedCommand {
+        /// The client.
+        client: ClientId,
+        /// The request number, which the reply repeats.
+        request: RequestId,
+        /// The command.
+        command: Box<Command>,
+        /// The events that the client may read.
+        readable: Filter,
+    },
     /// A client publishes a best-effort event. The reply is [`Published`](crate::Reply::Published) once it is sent.
     Publish {
         /// The client.
@@ -123,6 +137,102 @@ pub enum Input {
         /// Its restriction, or `None` to lift it.
         bound: Option<Arc<Bound>>,
     },
+    /// The read rights of a leaf broker. Groups choose its members only for events that it may read. The driver sends
+    /// this after [`Input::LinkUp`], and again whenever the rights change.
+    LeafRights {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// The filters that an event must all match. An empty list lifts the restriction.
+        readable: Vec<Filter>,
+    },
+    /// Whether a rule or an invitation restricts a leaf broker. Such a leaf keeps its stored sessions apart from those
+    /// of the network. The driver sends this together with [`Input::LeafRights`].
+    LeafTrust {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// Whether there is any event that the leaf may not read or may not publish.
+        is_restricted: bool,
+    },
+    /// The filters of a leaf broker's invitation. The leaf may subscribe to more, and is sent nothing for those events.
+    /// Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    LeafBound {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// The filters, which hold for as long as the link.
+        bound: Arc<Bound>,
+    },
+    /// Makes a leaf broker keep the events that this bound does not let it publish at its site. The driver sends this
+    /// before the uplink is up. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    KeepForbiddenLocal(Option<Arc<Bound>>),
+    /// Whether this broker's own invitation has filters. A leaf then shows no filter of another broker. The driver sends
+    /// this before the uplink is up. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Confined(bool),
+    /// The oldest part of the log exceeds a retention limit. The driver deletes it when
+    /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
+    RetentionDue {
+        /// The last position in that part.
+        upto: Position,
+        /// Whether the log exceeds its size limit, and not only its age limit.
+        is_over_size: bool,
+    },
+    /// The disk is nearly full. As [`Input::RetentionDue`], but under either policy the broker releases the oldest part
+    /// only if no reader needs it. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    RoomNeeded { upto: Position },
+    /// Entries of the log are lost, through damage or a restore from a backup. The driver reports each loss after
+    /// [`Input::Recovered`]. The broker records it in the log and ignores repetitions.
+    LogGap {
+        /// The last position before the loss.
+        after: Position,
+        /// The last position that may be lost. For a lost tail, that is number 0 of the current incarnation.
+        until: Position,
+    },
+    /// The part of the log that receives new entries has this format from now on. Until a driver reports
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT), the broker writes only the entries and checkpoints of format 1. A
+    /// driver reports the format after [`Input::Recovered`], and again when it has raised it.
+    LogFormat(u32),
+    /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
+    /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
+    Stopping,
+    /// The room that the disk has for further events, above the driver's reserve. The broker refuses durable events that
+    /// do not fit. The driver sends this before the [`Input::Stored`] whose entries it accounts
+    /// for, and repeats it about once a second while room is scarce.
+    DiskRoom {
+        /// The room, in bytes.
+        bytes: u64,
+    },
+    /// Another copy of the log, such as a replica's, has runs that end at these positions, oldest first. The broker treats
+    /// them as a reader's trail: it records a gap for whatever its own log lacks, and ignores repetitions. This needs
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT).
+    LogCopy(Vec<Position>),
+    /// A fact for the roster. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Membership(Box<Membership>),
+    /// A message with a link state whose origin has a placement. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    PlacedLinkState { link: LinkId, record: Arc<LinkState>, placement: Placement },
+    /// Replaces the fixed costs of the links to neighbours. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    FixedCosts(BTreeMap<BrokerId, u32>),
+    /// The driver has disconnected the clients and is closing the links to leaves. It sends [`Input::Stopping`] when
+    /// the broker has left. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Leaving,
+    /// The driver has time for a slice of the work that the core would otherwise leave to a timer. Only
+    /// this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Idle,
+    /// The driver is ending the connections of these clients, and reports their disconnection next. The events that they
+    /// hold have not failed. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Dismissed(Vec<ClientId>),
+    /// Clients have taken the deliveries of these tokens, or the driver has discarded them. Only this project's drivers
+    /// send it, and it may change.
+    #[doc(hidden)]
+    Taken(Vec<DeliveryToken>),
     /// Time has passed, typically up to [`Broker::wake_at`](crate::Broker::wake_at).
     Timer,
 }
@@ -240,4 +350,32 @@ pub enum Notice {
         /// The peer that is refused.
         refused: Arc<str>,
     },
+}
+
+/// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and
+/// it may change.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Membership {
+    /// The driver sends this after the [`Input::LinkUp`](crate::Input::LinkUp) of a leaf and before any of its
+    /// messages, and again if the leaf gets another invitation. It must drop the events that the invitation forbids.
+    Admitted { link: LinkId, invitation: Option<LeafInvitation> },
+    /// A leaf was refused. The invitation is given only if this network has issued it to that peer.
+    Refused { peer_id: String, name: String, invitation: Option<LeafInvitation>, reason: String },
+    /// A peer's invitations up to this time are revoked. The driver repeats this after each start.
+    Revoked { peer_id: String, at: u64 },
+    /// The renewed invitations that the driver now has for leaves, each with its peer id.
+    Renewals(Vec<(String, LeafInvitation)>),
+}
+
+/// The invitation of a leaf, with `None` for a filter that permits everything. Only this project's drivers use it, and
+/// it may change.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct LeafInvitation {
+    pub issued_at: u64,
+    pub expires_at: u64,
+    pub team: Option<String>,
+    pub publish: Option<Filter>,
+    pub subscribe: Option<Filter>,
 }

@@ -1,6 +1,6 @@
 //! The first phase of an orderly stop, and its consequences in all layers.
 //!
-//! The driver disconnects the clients, closes the links to leaves, and sends [`InputExt::Leaving`](crate::InputExt).
+//! The driver disconnects the clients, closes the links to leaves, and sends [`Input::Leaving`](crate::Input).
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
 //! both have taken effect, or for [`MAX_LEAVING_TIME`]. It also stays until the reachable brokers have acknowledged its
 //! reliable events, for as long as the driver allows. The driver then sends `Stopping`, and closes the other links.

@@ -95,17 +95,16 @@ mod batches;
 mod broker;
 mod commands;
 mod common;
-mod compat;
 mod config;
 mod context;
 mod dispatch;
 mod envelope;
-mod extension;
 mod groups;
 mod interest;
 mod io;
 mod jumps;
 mod leaving;
+mod memory;
 #[doc(hidden)]
 pub mod mesh;
 pub mod output;
@@ -124,8 +123,7 @@ pub use broker::Broker;
 pub use common::{Bound, CleanupBudget, is_revocation};
 #[doc(hidden)]
 pub use common::{DeliveryToken, is_window_full};
-pub use compat::{Output, OutputExt, Room, is_parcel};
-pub use config::{Config, Identity};
+pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, RetentionPolicy, RunConfig};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 #[doc(hidden)]
@@ -135,14 +133,10 @@ pub use envelope::{
     is_housekeeping, is_recoverable, is_statement, is_urgent, response_without_event, restore_tests, without_event,
     without_retained,
 };
-pub use extension::{
-    ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,
-};
-#[doc(hidden)]
-pub use extension::{LeafInvitation, Membership, MemoryReserve};
+pub use memory::{MemoryReserve, StoredMemory};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
-pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};
+pub use io::{After, Fetched, Input, Interested, LeafInvitation, LogEntry, Membership, Neighbour, Notice, Recovered};
 pub use output::ReadFilter;
 
 #[doc(hidden)]

@@ -3,13 +3,13 @@
 
 pub use crate::common::Checkpoint;
 
+#[cfg(doc)]
+use crate::Input;
 use crate::common::PeerFilter;
 use crate::{
     After, ClientId, CloseReason, Delivery, DeliveryToken, EventFrame, EventId, Gap, Handles, LinkId,
-    MatchedSubscriptions, Message, Notice, Position, Reply, ReplyExt, RequestId,
+    MatchedSubscriptions, Message, Notice, Position, Reply, RequestId,
 };
-#[cfg(doc)]
-use crate::{Input, InputExt};
 use bytes::Bytes;
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -90,8 +90,8 @@ pub enum Output {
         /// deliveries that may not have happened.
         tries: u8,
     },
-    /// Keep this token with the [`Output::DeliverDurably`] that follows directly, and return it in [`InputExt::Taken`].
-    /// Only a driver that has set [`ConfigExt::reader_bytes`](crate::ConfigExt::reader_bytes) gets this.
+    /// Keep this token with the [`Output::DeliverDurably`] that follows directly, and return it in [`Input::Taken`].
+    /// Only a driver that has set [`Config::reader_bytes`](crate::Config::reader_bytes) gets this.
     #[doc(hidden)]
     Token(DeliveryToken),
     /// Deliver a reply to a client's request. The driver may drop it only if the client's queue is very long.
@@ -145,7 +145,7 @@ pub enum Output {
         /// The range of those events.
         gap: Gap,
     },
-    /// Reply to a client's command or publication.
+    /// Reply to a client's command or publication, or notify it with request number 0.
     Reply {
         /// The client.
         client: ClientId,
@@ -172,18 +172,9 @@ pub enum Output {
     IdentityInUse,
     /// Report a problem to the operator.
     Notice(Notice),
-    /// Answer an extension command with data.
-    ReplyExt {
-        /// The client.
-        client: ClientId,
-        /// The request number.
-        request: RequestId,
-        /// The answer.
-        reply: ReplyExt,
-    },
     /// Delete the parts of the log that end at or before this position.
     Release {
-        /// The position of an earlier [`InputExt::RetentionDue`].
+        /// The position of an earlier [`Input::RetentionDue`].
         upto: Position,
     },
     /// Notify a client that it was too slow for some best-effort events, and count them as dropped.

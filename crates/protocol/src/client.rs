@@ -1,114 +1,11 @@
 //! The commands that clients send to a broker, and the replies and deliveries that they receive.
 
-use crate::{BrokerId, Denial, EventId, Position};
+use crate::{Denial, EventId};
 use bytes::Bytes;
-use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A client's request other than a publication.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    /// Creates a subscription, or replaces the one of that name. The broker replies when it is active.
-    Subscribe {
-        /// The name, which is local to the client.
-        name: Arc<str>,
-        /// The events to deliver.
-        filter: Filter,
-    },
-    /// Removes a subscription.
-    Unsubscribe {
-        /// The subscription's name.
-        name: Arc<str>,
-    },
-    /// Declares the events that the client will publish, replacing any advertisement of that name. The broker replies
-    /// when the advertisement has propagated.
-    Advertise {
-        /// The name, which is local to the client.
-        name: Arc<str>,
-        /// The events that the client will publish.
-        filter: Filter,
-    },
-    /// Removes an advertisement.
-    Unadvertise {
-        /// The advertisement's name.
-        name: Arc<str>,
-    },
-    /// Attaches to a durable subscription, creating it if needed. The broker stores matching events even while no
-    /// consumer is attached. It replies when the subscription is stored and active.
-    SubscribeDurably {
-        /// The name, which all clients of the broker share.
-        name: Arc<str>,
-        /// The events to store.
-        filter: Filter,
-        /// The limits of a consumer that shares the subscription with others, each of which receives different events.
-        /// With `None`, this consumer replaces all others.
-        shared: Option<ConsumerLimits>,
-    },
-    /// Acknowledges all events of a durable subscription up to a position, so that they are not redelivered. The broker
-    /// replies when the acknowledgement is stored. For a queue group or a shared durable subscription, it acknowledges
-    /// only the event at that position.
-    Acknowledge {
-        /// The durable subscription or the group.
-        name: Arc<str>,
-        /// The position of the last acknowledged event.
-        upto: Position,
-    },
-    /// Deletes a durable subscription and its backlog, and ends its consumers.
-    Forget {
-        /// The durable subscription.
-        name: Arc<str>,
-    },
-    /// Claims a producer id for the numbered durable events that follow. Each number is published exactly once, even
-    /// across lost connections. The reply has the last number that the broker has stored.
-    Publisher {
-        /// The producer id. One client holds it at a time.
-        name: Arc<str>,
-    },
-    /// Joins a queue group, whose members can be clients of any brokers. Each event goes to one of the members whose
-    /// filter matches it. A member acknowledges events to receive more. The broker replies when the membership is
-    /// active.
-    Join {
-        /// The group.
-        name: Arc<str>,
-        /// The events that this member accepts.
-        filter: Filter,
-        /// The member's options.
-        sharing: MemberOptions,
-    },
-    /// Creates a subscription that also delivers durable events from the past. The client acknowledges events, so it
-    /// misses none even if it is slow. The subscription ends with the connection.
-    Replay {
-        /// The name, which is local to the client.
-        name: Arc<str>,
-        /// The events to deliver.
-        filter: Filter,
-        /// The maximum age of the first event.
-        since: Duration,
-        /// For each of these events, the replay of its origin starts just after it.
-        after: Vec<EventId>,
-    },
-    /// Reloads the access rules. The broker replies when they apply, or with the reason why they are invalid.
-    ReloadAccess,
-    /// Rejects an event of a shared durable subscription. After a backoff, it is redelivered to a consumer with
-    /// capacity.
-    Refuse {
-        /// The durable subscription.
-        name: Arc<str>,
-        /// The event's position.
-        at: Position,
-        /// A short reason. A dead letter carries the reason of its last rejection.
-        reason: Arc<str>,
-    },
-    /// Asks which other broker stores a durable subscription. The reply is `None` if this broker stores it, or if no
-    /// reachable broker does.
-    FindDurable {
-        /// The durable subscription.
-        name: Arc<str>,
-    },
-}
 
 /// The broker that stores a durable subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,41 +140,6 @@ impl fmt::Display for Gap {
     }
 }
 
-/// The broker's reply to a [`Command`] or a publication.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
-    /// The subscription or advertisement is active.
-    InForce {
-        /// The number of other brokers at which it is active.
-        brokers: u32,
-    },
-    /// The subscription or advertisement exists, but some brokers did not confirm it in time. It keeps propagating.
-    Partial {
-        /// The brokers that have not acknowledged.
-        missing: Vec<BrokerId>,
-    },
-    /// The subscription or advertisement is removed.
-    Withdrawn,
-    /// The event has been sent to all subscribers.
-    Published(Receipt),
-    /// The request was refused, and nothing has changed.
-    Refused(Refusal),
-    /// The request has been carried out and stored.
-    Stored,
-    /// The state of a producer id.
-    Publisher {
-        /// The last sequence number that the broker has stored, or 0 if there is none.
-        last: u64,
-    },
-    /// The broker has reloaded its access rules.
-    Reloaded {
-        /// The number of rules. With none, every client has every right.
-        rules: u32,
-    },
-    /// The other broker that stores a durable subscription, if any.
-    Home(Option<Home>),
-}
-
 /// The broker's acknowledgement of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
@@ -303,7 +165,7 @@ pub enum Refusal {
         name: Arc<str>,
     },
     /// The broker is at a limit. With a limit of 0, this may carry a newer reason: see [`Refusal::rejection`].
-    #[error("{}", crate::extension::describe_limit(.what, *.limit))]
+    #[error("{}", crate::subjects::describe_limit(.what, *.limit))]
     Limit {
         /// The resource that is exhausted.
         what: String,

@@ -48,46 +48,26 @@ pub const MAX_ADDRESSES: usize = 32;
 /// The maximum size of an invitation in bytes. It fits into a hello.
 pub const MAX_INVITATION: usize = 2 << 10;
 
-/// The upper half of the start nonce of a broker that supports reliable delivery. Older brokers choose the whole nonce
-/// at random and forward link states unchanged, so the marker passes through them.
-const RELIABLE_MARKER: u64 = 0xe5c0_57a9;
-
-/// Builds the start nonce of a broker that supports reliable delivery from a random number.
-pub fn start_nonce(random: u32) -> u64 {
-    RELIABLE_MARKER << 32 | u64::from(random)
-}
-
-/// Whether the broker with this start nonce supports reliable delivery and request-reply.
-pub fn is_reliable(start_nonce: u64) -> bool {
-    start_nonce >> 32 == RELIABLE_MARKER
-}
-
-/// The next 16 bits of the start nonce of a broker that knows the control messages of release 0.1.2.
-const EXTENDED_MARKER: u32 = 0xa712;
+/// The upper 48 bits of every start nonce. Release 0.1.7 sends no reliable or durable event to a broker without them.
+const NONCE_PREFIX: u64 = 0xe5c0_57a9_a712;
 
 /// The next bit, which is set in the start nonce of a replicated broker.
 const REPLICATED_BIT: u16 = 1 << 15;
 
-/// As [`start_nonce`], for a broker that also knows the control messages of release 0.1.2.
-pub fn extended_start_nonce(random: u16) -> u64 {
-    start_nonce(EXTENDED_MARKER << 16 | u32::from(random & !REPLICATED_BIT))
+/// Builds a broker's start nonce from a random number.
+pub fn start_nonce(random: u16) -> u64 {
+    NONCE_PREFIX << 16 | u64::from(random & !REPLICATED_BIT)
 }
 
-/// As [`extended_start_nonce`], for a broker whose log is replicated. A successor on another machine may replace such a
-/// broker at any time, so it fences its replies, and other brokers wait for it during a failover.
+/// As [`start_nonce`], for a broker whose log is replicated. A successor on another machine may replace such a broker at
+/// any time, so it fences its replies, and other brokers wait for it during a failover.
 pub fn replicated_start_nonce(random: u16) -> u64 {
-    extended_start_nonce(random) | u64::from(REPLICATED_BIT)
+    start_nonce(random) | u64::from(REPLICATED_BIT)
 }
 
 /// Whether the broker with this start nonce is replicated.
 pub fn is_replicated(start_nonce: u64) -> bool {
     start_nonce >> 15 == replicated_start_nonce(0) >> 15
-}
-
-/// Whether the broker with this start nonce knows the control messages of release 0.1.2. One start in 65,536 of release
-/// 0.1.1 has the marker by chance, so a protocol must tolerate a peer that never answers.
-pub fn is_extended(start_nonce: u64) -> bool {
-    start_nonce >> 16 == extended_start_nonce(0) >> 16
 }
 
 /// A broker's description of itself and its links.
@@ -133,11 +113,6 @@ impl LinkState {
     pub fn has_same_content(&self, other: &LinkState) -> bool {
         let bare = |record: &LinkState| LinkState { invitation: None, letter_key: None, seal: None, ..record.clone() };
         bare(self) == bare(other)
-    }
-
-    /// Whether the broker supports reliable delivery.
-    pub fn is_reliable(&self) -> bool {
-        is_reliable(self.start_nonce)
     }
 
     /// The entry for the link to a neighbour, if there is one.

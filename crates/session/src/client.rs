@@ -3,7 +3,7 @@
 use crate::connection::Dialed;
 use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
-use crate::connection::request::Request;
+use crate::connection::request::{Request, unless_refused};
 use crate::connection::request_queue::{RequestQueue, session_ended};
 use crate::connection::task::{SessionState, SessionTask};
 use crate::consume::gaps::Gaps;
@@ -14,9 +14,9 @@ use crate::in_process::PendingQueue;
 use crate::memory::Account;
 use crate::publish::offline_buffer::OfflineBuffer;
 use crate::rate::Rate;
-use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
+use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Refusal, Reply, Trace};
+use enroute_protocol::{BrokerId, Command, EventId, Gap, Home, Receipt, Refusal, Reply, Trace};
 use futures::TryFutureExt;
 use futures::stream::{BoxStream, StreamExt, unfold};
 use std::fmt;
@@ -513,15 +513,13 @@ impl Client {
         async move { answer.await.map_err(|_| requests.reason())? }
     }
 
-    /// Like [`Client::command_pipelined`], for an extension command.
-    pub(crate) fn command_ext_pipelined(
+    /// Like [`Client::command_pipelined`], and a refusal is an error.
+    pub(crate) fn execute_pipelined(
         &self,
-        command: CommandExt,
-    ) -> impl Future<Output = Result<Response, ClientError>> + Send + use<> {
-        let (sender, answer) = oneshot::channel();
-        self.shared.requests.put_now(Request::Extension { command: Box::new(command), answer: sender });
-        let requests = self.shared.requests.clone();
-        async move { answer.await.map_err(|_| requests.reason())? }
+        command: Command,
+    ) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
+        let reply = self.command_pipelined(command);
+        async move { unless_refused(reply.await?) }
     }
 
     pub(crate) fn inbox(&self) -> &Inbox {
@@ -532,14 +530,13 @@ impl Client {
         self.call(|answer| Request::Command { command: Box::new(command), answer }).await
     }
 
-    /// Sends an extension command and waits for the response. A refusal is an error. The command is not repeated on a
-    /// new connection.
+    /// Sends a command and waits for the reply. A refusal is an error.
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`], [`ClientError::Unsendable`].
     #[doc(hidden)]
-    pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
-        self.call(|answer| Request::Extension { command: Box::new(command), answer }).await
+    pub async fn execute(&self, command: Command) -> Result<Reply, ClientError> {
+        unless_refused(self.command(command).await?)
     }
 
     /// Queues a request, and waits for its reply.

@@ -45,7 +45,6 @@ pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};
 pub use connection::failover::{DialTarget, ReplicaAddresses};
 pub use connection::keepalive::{IdleTimeout, KEEP_ALIVE_RANGE, Keepalive, ProgressCounter};
 pub use connection::notices::Notice;
-pub use connection::request::Response;
 pub use connection::request_queue::PendingPublications;
 pub use connection::state::{ConnectionState, ConnectionStatus};
 pub use consume::handle::{DurableHandle, WaitingEvent};

@@ -29,7 +29,9 @@ use crate::frame::{check_length, put_fields, put_frame};
 use crate::hello::{VersionRange, put_invitation, read_invitation};
 use crate::layout::{Reader, put_text, put_varint};
 use crate::names::{Names, check_names};
-use crate::{CLIENT_VERSIONS, Frame, Goodbye, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec};
+use crate::{
+    CLIENT_VERSIONS, Frame, Goodbye, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, requests,
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_filter::{Filter, Limit, Limits};
 use enroute_protocol::{
@@ -176,6 +178,16 @@ pub enum ClientFrame {
         /// The command.
         command: Command,
     },
+    /// A command that this release cannot read, probably from a newer client. The broker refuses it and keeps the
+    /// connection. It cannot be encoded.
+    Unsupported {
+        /// The number of the request.
+        request: RequestId,
+        /// The part that is unknown.
+        reason: ShortText,
+    },
+    /// Sets the heartbeat interval of both directions. It has no reply.
+    HeartbeatInterval(Duration),
     /// A best-effort publication. The response is a [`ServerFrame::Reply`].
     Publish {
         /// The number of the request.
@@ -226,11 +238,7 @@ impl ClientFrame {
         let mut reader = Reader::new(kind, frame.content);
         match kind {
             Kind::ClientHello => Ok(ClientFrame::Hello(ClientHello::read(&mut reader)?)),
-            Kind::Request => {
-                let (request, command) = codec::read(kind, reader.peek())?;
-                check_text(kind, "name", name_of(&command))?;
-                Ok(ClientFrame::Request { request, command })
-            }
+            Kind::Request => requests::read_request(reader),
             Kind::Publish => {
                 let request = read_request_id(&mut reader)?;
                 Ok(ClientFrame::Publish { request, event: read_event_bytes(kind, reader)? })
@@ -272,10 +280,9 @@ impl ClientFrame {
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
             ClientFrame::Hello(hello) => put_fields(out, Kind::ClientHello, |out| hello.put(out)),
-            ClientFrame::Request { request, command } => put_frame(out, Kind::Request, |out| {
-                check_text(Kind::Request, "name", name_of(command))?;
-                codec::put(out, Kind::Request, &(request, command))
-            }),
+            ClientFrame::Request { request, command } => requests::encode_command(*request, command, out),
+            ClientFrame::HeartbeatInterval(interval) => requests::put_heartbeat_interval(*interval, out),
+            ClientFrame::Unsupported { reason, .. } => Err(codec::malformed(Kind::Request, reason)),
             ClientFrame::Publish { request, event } => encode_publish(*request, event, out),
             ClientFrame::PublishAs { request, purpose, event } => encode_publish_as(*request, *purpose, event, out),
             ClientFrame::StatusRequest { request } => {
@@ -334,24 +341,6 @@ pub fn encode_publish_as(
     })
 }
 
-fn name_of(command: &Command) -> &str {
-    match command {
-        Command::Subscribe { name, .. }
-        | Command::Unsubscribe { name }
-        | Command::Advertise { name, .. }
-        | Command::Unadvertise { name }
-        | Command::SubscribeDurably { name, .. }
-        | Command::Join { name, .. }
-        | Command::Acknowledge { name, .. }
-        | Command::Refuse { name, .. }
-        | Command::Forget { name }
-        | Command::Publisher { name }
-        | Command::FindDurable { name }
-        | Command::Replay { name, .. } => name,
-        Command::ReloadAccess => "",
-    }
-}
-
 fn read_request_id(reader: &mut Reader) -> Result<RequestId, WireError> {
     Ok(RequestId(reader.u64("number of the request")?))
 }
@@ -363,7 +352,7 @@ pub enum ServerFrame {
     Hello(ServerHello),
     /// The only frame to a refused client.
     HelloRefused(HelloRefused),
-    /// The reply to a request.
+    /// The reply to a request, or a notification. One that travels as JSON is decoded as a [`ServerFrame::Status`].
     Reply {
         /// The number of the request.
         request: RequestId,
@@ -380,7 +369,8 @@ pub enum ServerFrame {
         /// The first receipt.
         receipt: Receipt,
     },
-    /// The response to [`ClientFrame::StatusRequest`] or [`ClientFrame::Trace`].
+    /// The response to [`ClientFrame::StatusRequest`] or [`ClientFrame::Trace`], or a text for
+    /// [`decode_reply`](crate::decode_reply).
     Status {
         /// The number of the request.
         request: RequestId,
@@ -455,7 +445,7 @@ impl ServerFrame {
             Kind::ServerHello => Ok(ServerFrame::Hello(ServerHello::read(&mut reader)?)),
             Kind::HelloRefused => Ok(ServerFrame::HelloRefused(HelloRefused::read(&mut reader)?)),
             Kind::Reply => {
-                let (request, reply) = codec::read(kind, reader.peek())?;
+                let (request, reply) = requests::read_reply(reader.peek())?;
                 Ok(ServerFrame::Reply { request, reply })
             }
             Kind::Receipts => read_receipts(reader),
@@ -510,9 +500,7 @@ impl ServerFrame {
         match self {
             ServerFrame::Hello(hello) => put_fields(out, Kind::ServerHello, |out| hello.put(out)),
             ServerFrame::HelloRefused(refused) => put_fields(out, Kind::HelloRefused, |out| refused.put(out)),
-            ServerFrame::Reply { request, reply } => {
-                put_frame(out, Kind::Reply, |out| codec::put(out, Kind::Reply, &(request, reply)))
-            }
+            ServerFrame::Reply { request, reply } => requests::put_reply(*request, reply, out),
             ServerFrame::Status { request, json } => put_fields(out, Kind::Status, |out| {
                 out.put_u64_le(request.0);
                 out.put_slice(json.as_bytes());

@@ -42,7 +42,6 @@ mod codec;
 mod control;
 mod error;
 mod event;
-mod extension;
 mod fast_path;
 mod frame;
 mod handles;
@@ -52,6 +51,7 @@ mod link;
 mod mac;
 mod names;
 mod replicas;
+mod requests;
 #[doc(hidden)]
 pub mod session_name;
 mod signed;
@@ -69,9 +69,6 @@ pub use error::WireError;
 pub use event::{
     DataFrame, MAX_DESTINATIONS, MAX_EVENT, MAX_EXTENSION, encode_event_frame, encode_event_header, event_frame_size,
 };
-pub use extension::{
-    ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext, encode_keep_alive,
-};
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use handles::{HandleDelivery, encode_handle_delivery, handle_delivery_size, keep_definitions};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
@@ -79,6 +76,7 @@ pub use link::{LinkFeatures, LinkFrame, MAX_BLOCK_BYTES};
 pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
 pub use replicas::ReplicaHello;
+pub use requests::{NOTIFICATION, decode_reply, encode_command};
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 #[doc(hidden)]
 pub use signed::{placement_of, seal_placed_link_state};

@@ -3,7 +3,7 @@
 use super::HUBS;
 use crate::scenario::error::ensure;
 use crate::{ScenarioError, read_text};
-use enroute_broker::{ClientIds, Config, ConfigExt};
+use enroute_broker::{ClientIds, Config};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::path::Path;
@@ -198,9 +198,8 @@ impl Plan {
     }
 
     /// The same settings for a simulated broker.
-    pub(super) fn config(&self, broker: usize) -> ConfigExt {
-        let mut config = ConfigExt::default();
-        config.name = super::name(broker);
+    pub(super) fn config(&self, broker: usize) -> Config {
+        let mut config = Config { leaf: broker >= HUBS, name: super::name(broker), ..Config::default() };
         config.retained.is_kept_from_start = true;
         config.retention_age = Some(RETENTION);
         config.archive = (self.archive && broker < HUBS).then(Default::default);

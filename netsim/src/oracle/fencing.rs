@@ -9,8 +9,7 @@
 use crate::World;
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, DurableCommand, EventId, Input, InputExt, Mode, Purpose, Refusal, Reply,
-    ReplyExt, RequestId, Time,
+    Attachment, ClientId, Command, DurableCommand, EventId, Input, Mode, Purpose, Refusal, Reply, RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -45,14 +44,14 @@ impl Interview {
     fn is_misled_by(&self, output: &Output) -> bool {
         match output {
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => false,
-            Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
             // A replay reads other sources without the ledger.
-            Output::ReplyExt { reply: ReplyExt::SourceComplete(source), .. }
-                if *source != self.resumes_after.origin =>
-            {
-                false
-            }
-            Output::ReplyExt { client, .. } => *client == self.client,
+            Output::Reply { reply: Reply::SourceComplete(source), .. } if *source != self.resumes_after.origin => false,
+            Output::Reply {
+                client,
+                reply: Reply::SourceComplete(_) | Reply::Bookmark { .. } | Reply::SessionNotice(_),
+                ..
+            } => *client == self.client,
+            Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
             Output::DeliverDurably { client, delivery, .. } => {
                 *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
             }
@@ -90,19 +89,19 @@ impl World {
         }
         inputs.push(ask(Command::Forget { name: UNKNOWN.into() }));
         inputs.push(Input::Command { client, request: RequestId(0), command: replay });
-        let mut commands = vec![CommandExt::ListDurable { after: None }];
+        let mut commands = vec![Command::ListDurable { after: None }];
         let local = self.oracle.durable.subscriptions().filter(|((home, _), ..)| *home == host);
         for name in local.map(|((_, name), ..)| name.clone()).chain([UNKNOWN.into()]) {
-            commands.push(CommandExt::LocateDurable { name: name.clone() });
+            commands.push(Command::LocateDurable { name: name.clone() });
             let durable = [DurableCommand::Show, DurableCommand::Attach(Attachment::default())];
-            commands.extend(durable.map(|command| CommandExt::Durable { name: name.clone(), command }));
+            commands.extend(durable.map(|command| Command::Durable { name: name.clone(), command }));
         }
         for input in inputs {
             self.feed_deposed(number, input);
         }
         for command in commands {
-            let input = InputExt::Command { client, request, command, readable: None };
-            self.drive_deposed(number, |core, now, outputs| core.process_ext(input, now, outputs));
+            let input = Input::Command { client, request, command };
+            self.drive_deposed(number, |core, now, outputs| core.process(input, now, outputs));
         }
         self.feed_deposed(number, publish(Purpose::Event(Mode::Durable)));
     }

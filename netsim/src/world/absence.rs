@@ -11,7 +11,7 @@
 use crate::World;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
-use enroute_broker::{BrokerId, ClientId, CommandExt, Gap, Input, InputExt, Time};
+use enroute_broker::{BrokerId, ClientId, Command, Gap, Input, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ impl World {
     /// Ends a broker's core and closes its links. Returns false if the broker was already down.
     pub(super) fn say_goodbye(&mut self, host: usize) -> bool {
         self.hosts[host].leaves_until = None;
-        self.feed_ext(host, InputExt::Stopping);
+        self.feed_alone(host, Input::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return false };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
         self.oracle.replays.sleepers.insert(host);
@@ -163,11 +163,11 @@ impl World {
         self.hosts[host].leaves_until = Some(self.now + MAX_LEAVING_TIME);
         self.stop_gateway(host);
         let clients = [self.dismiss_clients(host), self.dismiss_readers(host), self.workers.disconnect(host)].concat();
-        self.feed_ext(host, InputExt::Dismissed(clients.clone()));
+        self.feed_alone(host, Input::Dismissed(clients.clone()));
         for client in clients {
             self.feed(host, Input::ClientDisconnected { client });
         }
-        self.feed_ext(host, InputExt::Leaving);
+        self.feed_alone(host, Input::Leaving);
         for (number, side) in ends {
             let end = self.net.connections.get_mut(&number).map(|it| &mut it.ends[side]);
             if let Some(end) = end.filter(|end| end.state == EndState::Up) {
@@ -211,13 +211,13 @@ impl World {
         self.oracle.durable.retire(host, self.oracle.history.moment());
         self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
         let broker = self.hosts[host].id.to_string().into();
-        self.ask_ext(client, PendingRequest::Retirement, CommandExt::RetireBroker { broker });
+        self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker });
     }
 
     /// Lets a client wait until the durable events of its leaf are stored.
     pub(crate) fn wait_uploaded(&mut self, client: usize, timeout_ms: u64) {
         let request = PendingRequest::Upload { host: self.clients[client].host, asked: self.oracle.history.moment() };
-        self.ask_ext(client, request, CommandExt::WaitUploaded { timeout_ms });
+        self.ask_alone(client, request, Command::WaitUploaded { timeout_ms });
     }
 
     /// Checks that a gap at a broker is not about the sleeper.

@@ -10,6 +10,7 @@ use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState, Transmission, draw};
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
+use enroute_broker::Reply;
 use enroute_broker::output::Output;
 use enroute_broker::{
     ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Overflow, Position,
@@ -27,16 +28,29 @@ fn is_lease_renewal(output: &Output) -> bool {
     matches!(output, Output::Send { message, .. } if is_lease(message))
 }
 
+/// Whether a reply is a notification or has stored data, and does not just tell the outcome of a request.
+pub(super) fn has_data(reply: &Reply) -> bool {
+    !matches!(
+        reply,
+        Reply::InForce { .. }
+            | Reply::Partial { .. }
+            | Reply::Withdrawn
+            | Reply::Published(_)
+            | Reply::Refused(_)
+            | Reply::Stored
+            | Reply::Publisher { .. }
+            | Reply::Reloaded { .. }
+            | Reply::Home(_)
+    )
+}
+
 /// Whether an output counts neither as network activity nor towards an injected crash.
 pub(super) fn is_administrative(output: &Output) -> bool {
-    matches!(
-        output,
-        Output::ReplyExt { .. }
-            | Output::Release { .. }
-            | Output::Warning(_)
-            | Output::Dropped { .. }
-            | Output::LostAtShutdown { .. }
-    )
+    matches!(output, Output::Reply { reply, .. } if has_data(reply))
+        || matches!(
+            output,
+            Output::Release { .. } | Output::Warning(_) | Output::Dropped { .. } | Output::LostAtShutdown { .. }
+        )
 }
 
 /// The description of a message that is sent over a connection.
@@ -81,8 +95,7 @@ impl World {
         self.time_recovery(host, &output);
         self.time_consumption(host, &output);
         match output {
-            Output::ReplyExt { client, .. }
-            | Output::Reply { client, .. }
+            Output::Reply { client, .. }
             | Output::Deliver { client, .. }
             | Output::DeliverDurably { client, .. }
             | Output::Gap { client, .. }
@@ -92,8 +105,7 @@ impl World {
             {
                 self.later(Duration::ZERO, Box::new(move |world| world.on_reader_output(client, output)));
             }
-            Output::ReplyExt { client, .. }
-            | Output::Reply { client, .. }
+            Output::Reply { client, .. }
             | Output::DeliverDurably { client, .. }
             | Output::Gap { client, .. }
             | Output::CaughtUp { client, .. }
@@ -101,17 +113,12 @@ impl World {
             {
                 self.later(Duration::ZERO, Box::new(move |world| world.on_worker_output(client, output)));
             }
-            Output::ReplyExt { reply: enroute_broker::ReplyExt::SourceComplete(_), .. } => {}
-            Output::ReplyExt { client, .. } | Output::Reply { client, .. } | Output::DeliverDurably { client, .. }
-                if self.mqtt.owns(client) =>
-            {
+            Output::Reply { reply: Reply::SourceComplete(_), .. } => {}
+            Output::Reply { client, .. } | Output::DeliverDurably { client, .. } if self.mqtt.owns(client) => {
                 // A gateway reacts after the broker's other outputs.
                 self.later(Duration::ZERO, Box::new(move |world| world.on_gateway_output(output)));
             }
-            Output::ReplyExt { client, .. }
-            | Output::Reply { client, .. }
-            | Output::DeliverDurably { client, .. }
-            | Output::Gap { client, .. }
+            Output::Reply { client, .. } | Output::DeliverDurably { client, .. } | Output::Gap { client, .. }
                 if self.filter_sets.owns(client) =>
             {
                 self.later(Duration::ZERO, Box::new(move |world| world.on_set_output(host, client, output)));
@@ -178,6 +185,7 @@ impl World {
                     self.check_gap_is_counted(host, client);
                 }
             }
+            Output::Reply { client, request, reply } if has_data(&reply) => self.on_data(client, request, &reply),
             Output::Reply { client, request, reply } => self.on_reply(client, request, reply),
             Output::CloseLink { link, reason } => self.close(host, link, reason),
             Output::StoreIncarnation(incarnation)
@@ -206,7 +214,6 @@ impl World {
                 self.complain(format!("broker {} logged a warning: {notice}", self.hosts[host].name));
             }
             Output::Release { upto } => self.release(host, upto),
-            Output::ReplyExt { client, request, reply } => self.on_reply_ext(client, request, &reply),
             Output::Warning(warning) => {
                 self.mqtt.note_warning(host, &warning);
                 self.oracle.uploads.note_warning(host, &warning);

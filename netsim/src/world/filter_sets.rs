@@ -8,8 +8,8 @@ use crate::oracle::require;
 use crate::oracle::retries::{Retries, draw_retry};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input,
-    InputExt, Nack, NameHash, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
+    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input, Nack, NameHash,
+    NamedFilter, Position, Refusal, Reply, RequestId, SetCommand,
 };
 use enroute_filter::{Event, Filter, Limits};
 use rand::RngExt;
@@ -122,10 +122,10 @@ impl World {
     }
 
     fn send_to_set(&mut self, host: usize, client: ClientId, purpose: Request, command: SetCommand) {
-        let command = CommandExt::FilterSet { name: name_of(host), command: Box::new(command) };
+        let command = Command::FilterSet { name: name_of(host), command: Box::new(command) };
         let request = self.filter_sets.request(purpose);
         self.oracle.disturb();
-        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+        self.feed_alone(host, Input::Command { client, request, command });
     }
 
     fn send_next_edit(&mut self, host: usize, editor: ClientId) {
@@ -147,8 +147,8 @@ impl World {
         let (client, request) = (self.connect_to_set(host), self.filter_sets.request(Request::Other));
         let mut attachment = Attachment::default();
         attachment.shared = Some(ConsumerLimits { at_once: 2, within: None });
-        let command = CommandExt::Durable { name: name_of(host), command: DurableCommand::Attach(attachment) };
-        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+        let command = Command::Durable { name: name_of(host), command: DurableCommand::Attach(attachment) };
+        self.feed_alone(host, Input::Command { client, request, command });
     }
 
     pub(crate) fn on_set_output(&mut self, host: usize, client: ClientId, output: Output) {
@@ -158,7 +158,7 @@ impl World {
             // The client waits for the broker's restart. No gap excuses a missing match.
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } | Output::Gap { .. } => {}
             Output::Reply { request, reply: Reply::Stored | Reply::InForce { .. } | Reply::Partial { .. }, .. }
-            | Output::ReplyExt { request, reply: ReplyExt::Count(_) | ReplyExt::RefusedFilters(_), .. } => {
+            | Output::Reply { request, reply: Reply::Count(_) | Reply::RefusedFilters(_), .. } => {
                 self.on_set_reply(host, client, self.filter_sets.requests[request.0 as usize - 1].clone());
             }
             output => self.complain(format!("an unexpected output for a filter set: {output:?}")),

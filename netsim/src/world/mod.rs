@@ -37,7 +37,7 @@ use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
 use enroute_broker::output::Output;
-use enroute_broker::{BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
+use enroute_broker::{BrokerId, Config, EventId, Input, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use filter_sets::FilterSets;
 use invariants::InvariantChecks;
@@ -496,8 +496,8 @@ impl World {
         if let Input::Message { link, message: Message::LinkState(record) } = &input
             && let Some(placement) = self.placement(record.origin).cloned()
         {
-            let input = InputExt::PlacedLinkState { link: *link, record: record.clone(), placement };
-            return self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
+            let input = Input::PlacedLinkState { link: *link, record: record.clone(), placement };
+            return self.drive(host, false, |core, now, outputs| core.process(input, now, outputs));
         }
         let timer = matches!(input, Input::Timer);
         match &input {
@@ -517,18 +517,18 @@ impl World {
             }
             core.process(input, now, outputs);
             while turn != 1 && core.has_idle_work() {
-                core.process_ext(InputExt::Idle, now, outputs);
+                core.process(Input::Idle, now, outputs);
             }
         });
     }
 
-    /// As [`World::feed`], for an extension input.
-    pub(crate) fn feed_ext(&mut self, host: usize, input: InputExt) {
+    /// As [`World::feed`], for an input that a node handles alone. No event is matched in advance, and no idle work follows.
+    pub(crate) fn feed_alone(&mut self, host: usize, input: Input) {
         if self.is_suspended(host) {
-            return self.when_awake(host, move |world| world.feed_ext(host, input));
+            return self.when_awake(host, move |world| world.feed_alone(host, input));
         }
         self.trace(host, &input);
-        self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
+        self.drive(host, false, |core, now, outputs| core.process(input, now, outputs));
     }
 
     fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Process, Time, &mut Vec<Output>)) {

@@ -1,8 +1,7 @@
 //! The settings in which the brokers of one network differ.
 
 use crate::World;
-use crate::process::Process;
-use enroute_broker::{ConfigExt, DeliveryToken, InputExt};
+use enroute_broker::{Config, DeliveryToken, Input};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,10 +25,12 @@ pub(crate) struct Profile {
 
 impl World {
     /// The configuration of a broker's current run.
-    pub(crate) fn config_of(&self, host: usize, core: &Process) -> ConfigExt {
+    pub(crate) fn config_of(&self, host: usize, boot_clock: Duration) -> Config {
         let broker = &self.hosts[host];
-        let mut config = self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive));
-        config.boot_clock = Some((1, core.boot_clock()));
+        let config =
+            Config { leaf: self.settings.uplinks.contains_key(&host), run: broker.run, ..self.settings.config.clone() };
+        let mut config = self.mqtt.configure(host, broker.disk.retention.config(config, broker.has_archive));
+        config.boot_clock = Some((1, boot_clock));
         config.keep_unwanted_local = broker.profile.keep_unwanted_local;
         config.tombstone_bytes = broker.profile.tombstone_bytes;
         config.remote_filter_bytes = broker.profile.remote_filter_bytes;
@@ -49,7 +50,7 @@ impl World {
         let costs = self.hosts[host].profile.peer_costs.iter().map(|(peer, cost)| (self.hosts[*peer].id, *cost));
         let costs = BTreeMap::from_iter(costs);
         if !costs.is_empty() {
-            self.feed_ext(host, InputExt::FixedCosts(costs));
+            self.feed_alone(host, Input::FixedCosts(costs));
         }
     }
 
@@ -58,7 +59,7 @@ impl World {
         let generation = self.hosts[host].generation;
         let take = move |world: &mut World| {
             if world.hosts[host].generation == generation {
-                world.feed_ext(host, InputExt::Taken(vec![token]));
+                world.feed_alone(host, Input::Taken(vec![token]));
             }
         };
         self.later(TAKING_TIME, Box::new(move |world| world.when_awake(host, take)));
@@ -66,9 +67,10 @@ impl World {
 
     /// Gives a running broker its current configuration.
     pub(crate) fn reconfigure(&mut self, host: usize) {
-        let config = self.hosts[host].core.as_ref().map(|core| self.config_of(host, core));
-        if let Some((core, config)) = self.hosts[host].core.as_mut().zip(config) {
-            core.configure(config);
+        let Some(core) = &self.hosts[host].core else { return };
+        let config = Config { gather: core.config().gather, ..self.config_of(host, core.boot_clock()) };
+        if let Some(core) = &mut self.hosts[host].core {
+            core.reconfigure(config);
         }
     }
 

@@ -2,7 +2,7 @@
 //! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive.
 
 use crate::World;
-use enroute_broker::{Bound, Input, InputExt, LinkId};
+use enroute_broker::{Bound, Input, LinkId};
 use enroute_filter::Event;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl World {
     /// Gives a starting broker the restrictions of the other core brokers, and a leaf its own.
     pub(crate) fn send_restrictions(&mut self, host: usize) {
         if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)).cloned() {
-            self.feed_ext(host, InputExt::KeepForbiddenLocal(Some(own)));
+            self.feed_alone(host, Input::KeepForbiddenLocal(Some(own)));
         }
         let others = self.settings.bounds.iter().filter(|(other, _)| **other != host && !self.net.is_leaf(**other));
         let told = others.map(|(&other, bound)| (self.hosts[other].id, bound.clone())).collect::<Vec<_>>();
@@ -33,7 +33,7 @@ impl World {
     /// Gives a parent the restriction of the leaf on a new link.
     pub(crate) fn send_leaf_restriction(&mut self, [leaf, parent]: [usize; 2], link: LinkId) {
         if let Some(bound) = self.settings.bounds.get(&leaf).cloned() {
-            self.feed_ext(parent, InputExt::LeafBound { link, bound });
+            self.feed_alone(parent, Input::LeafBound { link, bound });
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::oracle::require;
 use crate::oracle::retries::{Retries, draw_retry};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, ConsumerLimits, DurableCommand, DurableOptions, Input, InputExt, Nack,
-    Position, Reply, RequestId, Retry, SetCommand, StartPosition, Time,
+    Attachment, ClientId, Command, ConsumerLimits, DurableCommand, DurableOptions, Input, Nack, Position, Reply,
+    RequestId, Retry, SetCommand, StartPosition, Time,
 };
 use enroute_filter::{Event, Filter, Limits};
 use rand::RngExt;
@@ -159,8 +159,8 @@ impl World {
 
     fn send_from_worker(&mut self, client: ClientId, request: RequestId, command: DurableCommand) {
         if let Some((name, &mut Pool { host, .. })) = self.workers.pool_of(client) {
-            let command = CommandExt::Durable { name, command };
-            self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+            let command = Command::Durable { name, command };
+            self.feed_alone(host, Input::Command { client, request, command });
         }
     }
 
@@ -228,14 +228,14 @@ impl World {
                 return self.feed(host, Input::Command { client, request, command });
             }
             Nack { retry: Retry::Backoff, names: Some(names), at, reason, .. } => {
-                CommandExt::FilterSet { name, command: Box::new(SetCommand::Fail { at, names, reason }) }
+                Command::FilterSet { name, command: Box::new(SetCommand::Fail { at, names, reason }) }
             }
             nack => {
                 self.oracle.history.count(if nack.retry == Retry::Never { "nacks_given_up" } else { "nacks_delayed" });
-                CommandExt::Nack { name, nack }
+                Command::Nack { name, nack }
             }
         };
-        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+        self.feed_alone(host, Input::Command { client, request, command });
     }
 
     /// Checks that the pools have finished their jobs, and that the invalid ones are dead letters.

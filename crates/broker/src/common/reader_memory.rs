@@ -46,7 +46,7 @@ pub(crate) enum Room {
     Full,
 }
 
-/// Stands for a delivery until the driver returns it in [`InputExt::Taken`](crate::InputExt::Taken). Only this project's
+/// Stands for a delivery until the driver returns it in [`Input::Taken`](crate::Input::Taken). Only this project's
 /// drivers use it, and it may change.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
@@ -193,7 +193,7 @@ struct SharedCopy {
 
 /// The sizes.
 impl ReaderMemory {
-    /// Applies [`ConfigExt::reader_bytes`](crate::ConfigExt::reader_bytes).
+    /// Applies [`Config::reader_bytes`](crate::Config::reader_bytes).
     pub(crate) fn configure(&mut self, share: Option<usize>) {
         self.is_counting = share.is_some();
         self.deliveries.totals.share.store(share.unwrap_or(usize::MAX), Relaxed);

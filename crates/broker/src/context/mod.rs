@@ -12,8 +12,8 @@ use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
 use crate::envelope::{Origin, Statement, Stream, UnknownAges, random_base};
 use crate::output::{Output, put};
 use crate::{
-    BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, Delivery, EventId, Identity, LinkId,
-    MemoryReserve, Notice, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
+    BrokerId, ClientId, CloseReason, Config, Counters, CountersExt, Delivery, EventId, Identity, LinkId, MemoryReserve,
+    Notice, Position, Receipt, Refusal, Reply, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
@@ -36,7 +36,6 @@ const LINK_DETECTION_TIME: Duration = Duration::from_secs(30);
 pub(crate) struct Context {
     pub(crate) identity: Identity,
     pub(crate) config: Config,
-    pub(crate) config_ext: ConfigExt,
     pub(crate) now: Time,
     /// The time at which this process started the broker.
     pub(crate) started_at: Time,
@@ -54,7 +53,7 @@ pub(crate) struct Context {
     /// The driver's limit on memory, while it has none for new stored state.
     pub(crate) reached_memory_limit: Option<u64>,
     pub(crate) memory_reserve: MemoryReserve,
-    /// Whether the driver sends [`InputExt::Idle`](crate::InputExt::Idle).
+    /// Whether the driver sends [`Input::Idle`](crate::Input::Idle).
     pub(crate) is_offered_idle_time: bool,
     pub(crate) reader_memory: ReaderMemory,
     pub(crate) timers: Timers,
@@ -89,11 +88,10 @@ pub(crate) struct Ids {
 
 impl Context {
     pub(crate) fn new(identity: Identity, config: Config, now: Time) -> Context {
-        Context {
+        let mut context = Context {
             first_incarnation: identity.incarnation,
             identity,
             config,
-            config_ext: ConfigExt::default(),
             now,
             started_at: now,
             earlier_uptime: Duration::ZERO,
@@ -116,7 +114,10 @@ impl Context {
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
             stream_duplicates: Default::default(),
-        }
+        };
+        context.reader_memory.configure(context.config.reader_bytes);
+        context.begin_sequence();
+        context
     }
 
     /// The context of a peer in its first incarnation, at time 0.
@@ -155,25 +156,24 @@ impl Context {
     /// Whether this is a leaf that copies only the retained messages that it wants.
     #[inline]
     pub(crate) fn retains_on_demand(&self) -> bool {
-        self.config_ext.retained.is_wanted_only && self.config.leaf
+        self.config.retained.is_wanted_only && self.config.leaf
     }
 
     /// Whether that leaf also holds back those that no client wants.
     pub(crate) fn withholds_retained(&self) -> bool {
-        self.retains_on_demand() && self.config_ext.keep_unwanted_local
+        self.retains_on_demand() && self.config.keep_unwanted_local
     }
 
     /// The random id of the current incarnation.
     pub(crate) fn run_id(&self) -> u64 {
-        let random = self.config_ext.run.map_or(0, |run| run.random);
-        xxh3_64_with_seed(&self.identity.incarnation.to_le_bytes(), random)
+        xxh3_64_with_seed(&self.identity.incarnation.to_le_bytes(), self.config.run.random)
     }
 
     /// Begins the sequence of the current incarnation. Its base is random if a lost run may have had the same
     /// incarnation, so that no id is used twice.
     pub(crate) fn begin_sequence(&mut self) {
         let has_jumped = self.identity.incarnation != self.first_incarnation;
-        let may_repeat = self.config_ext.run.is_some_and(|run| run.is_clock_behind || run.is_restored || has_jumped);
+        let may_repeat = self.config.run.is_clock_behind || self.config.run.is_restored || has_jumped;
         self.ids.base = if may_repeat { random_base(self.run_id()) } else { 0 };
         self.ids.last_event = self.ids.base;
     }
@@ -194,10 +194,6 @@ impl Context {
     /// Replies to a client's request.
     pub(crate) fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         self.out.push(Output::Reply { client, request, reply });
-    }
-
-    pub(crate) fn reply_ext(&mut self, client: ClientId, request: RequestId, reply: ReplyExt) {
-        self.out.push(Output::ReplyExt { client, request, reply });
     }
 
     /// Refuses a client's request.
@@ -272,7 +268,7 @@ impl Context {
     /// Records a suspend that has just ended.
     pub(crate) fn note_suspend(&mut self, length: Duration) {
         let start = Time(self.now.0.saturating_sub(length.as_micros() as u64)).max(self.started_at);
-        let detection_time = LINK_DETECTION_TIME + 3 * self.config_ext.keep_alive;
+        let detection_time = LINK_DETECTION_TIME + 3 * self.config.keep_alive;
         let continued = self.last_suspend.take().filter(|last| start <= last.end + detection_time);
         self.last_suspend = Some(continued.map_or(start, |last| last.start.min(start))..self.now);
         self.suspended += length;

@@ -49,6 +49,18 @@ impl Broker {
         Ok(())
     }
 
+    pub(super) fn on_leaf_rights(&mut self, link: LinkId, readable: Vec<Filter>) {
+        let Broker { net, local, retained, .. } = self;
+        net.interest.leaves.note_rights(link, &readable);
+        retained.on_leaf_rights(link, &readable, net);
+        local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
+    }
+
+    pub(super) fn on_leaf_trust(&mut self, link: LinkId, is_restricted: bool) {
+        let leaf = self.net.interest.leaves.leaf_on(link).unwrap_or(self.net.cx.identity.id);
+        self.sessions.set_restricted(leaf, PeerKind::Leaf(link), is_restricted)
+    }
+
     pub(super) fn apply_leaf_update(&mut self, LeafUpdate { link, changes, .. }: &LeafUpdate) {
         let Broker { net, local, .. } = self;
         local.groups.update_leaf_members(*link, &changes.added, true, &mut local.requests, net);

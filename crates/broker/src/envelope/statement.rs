@@ -36,17 +36,17 @@ impl Statement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{extended_start_nonce, replicated_start_nonce};
+    use crate::{replicated_start_nonce, start_nonce};
 
     #[test]
     fn a_broker_states_the_bits_of_release_0_1_7() {
-        assert_eq!(Statement::own(extended_start_nonce(u16::MAX)).0, 0x0efa_3f5f);
+        assert_eq!(Statement::own(start_nonce(u16::MAX)).0, 0x0efa_3f5f);
         assert_eq!(Statement::own(replicated_start_nonce(7)).0, 0x0efa_3f7f);
     }
 
     #[test]
     fn one_older_broker_makes_a_path_unsupported() {
-        let own = Statement::own(extended_start_nonce(1));
+        let own = Statement::own(start_nonce(1));
         let of_0_1_6 = Statement(0x02fa_3f5f);
         assert!(own.through(Statement(u64::MAX)).is_supported());
         assert!(!own.through(of_0_1_6).is_supported());

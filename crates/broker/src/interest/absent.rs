@@ -103,7 +103,7 @@ impl Interests {
         }
         // A queue group stores nothing.
         filters.retain(|filter| !has_group_marker(filter));
-        let share = cx.config_ext.remote_filter_bytes.map_or(usize::MAX, |share| share / SHARE_DIVISOR);
+        let share = cx.config.remote_filter_bytes.map_or(usize::MAX, |share| share / SHARE_DIVISOR);
         let room = share.min(MAX_COPIED_BYTES).saturating_sub(self.absent.bytes);
         // Half of the room remains for the brokers that leave later.
         if memory_of(&filters) > room / 2 {

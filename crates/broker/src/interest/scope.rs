@@ -120,7 +120,7 @@ impl OwnScope {
         if self.anything > 0 || self.forest.root_count() > MAX_SCOPE_FILTERS {
             return Scope::Anything;
         }
-        let keeps_marks = cx.config_ext.keep_unwanted_local || self.ordinary_parts().next().is_some();
+        let keeps_marks = cx.config.keep_unwanted_local || self.ordinary_parts().next().is_some();
         let roots: Vec<AnnouncedFilter> = match keeps_marks {
             true => self.forest.roots().map(AnnouncedFilter::of).collect(),
             false => self.forest.roots().map(|root| AnnouncedFilter::of(&without_internal_mark(root))).collect(),

@@ -135,7 +135,7 @@ impl Interests {
 
     /// Summarises the largest origins while the filters exceed their share, or schedules a return to an exact set.
     pub(super) fn review_filter_memory(&mut self, router: &mut Router, cx: &mut Context) {
-        let Some(share) = cx.config_ext.remote_filter_bytes else { return };
+        let Some(share) = cx.config.remote_filter_bytes else { return };
         while self.remote.bytes > share
             && let exact = self.remote.peers.iter().filter(|(_, peer)| peer.summary.is_none() && peer.bytes > 0)
             && let Some((&largest, _)) = exact.max_by_key(|(_, peer)| peer.bytes)
@@ -153,7 +153,7 @@ impl Interests {
     /// Whether the exact set of a summarised origin would leave a quarter of the share free.
     pub(super) fn has_room_for(&self, origin: BrokerId, cx: &Context) -> bool {
         let summary = self.remote.peers.get(&origin).and_then(|peer| peer.summary.as_ref());
-        let most = cx.config_ext.remote_filter_bytes.map_or(usize::MAX, |share| share / 4 * 3);
+        let most = cx.config.remote_filter_bytes.map_or(usize::MAX, |share| share / 4 * 3);
         let fits = |it: &Summary| it.listed_groups.is_none() && self.remote.bytes + it.exact_bytes <= most;
         summary.is_some_and(|it| fits(it))
     }

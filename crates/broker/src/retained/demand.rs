@@ -16,7 +16,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
 use crate::subscribers::ANY_TIME;
-use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery, Time};
+use crate::{BrokerId, ClientId, Position, Reply, RequestId, RetainedQuery, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Find {
     pub(super) fn answer(self, streams: &mut Streams, cx: &mut Context) {
         let is_wanted = |event: &Event| self.readable.iter().chain([&self.query.filter]).all(|it| it.matches(event));
         let page = streams.journal.retained().find(self.pattern(), self.query.from, cx.unix_micros(), is_wanted);
-        streams.journal.reply_ext_fenced(self.client, self.request, ReplyExt::Retained(page), cx);
+        streams.journal.reply_with_data_fenced(self.client, self.request, Reply::Retained(page), cx);
     }
 }
 

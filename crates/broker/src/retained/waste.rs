@@ -31,7 +31,7 @@ impl Waste {
         net: &mut Network,
     ) {
         let Network { cx, interest, .. } = net;
-        for received in results.iter().filter(|_| cx.config.leaf && cx.config_ext.keep_alive >= METERED_KEEP_ALIVE) {
+        for received in results.iter().filter(|_| cx.config.leaf && cx.config.keep_alive >= METERED_KEEP_ALIVE) {
             if let Received::Copy { id, event: bytes } = received
                 && id.origin != cx.identity.id
                 && let Ok(event) = Event::from_bytes(bytes.clone(), &cx.config.limits)

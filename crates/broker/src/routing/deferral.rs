@@ -73,8 +73,7 @@ impl Router {
         };
         // So must the routes within a region keep out of other regions.
         let is_further = |link: &LinkEnd| {
-            let most =
-                if cx.config_ext.placement.region.is_some() { link.cost.saturating_add(CROSSING) } else { LEAVING };
+            let most = if cx.config.placement.region.is_some() { link.cost.saturating_add(CROSSING) } else { LEAVING };
             self.topology.route(link.neighbour).is_some_and(|route| route.distance.cost < most.into())
         };
         listed.starting == self.starting

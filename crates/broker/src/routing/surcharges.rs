@@ -88,7 +88,7 @@ impl Router {
     /// The placement of any core broker, including this one.
     pub(crate) fn placement<'a>(&'a self, broker: BrokerId, cx: &'a Context) -> &'a Placement {
         match broker == cx.identity.id {
-            true => &cx.config_ext.placement,
+            true => &cx.config.placement,
             false => self.surcharges.placements.get(&broker).unwrap_or(UNPLACED),
         }
     }
@@ -96,7 +96,7 @@ impl Router {
     /// Records the placement that has come with another broker's new link state.
     pub(crate) fn place(&mut self, broker: BrokerId, placement: Placement, cx: &Context) {
         self.forget_region(broker);
-        let own = &cx.config_ext.placement.region;
+        let own = &cx.config.placement.region;
         let known = &mut self.surcharges;
         let was_near = known.own_region.contains(&broker);
         known.forget(broker);
@@ -128,7 +128,7 @@ impl Router {
             for (outside, cost) in self.topology.links_of(inside) {
                 let placement = self.placement(outside, cx);
                 if let Some(region) =
-                    placement.region.as_ref().filter(|_| placement.is_apart_from(&cx.config_ext.placement))
+                    placement.region.as_ref().filter(|_| placement.is_apart_from(&cx.config.placement))
                 {
                     crossings.entry(region).or_default().push(rank(cost, inside, outside));
                 }
@@ -156,7 +156,7 @@ impl Router {
         for (name, region) in &mut regions {
             region.name = (*name).to_owned();
             if let Some([(_, [a, b]), standbys @ ..]) = crossings.get(name).map(Vec::as_slice) {
-                let is_inside = self.placement(*a, cx).region == cx.config_ext.placement.region;
+                let is_inside = self.placement(*a, cx).region == cx.config.placement.region;
                 region.active_link = Some(if is_inside { [a, b] } else { [b, a] }.map(BrokerId::to_string));
                 region.standby_links = standbys.len() as u64;
             }
@@ -170,7 +170,7 @@ impl Router {
             return false;
         }
         let me = cx.identity.id;
-        let own = &cx.config_ext.placement;
+        let own = &cx.config.placement;
         let apart = self.links.neighbours().map(|it| self.placement(it, cx)).filter(|it| it.is_apart_from(own));
         self.surcharges.adjacent = apart.filter_map(|it| it.region.clone()).collect();
         let crossings = if self.surcharges.adjacent.is_empty() { BTreeMap::new() } else { self.crossings(cx) };
@@ -195,7 +195,7 @@ impl Router {
     fn surcharge_of(&self, link: &Link, rival: Option<Rank>, cx: &Context) -> Surcharge {
         let me = cx.identity.id;
         let neighbour = link.neighbour.broker;
-        let own = &cx.config_ext.placement;
+        let own = &cx.config.placement;
         let theirs = self.placement(neighbour, cx);
         let fixed = self.surcharges.fixed_costs.get(&neighbour).copied();
         // The lower id lists the crossing, which saves the other end a link state in which it yields.

@@ -13,7 +13,7 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::session_delivery::REDELIVERY;
 use crate::{
-    BrokerId, ClientId, Delivery, OpenMode, OpenSession, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
+    BrokerId, ClientId, Delivery, OpenMode, OpenSession, Position, Refusal, RejectionKind, Reply, RequestId,
     SessionChange, SessionCommand, SessionEntry, SessionNotice, SessionState, Time,
 };
 use bytes::Bytes;
@@ -76,7 +76,7 @@ struct Claim {
 }
 
 pub(super) fn notify(client: ClientId, notice: SessionNotice, cx: &mut Context) {
-    cx.reply_ext(client, RequestId(0), ReplyExt::SessionNotice(notice));
+    cx.reply(client, RequestId(0), Reply::SessionNotice(notice));
 }
 
 fn is_housekeeping(mode: OpenMode) -> bool {
@@ -402,7 +402,7 @@ impl Sessions {
         state.backlog = snapshot.backlog;
         state.lost = snapshot.lost;
         state.entries = if snapshot.is_present { snapshot.values } else { claim.ended_values };
-        cx.reply_ext(handle.0, claim.request, ReplyExt::Session(Box::new(state)));
+        cx.reply(handle.0, claim.request, Reply::Session(Box::new(state)));
     }
 
     fn on_granted(&mut self, handle: Handle, findings: Findings, lower: &mut Layers) {

@@ -42,7 +42,7 @@ use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{BrokerId, ClientId, CommandExt, Problem, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
+use crate::{BrokerId, ClientId, Command, Problem, Refusal, Reply, RequestId, Role, SessionNotice, Time};
 use circuits::Circuit;
 use holder::{Handle, Holders};
 use home::Home;
@@ -129,29 +129,29 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Whether a command is for this subsystem.
-    pub(crate) fn handles(command: &CommandExt) -> bool {
-        matches!(command, CommandExt::Session { .. } | CommandExt::ListSessions { .. } | CommandExt::WatchSessions)
-    }
-
     pub(crate) fn on_command(
         &mut self,
         client: ClientId,
         request: RequestId,
-        command: CommandExt,
+        command: Command,
         lower: &mut Layers,
     ) -> Result<(), Refusal> {
         match command {
-            CommandExt::Session { handle, command } => {
+            Command::Session { handle, command } => {
                 self.activate();
                 self.on_session_command((client, handle), request, *command, lower.net)?;
             }
-            CommandExt::ListSessions { after } => {
+            Command::ListSessions { after } => {
                 let mut page = lower.streams.journal.session_page(after.as_deref(), &lower.net.cx);
                 for session in &mut page.sessions {
                     session.holder = self.home.holder_of(&session.name);
                 }
-                lower.streams.journal.reply_ext_fenced(client, request, ReplyExt::SessionPage(page), &mut lower.net.cx);
+                lower.streams.journal.reply_with_data_fenced(
+                    client,
+                    request,
+                    Reply::SessionPage(page),
+                    &mut lower.net.cx,
+                );
             }
             _ => {
                 self.activate();

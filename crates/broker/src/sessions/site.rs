@@ -22,7 +22,7 @@ const MAX_COUNTED_NAMES: usize = 4_096;
 
 /// Whether this broker is the top of a site.
 pub(super) fn is_site(cx: &Context) -> bool {
-    cx.config.leaf && cx.config_ext.client_ids == ClientIds::Site
+    cx.config.leaf && cx.config.client_ids == ClientIds::Site
 }
 
 /// Whether nothing about a name crosses this broker's uplink.

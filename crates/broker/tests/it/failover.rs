@@ -15,7 +15,7 @@ const ASKER: u64 = 3;
 /// The replicated broker "set", and its ordinary neighbour "other".
 fn pair() -> (World, [BrokerId; 2]) {
     let mut world = World::new();
-    world.config_ext.retained.is_kept_from_start = true;
+    world.config.retained.is_kept_from_start = true;
     let (set, other) = (world.start_replicated("set"), world.start_with_log("other"));
     world.link(set, other);
     world.advance(15 * SECOND);
@@ -41,13 +41,13 @@ fn successor(incarnation: u64, is_signed: bool) -> Message {
 #[derive(Clone, Debug)]
 enum Request {
     Plain(Command),
-    Ext(Box<CommandExt>),
+    Ext(Box<Command>),
 }
 
 /// Builds the requests that a broker can answer from its ledger, none of which writes anything.
 fn reads() -> Vec<Request> {
     let ext = |command| Request::Ext(Box::new(command));
-    let durable = |name: &str, command| ext(CommandExt::Durable { name: name.into(), command });
+    let durable = |name: &str, command| ext(Command::Durable { name: name.into(), command });
     let create = |filter| DurableCommand::Create {
         filter: parse(filter),
         start: StartPosition::End,
@@ -68,13 +68,13 @@ fn reads() -> Vec<Request> {
         durable("all", create("x > 1")),
         durable("unknown", DurableCommand::Show),
         durable("unknown", DurableCommand::Attach(Attachment::default())),
-        ext(CommandExt::ListDurable { after: None }),
-        ext(CommandExt::ListSessions { after: None }),
-        ext(CommandExt::DescribeProducer { name: "meter".into() }),
-        ext(CommandExt::DeleteProducer { name: "unknown".into() }),
-        ext(CommandExt::PublishOnce(KeyedEvent::new("key", 1, event("x", 2)))),
-        ext(CommandExt::PublishOnce(KeyedEvent::new("key", 2, event("x", 3)))),
-        ext(CommandExt::FindRetained(RetainedQuery::new(parse("x > 0"), None))),
+        ext(Command::ListDurable { after: None }),
+        ext(Command::ListSessions { after: None }),
+        ext(Command::DescribeProducer { name: "meter".into() }),
+        ext(Command::DeleteProducer { name: "unknown".into() }),
+        ext(Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2)))),
+        ext(Command::PublishOnce(KeyedEvent::new("key", 2, event("x", 3)))),
+        ext(Command::FindRetained(RetainedQuery::new(parse("x > 0"), None))),
     ]
 }
 
@@ -84,7 +84,7 @@ fn fill(world: &mut World, broker: BrokerId) {
     world.disconnect(broker, CONSUMER);
     world.await_command(broker, PRODUCER, Command::Publisher { name: "meter".into() });
     world.publish_as(broker, PRODUCER, Purpose::Numbered(1), event("x", 1));
-    let _ = world.call(broker, PRODUCER, CommandExt::PublishOnce(KeyedEvent::new("key", 1, event("x", 2))));
+    let _ = world.call(broker, PRODUCER, Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2))));
     world.advance(SECOND);
 }
 
@@ -99,13 +99,11 @@ fn only_a_leader_that_can_commit_answers_from_its_ledger() {
             let (client, request) = (ClientId(ASKER), RequestId(1));
             match read.clone() {
                 Request::Plain(command) => world.input(broker, Input::Command { client, request, command }),
-                Request::Ext(command) => {
-                    world.input_ext(broker, InputExt::Command { client, request, command: *command, readable: None })
-                }
+                Request::Ext(command) => world.input(broker, Input::Command { client, request, command: *command }),
             }
             world.advance(15 * SECOND);
             let inbox = world.inboxes.entry((broker, client)).or_default();
-            let replies = inbox.replies.len() + inbox.replies_ext.len();
+            let replies = inbox.replies.len() + inbox.replies.len();
             assert_eq!(replies, usize::from(can_commit || !is_replicated), "{read:?}, {is_replicated}, {can_commit}");
             assert!(replies == 1 || inbox.durable.is_empty(), "a deposed leader delivers after {read:?}");
         }
@@ -157,7 +155,7 @@ fn a_batch_of_requests_shares_one_fence() {
 fn a_failed_log_refuses_the_requests_that_need_a_fence() {
     let (mut world, [set, _]) = pair();
     world.input(set, Input::StorageFailed { reason: "broken".into() });
-    let reply = world.call(set, ASKER, CommandExt::ListDurable { after: None });
+    let reply = world.call(set, ASKER, Command::ListDurable { after: None });
     assert!(matches!(reply, Err(Reply::Refused(Refusal::StorageFailed { .. }))), "{reply:?}");
 }
 

@@ -30,11 +30,8 @@ fn contents(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 impl World {
     /// Does what a gateway does at its start, without waiting.
     fn keep(&mut self, broker: BrokerId) -> BrokerId {
-        let command = CommandExt::KeepRetained;
-        self.input_ext(
-            broker,
-            InputExt::Command { client: ClientId(1), request: RequestId(0), command, readable: None },
-        );
+        let command = Command::KeepRetained;
+        self.input(broker, Input::Command { client: ClientId(1), request: RequestId(0), command });
         broker
     }
 
@@ -66,8 +63,8 @@ impl World {
     fn look_up(&mut self, broker: BrokerId, pattern: Option<&str>) -> BTreeMap<String, String> {
         let (mut query, mut all) = (RetainedQuery::new(Filter::always(), pattern), BTreeMap::new());
         loop {
-            let reply = self.call(broker, 1, CommandExt::FindRetained(query.clone()));
-            let Ok(ReplyExt::Retained(page)) = reply else { panic!("{reply:?}") };
+            let reply = self.call(broker, 1, Command::FindRetained(query.clone()));
+            let Ok(Reply::Retained(page)) = reply else { panic!("{reply:?}") };
             for event in page.events.iter().map(decode) {
                 let topic = event.get("topic").and_then(|topic| topic.as_str()).expect("a topic").to_owned();
                 assert_eq!(all.insert(topic, String::from_utf8_lossy(&event.payload()).into_owned()), None);
@@ -82,7 +79,7 @@ impl World {
         self.advance(SECOND / 10);
         let upto = self.disks[&broker].end();
         self.input(broker, Input::Stored { upto, is_full: true });
-        self.input_ext(broker, InputExt::RetentionDue { upto, is_over_size: false });
+        self.input(broker, Input::RetentionDue { upto, is_over_size: false });
         self.advance(SECOND / 10);
     }
 
@@ -132,11 +129,11 @@ fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
     let upto = world.disks[&a].end();
     world.kill(a);
 
-    world.config_ext.retained.is_kept_from_start = true;
+    world.config.retained.is_kept_from_start = true;
     world.start_with_log("a");
-    world.input_ext(a, InputExt::RetentionDue { upto, is_over_size: false });
+    world.input(a, Input::RetentionDue { upto, is_over_size: false });
     assert_eq!(world.disks[&a].released, Position::default());
-    assert_eq!(world.call(a, 1, CommandExt::KeepRetained), Err(Reply::Stored));
+    assert_eq!(world.call(a, 1, Command::KeepRetained), Err(Reply::Stored));
     world.turn_log_over(a);
     assert!(world.disks[&a].released >= upto);
     world.kill(a);
@@ -153,7 +150,7 @@ fn an_offline_leaf_migrates_its_own_log_once() {
         world.advance(SECOND);
         world.kill(leaf);
         world.start_leaf_with_log("leaf");
-        assert_eq!(world.call(leaf, 1, CommandExt::KeepRetained), Err(Reply::Stored));
+        assert_eq!(world.call(leaf, 1, Command::KeepRetained), Err(Reply::Stored));
         assert_eq!(world.retained(leaf), contents(&[("a", "1")]));
         world.disks[&leaf].entries_read.take()
     });
@@ -226,7 +223,7 @@ fn a_new_gateway_downloads_the_map_once_and_then_reports_that_it_has_caught_up()
     let (new, before) = (world.start("new"), world.crossings.len());
     world.link(new, line[1]);
     world.run();
-    assert_eq!(world.call(new, 1, CommandExt::KeepRetained), Err(Reply::Stored));
+    assert_eq!(world.call(new, 1, Command::KeepRetained), Err(Reply::Stored));
     assert_eq!(world.retained(new).len(), 1_000);
     let received = world.crossings[before..].iter().filter(|(_, to, _)| *to == new).count();
     assert!(received < 1_100, "{received} frames");
@@ -241,11 +238,11 @@ fn a_parent_keeps_the_map_only_for_a_leaf_that_may_read() {
     world.advance(SECOND);
     world.retain(a, "t", "1");
     let link = LinkId(world.status(hub).leaves[0].link);
-    world.input_ext(hub, InputExt::LeafRights { link, readable: vec![Filter::never()] });
+    world.input(hub, Input::LeafRights { link, readable: vec![Filter::never()] });
     world.keep(leaf);
     world.advance(CONVERGENCE_TIME);
     assert_eq!((world.broker(hub).status_ext().retained.messages, world.frames_in(HOUR)), (0, 0));
-    world.input_ext(hub, InputExt::LeafRights { link, readable: Vec::new() });
+    world.input(hub, Input::LeafRights { link, readable: Vec::new() });
     world.advance(CONVERGENCE_TIME);
     assert_eq!(world.retained(leaf), contents(&[("t", "1")]));
 }
@@ -255,7 +252,7 @@ fn a_confined_leaf_keeps_its_local_topics_to_itself() {
     let mut world = World::new();
     let (hub, leaf) = (world.start_gateway("hub"), world.start_leaf_with_log("leaf"));
     let bound = Bound { publish: parse("topic.l1 = 'van'"), subscribe: Filter::always() };
-    world.input_ext(leaf, InputExt::KeepForbiddenLocal(Some(Arc::new(bound))));
+    world.input(leaf, Input::KeepForbiddenLocal(Some(Arc::new(bound))));
     world.keep(leaf);
     world.retain(leaf, "lamp/offline", "1");
     world.attach(leaf, hub);
@@ -315,7 +312,7 @@ fn bounds_apply_in_both_directions_and_a_wider_one_brings_the_rest() {
 fn a_full_map_evicts_tombstones_then_refuses_and_drops_and_a_higher_limit_repairs_it() {
     let mut world = World::new();
     let large = world.start_gateway("large");
-    world.config_ext.retained.max_messages = 2;
+    world.config.retained.max_messages = 2;
     let small = world.start_gateway("small");
     for (topic, payload) in [("a", "1"), ("gone", ""), ("b", "2"), ("a", "3")] {
         world.retain(small, topic, payload);
@@ -332,7 +329,7 @@ fn a_full_map_evicts_tombstones_then_refuses_and_drops_and_a_higher_limit_repair
 
     world.turn_log_over(large);
     world.kill(small);
-    world.config_ext.retained.max_messages = 10;
+    world.config.retained.max_messages = 10;
     world.start_gateway("small");
     world.link(small, large);
     world.advance(CONVERGENCE_TIME);

@@ -22,7 +22,7 @@ fn chain(round_trip: Duration, keep_alives: &[u32]) -> (World, Vec<BrokerId>) {
     world.delay = round_trip / 2;
     let mut brokers = vec![world.start("core")];
     for (index, &seconds) in keep_alives.iter().enumerate() {
-        world.config_ext.keep_alive = seconds * SECOND;
+        world.config.keep_alive = seconds * SECOND;
         brokers.push(world.start_leaf(&format!("leaf{index}")));
         world.attach(brokers[index + 1], brokers[index]);
         measure(&mut world);

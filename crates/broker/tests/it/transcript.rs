@@ -48,7 +48,7 @@ fn step(world: &mut World, backups: &mut BTreeMap<BrokerId, Disk>, line: &str) {
             world.publish(id(1), 1, event);
         }
         "disconnect" => world.input(id(1), Input::ClientDisconnected { client: ClientId(1) }),
-        "archive" => world.config_ext.archive = Some(ArchiveConfig::default()),
+        "archive" => world.config.archive = Some(ArchiveConfig::default()),
         "start-with-log" => _ = world.start_with_log(words[1]),
         "leaf-with-log" => _ = world.start_leaf_with_log(words[1]),
         "stop" => world.stop(id(1)),
@@ -57,7 +57,7 @@ fn step(world: &mut World, backups: &mut BTreeMap<BrokerId, Disk>, line: &str) {
         "evict" => {
             let upto = world.disks[&id(1)].end();
             world.input(id(1), Input::Stored { upto, is_full: true });
-            world.input_ext(id(1), InputExt::RetentionDue { upto, is_over_size: true });
+            world.input(id(1), Input::RetentionDue { upto, is_over_size: true });
         }
         "publish-durable" => {
             let x = words[2].parse().expect("a value of x");
@@ -70,9 +70,9 @@ fn step(world: &mut World, backups: &mut BTreeMap<BrokerId, Disk>, line: &str) {
         "backfill" => {
             let (filter, start) = (parse(&rest(3)), StartPosition::Ago(HOUR));
             let command = DurableCommand::Create { filter, start, options: Default::default() };
-            _ = world.call(id(1), 1, CommandExt::Durable { name: words[2].into(), command });
+            _ = world.call(id(1), 1, Command::Durable { name: words[2].into(), command });
         }
-        "retrieve" => _ = world.call(id(1), 1, CommandExt::RetrieveMissed { name: words[2].into() }),
+        "retrieve" => _ = world.call(id(1), 1, Command::RetrieveMissed { name: words[2].into() }),
         "replay" => {
             let command =
                 Command::Replay { name: words[2].into(), filter: parse(&rest(3)), since: HOUR, after: vec![] };

@@ -23,7 +23,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::{Filter, Timestamp};
-use enroute_protocol::{BrokerId, CommandExt, Home, Refusal, Reply, ReplyExt};
+use enroute_protocol::{BrokerId, Command, Home, Refusal, Reply};
 use enroute_session::{Client, ClientError, DurableHandle, DurableInfo, DurableOptions, StartPosition};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -167,8 +167,8 @@ pub(super) async fn authorize_backlog(caller: &Caller, handle: &DurableHandle) -
 
 /// Looks for another home without reserving the name, which would briefly make other brokers refuse to create it.
 async fn locate(client: &Client, name: &str) -> Result<Option<Home>, ClientError> {
-    match client.command_ext(CommandExt::LocateDurable { name: name.into() }).await? {
-        enroute_session::Response::Reply(Reply::Home(home)) => Ok(home),
+    match client.execute(Command::LocateDurable { name: name.into() }).await? {
+        Reply::Home(home) => Ok(home),
         response => Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }),
     }
 }
@@ -239,8 +239,8 @@ pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Par
     // Access rules let only an admin list, so the gateway finds the names of a user with a JWT.
     let lister = if prefix.is_some() { app.own() } else { &sessions.publisher.client };
     loop {
-        let mut page = match lister.command_ext(CommandExt::ListDurable { after }).await? {
-            enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
+        let mut page = match lister.execute(Command::ListDurable { after }).await? {
+            Reply::DurablePage(page) => page,
             response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
         };
         match prefix {

@@ -12,7 +12,7 @@ use super::stored::{self, SubscriptionEntry};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
 use crate::task::spawn;
 use enroute_filter::Filter;
-use enroute_protocol::{CommandExt, Refusal, RejectionKind};
+use enroute_protocol::{Command, Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
 use futures::future::{BoxFuture, join, join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryFutureExt};
@@ -224,9 +224,9 @@ impl Connection {
                 return Box::pin(async move {
                     let name = number.to_string();
                     // The subscription works even if the broker refuses these two requests.
-                    let following = client.command_ext(CommandExt::FollowRetained);
+                    let following = client.execute(Command::FollowRetained);
                     let subscribing = subscribe_live(&client, &name, subscription.selection.filter);
-                    let retrieve = || client.command_ext(CommandExt::RetrieveMissed { name: name.as_str().into() });
+                    let retrieve = || client.execute(Command::RetrieveMissed { name: name.as_str().into() });
                     // This request does not wait for the propagation, during which an audit would report a gap.
                     let retrieving = async { retrieves && retrieve().await.is_err() };
                     let (_, (subscribed, is_refused)) = join(following, join(subscribing, retrieving)).await;

@@ -12,7 +12,7 @@ use crate::security::signatures::Signer;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::{LogRequest, LogThread, Recovery};
 use crate::tasks::Tasks;
-use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
+use enroute_broker::{Config, Identity, RunConfig};
 use futures::FutureExt;
 use libp2p::identity::Keypair;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Run {
     }
 
     pub(super) fn without_log() -> Run {
-        Run::new(unix_milliseconds(), enroute_broker::extended_start_nonce(rand::random()))
+        Run::new(unix_milliseconds(), enroute_broker::start_nonce(rand::random()))
     }
 }
 
@@ -84,10 +84,11 @@ impl CoreTask {
         let CoreParts { config, run, keypair, control, traffic } = parts;
         let local = &handles.local;
         let mac_secret = rand::random();
-        let broker = Broker::new(identity_of(local, run.incarnation, &mac_secret), config, Time(0));
+        let identity = identity_of(local, run.incarnation, &mac_secret);
+        let config = Config { run: run.config, ..config };
         let signer = Signer::new(keypair, local.placement.clone());
         let mac_keys = MacKeys::new(local.clone(), mac_secret);
-        let event_loop = EventLoop::new(handles.for_event_loop(), signer, mac_keys, broker, clock, run.config);
+        let event_loop = EventLoop::new(handles.for_event_loop(), signer, mac_keys, identity, config, clock);
         CoreTask { event_loop, control, traffic, log_thread: None }
     }
 

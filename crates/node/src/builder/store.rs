@@ -43,7 +43,7 @@ impl Store {
         match self {
             Store::None => Run::without_log(),
             Store::Local { log, .. } => {
-                let mut run = Run::new(log.incarnation(), enroute_broker::extended_start_nonce(rand::random()));
+                let mut run = Run::new(log.incarnation(), enroute_broker::start_nonce(rand::random()));
                 run.config.is_downtime_unknown = log.is_downtime_unknown();
                 run.config.is_restored = log.has_lost_tail();
                 run

@@ -5,8 +5,8 @@ use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::mesh::Member;
 use enroute_broker::{
-    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Membership, Message,
-    Purpose, RequestId, StatusExt, StoredMemory, Trace,
+    BrokerId, ClientId, Command, EventFrame, Input, Interested, LinkId, Membership, Message, Purpose, RequestId,
+    StatusExt, StoredMemory, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
@@ -103,8 +103,6 @@ pub(crate) enum ControlInput {
     },
     /// A result from the log.
     Storage(Input),
-    /// A result from the log that is an extension input.
-    StorageExt(InputExt),
     /// Whether the log is storing the prefix of a checkpoint.
     StoringPrefix(bool),
     /// Asks for a notification when this many other brokers are reachable.
@@ -132,9 +130,9 @@ pub(crate) enum Traffic {
         requests: Vec<ClientRequest>,
         permit: OwnedSemaphorePermit,
     },
-    Extension {
+    Command {
         client: ClientId,
-        request: Box<ExtensionRequest>,
+        request: Box<SoleCommand>,
         permit: OwnedSemaphorePermit,
     },
     /// Asks which of these durable subscriptions are filter sets.
@@ -147,10 +145,10 @@ pub(crate) enum Traffic {
     ClientEnded(ClientId),
 }
 
-/// A client's extension command, authorized.
-pub(crate) struct ExtensionRequest {
+/// An authorized command that the event loop takes alone, outside a batch.
+pub(crate) struct SoleCommand {
     pub(crate) request: RequestId,
-    pub(crate) command: CommandExt,
+    pub(crate) command: Command,
     /// The events that the client may read, or `None` for all.
     pub(crate) readable: Option<Filter>,
     /// The command's durable subscription, if the client may use it only as long as it is not a filter set.

@@ -8,10 +8,10 @@ use crate::frames::{FramedReader, ReadError};
 use crate::queues::batches::new_batch;
 use crate::queues::long_filters::LONG_COMMAND_BYTES;
 use bytes::Bytes;
-use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
+use enroute_broker::{ClientId, Command, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
 use enroute_filter::Event;
 use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
-use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION};
+use enroute_wire::{ClientFrame, Frame, FrameReader, Kind, NOTIFICATION};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,20 +29,6 @@ const COMMAND_WEIGHT: usize = 8;
 /// The most attachments of one command, and their bytes. Both exceed what a stored session can hold.
 const MAX_ATTACHMENTS: usize = 4_096;
 const MAX_ATTACHED_BYTES: usize = 5 << 20;
-
-enum Decoded {
-    Plain(ClientFrame),
-    Extension(ClientFrameExt),
-}
-
-impl Decoded {
-    fn of(frame: Frame) -> Result<Decoded, ConnectionEnd> {
-        match ClientFrameExt::decode(&frame).map_err(unreadable)? {
-            Some(frame) => Ok(Decoded::Extension(frame)),
-            None => ClientFrame::decode(frame).map(Decoded::Plain).map_err(unreadable),
-        }
-    }
-}
 
 /// The flow-control window for a client's unanswered requests. Only the reader takes slots, so it reserves many at
 /// once.
@@ -103,7 +89,7 @@ pub(super) struct RequestReader<'a> {
     permits: &'a Arc<Semaphore>,
     /// The heartbeat interval that the client has requested. A client in this process has no heartbeats.
     interval: Option<&'a watch::Sender<Duration>>,
-    /// The attachments for the next extension command, by number, and the size of all that were sent.
+    /// The attachments for the next command, by number, and the size of all that were sent.
     attachments: Vec<(u64, Bytes)>,
     attached_bytes: usize,
 }
@@ -184,20 +170,16 @@ impl<'a> RequestReader<'a> {
                 self.submit(std::mem::take(batch)).await?;
                 self.context.long_filters.wait_for_turn(frame.size()).await;
                 // A long filter, or a batch of filters, takes milliseconds to read.
-                tokio::task::spawn_blocking(move || Decoded::of(frame)).await.map_err(stopped)?
+                tokio::task::spawn_blocking(move || ClientFrame::decode(frame)).await.map_err(stopped)?
             } else {
-                Decoded::of(frame)
+                ClientFrame::decode(frame)
             };
-            let authorized = match decoded? {
-                Decoded::Extension(frame) => self.on_extension(frame).await?,
-                Decoded::Plain(frame) => self.on_frame(frame).await?,
-            };
-            match authorized {
+            match self.on_frame(decoded.map_err(unreadable)?).await? {
                 Some(Authorized::Request(request)) => batch.push(request),
-                Some(Authorized::Extension(request)) => {
+                Some(Authorized::Sole(request)) => {
                     // Earlier requests go first.
                     self.submit(std::mem::take(batch)).await?;
-                    if let CommandExt::FilterSet { command, .. } = &request.command
+                    if let Command::FilterSet { command, .. } = &request.command
                         && let SetCommand::Put(put) = &**command
                     {
                         self.context.long_filters.wait_to_put(put.filters.len()).await;
@@ -208,7 +190,7 @@ impl<'a> RequestReader<'a> {
                             self.authorizer.deny_set(&set);
                         }
                     }
-                    self.send(|client, permit| Traffic::Extension { client, request, permit }).await?;
+                    self.send(|client, permit| Traffic::Command { client, request, permit }).await?;
                 }
                 None => {}
             }
@@ -300,18 +282,28 @@ impl<'a> RequestReader<'a> {
                 }
                 return Ok(None);
             }
-            ClientFrame::Hello(_) | ClientFrame::Credit { .. } | ClientFrame::KeepAlive | ClientFrame::Goodbye(_) => {}
+            ClientFrame::Hello(_)
+            | ClientFrame::Credit { .. }
+            | ClientFrame::KeepAlive
+            | ClientFrame::HeartbeatInterval(_)
+            | ClientFrame::Goodbye(_) => {}
             _ => self.window.take().await?,
         }
         let (request, purpose, event) = match frame {
             ClientFrame::Publish { request, event } => (request, Purpose::default(), event),
             ClientFrame::PublishAs { request, purpose, event } => (request, purpose, event),
-            ClientFrame::Request { request, command } => {
-                // Like credit, this must not wait for the event loop, where the client's own queue may block it.
-                if let Command::Acknowledge { name, upto } = &command {
-                    self.entry.outbox.acknowledge_replay(name, upto.number);
+            ClientFrame::Request { request, command } => return self.on_command(request, command).await,
+            ClientFrame::Unsupported { request, reason } => {
+                self.take_attachments();
+                let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
+                self.authorizer.refuse(request, RejectionKind::Unsupported.refusal(message));
+                return Ok(None);
+            }
+            ClientFrame::HeartbeatInterval(interval) => {
+                if let Some(sender) = self.interval {
+                    sender.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
                 }
-                return Ok(self.authorizer.command(request, command));
+                return Ok(None);
             }
             ClientFrame::StatusRequest { request } => return self.diagnose(request, None).await.map(|()| None),
             ClientFrame::Trace { request, event } => return self.diagnose(request, Some(event)).await.map(|()| None),
@@ -328,58 +320,51 @@ impl<'a> RequestReader<'a> {
         Ok(self.authorizer.publish(request, purpose, self.decode_event(event)?).map(Authorized::Request))
     }
 
-    /// Authorizes an extension frame, and returns the request for the core if there is one.
-    async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, ConnectionEnd> {
-        if let ClientFrameExt::KeepAlive { interval } = frame {
-            if let Some(sender) = self.interval {
-                sender.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
-            }
+    /// Authorizes a command, and returns the request for the core if there is one.
+    async fn on_command(
+        &mut self,
+        request: RequestId,
+        mut command: Command,
+    ) -> Result<Option<Authorized>, ConnectionEnd> {
+        let Some(attachments) = self.take_attachments() else {
+            let what = "bytes of one change of a session".into();
+            self.authorizer.refuse(request, Refusal::Limit { what, limit: MAX_ATTACHED_BYTES as u64 });
             return Ok(None);
+        };
+        for (number, bytes) in attachments {
+            self.attach(&mut command, number, bytes)?;
         }
-        self.window.take().await?;
-        let attachments = std::mem::take(&mut self.attachments);
-        let bytes = std::mem::take(&mut self.attached_bytes);
-        match frame {
-            ClientFrameExt::Command { request, .. } if bytes > MAX_ATTACHED_BYTES => {
-                let what = "bytes of one change of a session".into();
-                self.authorizer.refuse(request, Refusal::Limit { what, limit: MAX_ATTACHED_BYTES as u64 });
-                Ok(None)
-            }
-            ClientFrameExt::Command {
-                request,
-                command: command @ (CommandExt::ListDevices { .. } | CommandExt::Status),
-            } => {
+        match &command {
+            // Like credit, this must not wait for the event loop, where the client's own queue may block it.
+            Command::Acknowledge { name, upto } => self.entry.outbox.acknowledge_replay(name, upto.number),
+            Command::ListDevices { .. } | Command::Status => {
                 if self.authorizer.status(request) {
                     let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
                     let status = self.context.status.clone();
                     let entry = self.entry.clone();
                     self.context.tasks.spawn(super::devices::answer(status, entry, request, command, permit));
                 }
-                Ok(None)
+                return Ok(None);
             }
-            ClientFrameExt::Command { request, mut command } => {
-                for (number, bytes) in attachments {
-                    self.attach(&mut command, number, bytes)?;
-                }
-                Ok(self.authorizer.command_ext(request, command))
-            }
-            ClientFrameExt::Unsupported { request, reason } => {
-                let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
-                self.authorizer.refuse(request, RejectionKind::Unsupported.refusal(message));
-                Ok(None)
-            }
-            _ => Err(unreadable("an unknown extension frame")),
+            _ => {}
         }
+        Ok(self.authorizer.command(request, command))
+    }
+
+    /// Takes the attachments since the last command. Returns `None` if they have exceeded the limit.
+    fn take_attachments(&mut self) -> Option<Vec<(u64, Bytes)>> {
+        let attachments = std::mem::take(&mut self.attachments);
+        (std::mem::take(&mut self.attached_bytes) <= MAX_ATTACHED_BYTES).then_some(attachments)
     }
 
     /// Puts an attachment into its place in a command.
-    fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), ConnectionEnd> {
+    fn attach(&self, command: &mut Command, number: u64, bytes: Bytes) -> Result<(), ConnectionEnd> {
         let misplaced = || unreadable("an attachment that its command has no place for");
         if let (Some(event), 0) = (command.event_mut(), number) {
             *event = Some(self.decode_event(bytes)?);
             return Ok(());
         }
-        let CommandExt::Session { command, .. } = command else { return Err(misplaced()) };
+        let Command::Session { command, .. } = command else { return Err(misplaced()) };
         let change = command.change_mut().ok_or_else(misplaced)?;
         match usize::try_from(number).unwrap_or(usize::MAX).checked_sub(1) {
             None => change.publish = Some(self.decode_event(bytes)?),

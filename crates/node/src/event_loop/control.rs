@@ -5,7 +5,7 @@ use crate::AccessRules;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Traffic};
 use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::link::Link;
-use enroute_broker::{BrokerId, Input, InputExt, LeafMessage, LinkId, Message, Role};
+use enroute_broker::{BrokerId, Input, LeafMessage, LinkId, Message, Role};
 use enroute_session::NodeStatus;
 use enroute_wire::placement_of;
 use std::ops::Bound;
@@ -35,7 +35,7 @@ impl EventLoop {
     fn knows_source(&self, item: &Traffic) -> bool {
         match item {
             Traffic::Events { link, .. } => self.links.contains_key(link),
-            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } | Traffic::FindSets { client, .. } => {
+            Traffic::Requests { client, .. } | Traffic::Command { client, .. } | Traffic::FindSets { client, .. } => {
                 self.clients.contains_key(client)
             }
             Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
@@ -79,11 +79,11 @@ impl EventLoop {
             ControlInput::Members(answer) => drop(answer.send(self.broker.mesh_members())),
             ControlInput::FixedCosts(shared) => {
                 let costs = shared.lock().clone();
-                self.handle_ext(InputExt::FixedCosts(costs));
+                self.handle(Input::FixedCosts(costs));
             }
             ControlInput::DropLink { neighbour, reason } => self.drop_link(neighbour, reason),
             ControlInput::Evict(peer) => self.evict(&peer.to_string()),
-            ControlInput::Membership(change) => self.handle_ext(InputExt::Membership(change)),
+            ControlInput::Membership(change) => self.handle(Input::Membership(change)),
             ControlInput::Message { link, message } => self.on_message(link, message),
             ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
@@ -128,7 +128,6 @@ impl EventLoop {
                     self.disk_deadline = None;
                 }
             }
-            ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::StoringPrefix(is_storing) => self.context.long_filters.set_storing_prefix(is_storing),
             ControlInput::Joined { others, joined } => {
                 self.joining.push((others, joined));
@@ -144,7 +143,7 @@ impl EventLoop {
         if let Message::LinkState(record) = &message
             && let Some(placement) = placement_of(record)
         {
-            self.handle_ext(InputExt::PlacedLinkState { link, record: record.clone(), placement });
+            self.handle(Input::PlacedLinkState { link, record: record.clone(), placement });
             return;
         }
         let path = match &message {

@@ -3,7 +3,7 @@
 use super::EventLoop;
 use super::match_cost::SAMPLE_EVENTS;
 use crate::channels::event_loop::{ClientRequest, ControlInput, Traffic};
-use enroute_broker::{CommandExt, Input, Mode, Purpose};
+use enroute_broker::{Command, Input, Mode, Purpose};
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
@@ -118,7 +118,7 @@ impl EventLoop {
                 };
                 requests.iter().filter_map(copy).take(limit).collect()
             }
-            Traffic::Extension { client, ref request, .. } if let CommandExt::PublishOnce(keyed) = &request.command => {
+            Traffic::Command { client, ref request, .. } if let Command::PublishOnce(keyed) = &request.command => {
                 let request = request.request;
                 let purpose = Purpose::Event(Mode::Durable);
                 Vec::from_iter(keyed.event.clone().map(|event| Input::PublishAs { client, request, purpose, event }))
@@ -132,6 +132,6 @@ fn length_of(batch: &Traffic) -> usize {
     match batch {
         Traffic::Events { frames, .. } => frames.len(),
         Traffic::Requests { requests, .. } => requests.len(),
-        Traffic::Extension { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => 1,
+        Traffic::Command { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => 1,
     }
 }

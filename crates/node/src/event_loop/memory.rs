@@ -4,7 +4,7 @@ use super::{EventLoop, WAKE_INTERVAL};
 use crate::channels::event_loop::CoreMemory;
 use crate::config::memory_limit::Shares;
 use crate::queues::event_queue::share_among;
-use enroute_broker::{InputExt, MemoryReserve, StoredMemory};
+use enroute_broker::{Input, MemoryReserve, StoredMemory};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -48,14 +48,14 @@ impl EventLoop {
     /// Lets the core read further for the clients that have taken its deliveries.
     pub(super) fn report_taken_batch(&mut self) {
         if self.taken.has_batch() {
-            self.handle_ext(InputExt::Taken(self.taken.take()));
+            self.handle(Input::Taken(self.taken.take()));
         }
     }
 
     pub(super) fn core_memory(&mut self) -> CoreMemory {
         let taken = self.taken.take();
         if !taken.is_empty() {
-            self.handle_ext(InputExt::Taken(taken));
+            self.handle(Input::Taken(taken));
         }
         self.review_stored_state();
         let link_queues = self.links.values().map(|link| link.events.backlog().queued().bytes).sum();

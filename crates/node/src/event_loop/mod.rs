@@ -36,7 +36,7 @@ use crate::status::health::HealthTracker;
 use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, ClientId, Input, InputExt, Interested, LinkId, Position, Time, WatchId};
+use enroute_broker::{Broker, ClientId, Input, Interested, LinkId, Position, Time, WatchId};
 use enroute_filter::Filter;
 use fan_out::FanOut;
 use inserter::Inserter;
@@ -253,15 +253,8 @@ impl EventLoop {
     fn handle(&mut self, input: Input) {
         let now = self.now();
         self.report_suspend(now);
-        self.broker.process(input, now, &mut self.outputs);
-        self.dispatch_outputs(now);
-        self.flush_notifications();
-    }
-
-    fn handle_ext(&mut self, input: InputExt) {
-        let now = self.now();
         self.broker.set_wall_clock(unix_time(), now);
-        self.broker.process_ext(input, now, &mut self.outputs);
+        self.broker.process(input, now, &mut self.outputs);
         self.dispatch_outputs(now);
         self.flush_notifications();
     }

@@ -6,11 +6,11 @@ use crate::queues::outbox::{Outbox, Receipts};
 use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
+use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply};
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::SharedEvent;
 use enroute_session::memory::Untaken;
-use enroute_wire::{Goodbye, ServerFrame, ServerFrameExt};
+use enroute_wire::{Goodbye, ServerFrame};
 use std::sync::Arc;
 
 impl EventLoop {
@@ -170,6 +170,16 @@ impl EventLoop {
                 self.send_to_log(LogRequest::Fetch(Fetch { read, after, bytes, filter }));
             }
             Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_notice(ServerFrame::Gap(gap))),
+            Output::Reply { client, request, reply: ref reply @ Reply::Bookmark { ref name, .. } } => {
+                let frame = ServerFrame::Reply { request, reply: reply.clone() };
+                self.enqueue(client, |outbox| outbox.push_bookmark(name, frame));
+            }
+            Output::Reply { client, request, reply: reply @ Reply::SourceComplete(_) } => {
+                self.enqueue(client, |outbox| outbox.push_notice(ServerFrame::Reply { request, reply }));
+            }
+            Output::Reply { client, request, reply: reply @ (Reply::Events(_) | Reply::SessionNotice(_)) } => {
+                self.answer(client, ServerFrame::Reply { request, reply });
+            }
             Output::Reply { client, request, reply } => {
                 if let (Reply::Withdrawn, Some(entry)) = (&reply, self.clients.get(&client)) {
                     entry.outbox.retain_replays(|name| self.broker.has_replay(client, name));
@@ -180,17 +190,6 @@ impl EventLoop {
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.health.on_identity_in_use(),
             Output::Notice(notice) => tracing::warn!("{notice}"),
-            Output::ReplyExt { client, request, reply: ref reply @ ReplyExt::Bookmark { ref name, .. } } => {
-                let frame = ServerFrameExt::Reply { request, reply: reply.clone() }.into();
-                self.enqueue(client, |outbox| outbox.push_bookmark(name, frame));
-            }
-            Output::ReplyExt { client, request, reply: reply @ ReplyExt::SourceComplete(_) } => {
-                let frame = ServerFrameExt::Reply { request, reply }.into();
-                self.enqueue(client, |outbox| outbox.push_notice(frame));
-            }
-            Output::ReplyExt { client, request, reply } => {
-                self.answer(client, ServerFrameExt::Reply { request, reply }.into());
-            }
             Output::Release { upto } => self.send_to_log(LogRequest::Release { upto }),
             Output::Dropped { client, events } => self.enqueue(client, |outbox| {
                 outbox.backlog().dropped += events;

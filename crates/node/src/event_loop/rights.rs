@@ -2,7 +2,7 @@
 
 use super::EventLoop;
 use crate::endpoints::link::Link;
-use enroute_broker::InputExt;
+use enroute_broker::Input;
 
 impl EventLoop {
     /// Tells the core the current rights of a neighbour that is a leaf broker, or drops its link if it has none.
@@ -12,10 +12,10 @@ impl EventLoop {
             self.drop_link_by_id(link.id, &reason);
             return;
         }
-        self.handle_ext(InputExt::LeafTrust { link: link.id, is_restricted: gate.is_restricted() });
-        self.handle_ext(InputExt::LeafRights { link: link.id, readable: gate.readable() });
+        self.handle(Input::LeafTrust { link: link.id, is_restricted: gate.is_restricted() });
+        self.handle(Input::LeafRights { link: link.id, readable: gate.readable() });
         if let Some(bound) = gate.bound() {
-            self.handle_ext(InputExt::LeafBound { link: link.id, bound });
+            self.handle(Input::LeafBound { link: link.id, bound });
         }
     }
 
@@ -23,9 +23,9 @@ impl EventLoop {
     /// others local.
     pub(super) fn apply_own_rights(&mut self) {
         let bound = self.context.local.invitation.bound();
-        self.handle_ext(InputExt::Confined(bound.is_some()));
+        self.handle(Input::Confined(bound.is_some()));
         if self.context.local.settings.keep_forbidden_local {
-            self.handle_ext(InputExt::KeepForbiddenLocal(bound));
+            self.handle(Input::KeepForbiddenLocal(bound));
         }
     }
 }

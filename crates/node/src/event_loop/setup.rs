@@ -13,7 +13,7 @@ use crate::security::signatures::Signer;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::{LogRequest, Recovery};
 use crate::{NodeError, RetainedMessages};
-use enroute_broker::{Broker, ConfigExt, Position, RunConfig};
+use enroute_broker::{Broker, Config, Identity, Position, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZero;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ impl EventLoop {
         context: LoopContext,
         signer: Signer,
         mac_keys: MacKeys,
-        mut broker: Broker,
+        identity: Identity,
+        config: Config,
         clock: RunClock,
-        run: RunConfig,
     ) -> EventLoop {
-        broker.configure(core_config(&context, clock, run));
+        let mut broker = Broker::new(identity, core_config(config, &context, clock), Time(0));
         broker.use_fan_out();
         let mut event_loop = EventLoop {
             signer,
@@ -99,11 +99,10 @@ impl EventLoop {
     }
 }
 
-/// The part of the node's settings that the core takes as an extension of its configuration.
-fn core_config(context: &LoopContext, clock: RunClock, run: RunConfig) -> ConfigExt {
+/// Completes the core's configuration with the node's settings and shares of memory.
+fn core_config(mut config: Config, context: &LoopContext, clock: RunClock) -> Config {
     let LoopContext { local, memory, .. } = context;
     let settings = &local.settings;
-    let mut config = ConfigExt::default();
     config.retention = settings.retention_policy;
     config.retention_size = Some(settings.log_bytes);
     config.retention_age = Some(settings.max_age());
@@ -119,7 +118,6 @@ fn core_config(context: &LoopContext, clock: RunClock, run: RunConfig) -> Config
     config.retained.max_bytes = settings.max_retained_size;
     config.retained.is_kept_from_start = settings.expects_mqtt;
     config.retained.is_wanted_only = settings.retained == RetainedMessages::Wanted;
-    config.run = Some(run);
     config.boot_clock = crate::platform::boot_clock(clock.elapsed());
     config.name = settings.display_name();
     config.passing_bytes = memory.shares.map(|shares| shares.passing);

@@ -4,7 +4,7 @@
 
 use super::EventLoop;
 use crate::channels::event_loop::{ControlInput, Traffic};
-use enroute_broker::{EventFrame, Input, InputExt, LinkId, Role, event_of, is_recoverable};
+use enroute_broker::{EventFrame, Input, LinkId, Role, event_of, is_recoverable};
 use enroute_wire::Goodbye;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
@@ -22,11 +22,11 @@ impl EventLoop {
         self.end_needless_dials();
         self.finish_clients();
         let clients = Vec::from_iter(self.clients.keys().copied());
-        self.handle_ext(InputExt::Dismissed(clients.clone()));
+        self.handle(Input::Dismissed(clients.clone()));
         for client in clients {
             self.handle(Input::ClientDisconnected { client });
         }
-        self.handle_ext(InputExt::Leaving);
+        self.handle(Input::Leaving);
         for link in self.links.values().filter(|link| link.neighbour.role == Role::Leaf) {
             link.close(Goodbye::ShuttingDown);
         }
@@ -65,7 +65,7 @@ impl EventLoop {
         self.finish_traffic(&mut control, &mut traffic);
         self.context.dials_ended.cancel();
         self.context.closing.cancel();
-        self.handle_ext(InputExt::Stopping);
+        self.handle(Input::Stopping);
         if let events @ 1.. = self.broker.waiting_to_go_up().count() {
             tracing::warn!(events, "the broker is stopping, so the best-effort events that it buffers are lost");
         }
@@ -83,7 +83,7 @@ impl EventLoop {
                     Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
                     Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
                     Traffic::Events { link, frames, .. } => events += self.count_discarded(link, &frames),
-                    Traffic::Requests { .. } | Traffic::Extension { .. } | Traffic::FindSets { .. } => {}
+                    Traffic::Requests { .. } | Traffic::Command { .. } | Traffic::FindSets { .. } => {}
                 },
                 // All other tasks have been halted.
                 else => break,

@@ -2,11 +2,11 @@ use super::matching::Stage;
 use super::traffic::{DISK_TIMEOUT, EVENTS_PER_CLOCK_CHECK};
 use super::*;
 use crate::Settings;
-use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
+use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::config::NodeConfig;
 use crate::queues::outbox::Outbox;
 use enroute_broker::{
-    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SessionChange,
+    Command, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SessionChange,
     SessionCommand, SetCommand,
 };
 use enroute_filter::Event;
@@ -66,8 +66,7 @@ fn event_loop_of(core: Config, bound: usize, policy: SlowSubscriber, filter: &st
         invitation: None,
         letter_key: None,
     };
-    let broker = Broker::new(identity, core, Time(0));
-    let mut event_loop = EventLoop::new(context, signer, mac_keys, broker, RunClock::start(), Default::default());
+    let mut event_loop = EventLoop::new(context, signer, mac_keys, identity, core, RunClock::start());
     event_loop.apply_initial_limits();
     event_loop.handle(Input::PeersTried);
     let outbox = Outbox::new(policy, bound, usize::MAX);
@@ -383,10 +382,10 @@ async fn a_publisher_waits_while_the_disk_is_behind_with_its_matches() {
     let ((mut event_loop, subscriber), (log, mut disk)) = (event_loop(1_000), mpsc::unbounded_channel());
     event_loop.log = Some(log);
     event_loop.handle(Input::Recovered(Recovered::default()));
-    event_loop.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+    event_loop.handle(Input::LogFormat(LOG_FORMAT));
     let filters: Vec<_> = (0..1_000).map(|n| NamedFilter::new(format!("{n:0250}"), Filter::always())).collect();
-    let command = CommandExt::FilterSet { name: "alerts".into(), command: SetCommand::Put(filters.into()).into() };
-    event_loop.handle_ext(InputExt::Command { client: PUBLISHER, request: RequestId(1), command, readable: None });
+    let command = Command::FilterSet { name: "alerts".into(), command: SetCommand::Put(filters.into()).into() };
+    event_loop.handle(Input::Command { client: PUBLISHER, request: RequestId(1), command });
     let publish = |event_loop: &mut EventLoop, count| {
         let (purpose, event) = (Purpose::Event(Mode::Durable), Event::builder().build().unwrap());
         let request = |n| ClientRequest::Publish { request: RequestId(n), purpose, event: event.clone() };
@@ -435,7 +434,7 @@ impl SlowDisk {
         let (log, appended) = mpsc::unbounded_channel();
         event_loop.log = Some(log);
         event_loop.handle(Input::Recovered(Recovered::default()));
-        event_loop.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+        event_loop.handle(Input::LogFormat(LOG_FORMAT));
         SlowDisk { event_loop, subscriber, appended }
     }
 
@@ -577,9 +576,9 @@ async fn only_the_events_that_need_the_disk_wait_for_it() {
     for (event, waiting) in [(None, 1), (Some(Event::builder().build().unwrap()), 2)] {
         let mut change = SessionChange::default();
         change.publish = event;
-        let command = CommandExt::Session { handle: 1, command: SessionCommand::Update(change).into() };
-        let request = ExtensionRequest { request: RequestId(2), command, readable: None, unless_set: None }.into();
-        broker.event_loop.on_traffic(Traffic::Extension { client: SUBSCRIBER, request, permit: new_permit() });
+        let command = Command::Session { handle: 1, command: SessionCommand::Update(change).into() };
+        let request = SoleCommand { request: RequestId(2), command, readable: None, unless_set: None }.into();
+        broker.event_loop.on_traffic(Traffic::Command { client: SUBSCRIBER, request, permit: new_permit() });
         assert_eq!(broker.waiting_sources(), waiting);
     }
 }
@@ -597,7 +596,7 @@ async fn no_publisher_waits_for_a_disk_that_has_stalled_has_failed_or_is_full() 
     assert_eq!(failed.waiting_sources(), 0);
 
     let mut nearly_full = SlowDisk::behind();
-    nearly_full.event_loop.on_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes: 0 }));
+    nearly_full.event_loop.on_control(ControlInput::Storage(Input::DiskRoom { bytes: 0 }));
     assert_eq!(nearly_full.waiting_sources(), 0);
 
     let mut full = SlowDisk::behind();

@@ -8,10 +8,10 @@
 //! not limit the matches of filter sets at all.
 
 use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
-use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
+use crate::channels::event_loop::{ClientRequest, SoleCommand, Traffic};
 use crate::queues::batches::BatchSizer;
 use crate::security::access::foreign_set;
-use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt, Mode, Purpose, Reply, SessionCommand};
+use enroute_broker::{Broker, ClientId, Command, Input, Mode, Purpose, Reply, SessionCommand};
 use enroute_filter::Event;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -107,7 +107,7 @@ impl Traffic {
             Traffic::Requests { requests, .. } => {
                 requests.iter().map(durable_bytes).try_fold(limit, usize::checked_sub).is_none()
             }
-            Traffic::Extension { request, .. } => {
+            Traffic::Command { request, .. } => {
                 event_to_store(&request.command).is_some_and(|it| it.as_bytes().len() > limit)
             }
             Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => {
@@ -120,7 +120,7 @@ impl Traffic {
         match *self {
             Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Endpoint::Link(link),
             Traffic::Requests { client, .. }
-            | Traffic::Extension { client, .. }
+            | Traffic::Command { client, .. }
             | Traffic::FindSets { client, .. }
             | Traffic::ClientEnded(client) => Endpoint::Client(client),
         }
@@ -136,10 +136,10 @@ fn durable_bytes(request: &ClientRequest) -> usize {
 }
 
 /// The event of a command, such as one with an idempotency key, a message of QoS 2 or a will.
-fn event_to_store(command: &CommandExt) -> Option<&Event> {
+fn event_to_store(command: &Command) -> Option<&Event> {
     match command {
-        CommandExt::PublishOnce(keyed) => keyed.event.as_ref(),
-        CommandExt::Session { command, .. } => match &**command {
+        Command::PublishOnce(keyed) => keyed.event.as_ref(),
+        Command::Session { command, .. } => match &**command {
             SessionCommand::Open { options, .. } => options.change.publish.as_ref(),
             SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) => {
                 change.publish.as_ref()
@@ -307,14 +307,19 @@ impl EventLoop {
                 }
                 self.release_source(permit);
             }
-            Traffic::Extension { client, request, permit } => {
-                let ExtensionRequest { request, command, readable, unless_set } = *request;
+            Traffic::Command { client, request, permit } => {
+                let SoleCommand { request, command, readable, unless_set } = *request;
                 match unless_set.filter(|name| self.broker.has_filter_set(name)) {
                     Some(name) => {
                         self.enqueue(client, |outbox| outbox.reply(request, Reply::Refused(foreign_set(&name))));
                         self.flush_notifications();
                     }
-                    None => self.handle_ext(InputExt::Command { client, request, command, readable }),
+                    None => self.handle(match readable {
+                        Some(readable) => {
+                            Input::RestrictedCommand { client, request, command: Box::new(command), readable }
+                        }
+                        None => Input::Command { client, request, command },
+                    }),
                 }
                 self.release_source(permit);
             }
@@ -327,7 +332,7 @@ impl EventLoop {
                 self.fan_out.remove(client);
                 if let Some(entry) = self.clients.remove(&client) {
                     if entry.is_dismissed() {
-                        self.handle_ext(InputExt::Dismissed(vec![client]));
+                        self.handle(Input::Dismissed(vec![client]));
                     }
                     self.handle(Input::ClientDisconnected { client });
                 }
@@ -338,7 +343,7 @@ impl EventLoop {
 
     pub(super) fn do_idle_work(&mut self) {
         self.idle_work_delay = Duration::ZERO;
-        self.handle_ext(InputExt::Idle);
+        self.handle(Input::Idle);
     }
 
     fn record_turn(&self, sizer: &BatchSizer, handled: usize, started_at: Instant) {

@@ -41,7 +41,7 @@ use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
-use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem};
+use enroute_broker::{Input, LOG_FORMAT, LogEntry, Position, Problem};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use fetch::Fetch;
 use gaps::{Cause, PendingGap};
@@ -196,9 +196,9 @@ impl Storage {
         context: &StorageContext,
         clock: RunClock,
     ) -> Result<(UnboundedSender<LogRequest>, Recovery, Arc<LogThread>), NodeError> {
-        let format = InputExt::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
+        let format = Input::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
         // The channel is still empty.
-        let _ = context.core.control.try_send(ControlInput::StorageExt(format));
+        let _ = context.core.control.try_send(ControlInput::Storage(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, usage, limits, recovered, .. } = self;
         let writer = Writer::new(context.clone(), data_dir.clone(), log, usage, limits, recovered.first.ran, clock);
@@ -233,8 +233,8 @@ fn report_gaps(gaps: &[PendingGap], incarnation: u64, context: &StorageContext) 
     context.problems.report(Problem::new(LOG_DAMAGED, cause, remedy));
     let now = Position { incarnation, number: 0 };
     for gap in gaps {
-        let input = InputExt::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
-        context.core.control.try_send(ControlInput::StorageExt(input)).ok()?;
+        let input = Input::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
+        context.core.control.try_send(ControlInput::Storage(input)).ok()?;
     }
     // The core handles inputs in order, so any question serves as a barrier.
     let (question, answer) = oneshot::channel();

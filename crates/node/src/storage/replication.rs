@@ -28,7 +28,7 @@ use crate::Settings;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput};
 use crate::storage::{Recovery, StorageContext};
 use bytes::Bytes;
-use enroute_broker::{Input, InputExt, LOG_FORMAT, Position, Recovered};
+use enroute_broker::{Input, LOG_FORMAT, Position, Recovered};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -77,13 +77,13 @@ impl NodePort {
 
     /// Tells the core that the log's last segment has this format from now on.
     pub async fn send_log_format(&self, format: u32) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::LogFormat(format))).await;
+        let _ = self.control.send(ControlInput::Storage(Input::LogFormat(format))).await;
         self.log_format.send_replace(format);
     }
 
     /// Tells the core how many bytes of events it may accept.
     pub async fn send_disk_room(&self, bytes: u64) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;
+        let _ = self.control.send(ControlInput::Storage(Input::DiskRoom { bytes })).await;
     }
 
     /// Tells the node whether the prefix of a checkpoint is being stored, which slows imports into filter sets.
@@ -93,7 +93,7 @@ impl NodePort {
 
     /// Asks the core to release the oldest segment.
     pub async fn send_retention_due(&self, Due { upto, is_over_size }: Due) {
-        let _ = self.control.send(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size })).await;
+        let _ = self.control.send(ControlInput::Storage(Input::RetentionDue { upto, is_over_size })).await;
     }
 }
 
@@ -226,10 +226,10 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Passes [`InputExt::LogCopy`] to the core, and waits until the gap is stored. Returns `None` if the node stops.
+    /// Passes [`Input::LogCopy`] to the core, and waits until the gap is stored. Returns `None` if the node stops.
     pub async fn report_copy(&mut self, ends: Vec<Position>) -> Option<()> {
         self.log_format.wait_for(|format| *format >= LOG_FORMAT).await.ok()?;
-        self.control.send(ControlInput::StorageExt(InputExt::LogCopy(ends))).await.ok()?;
+        self.control.send(ControlInput::Storage(Input::LogCopy(ends))).await.ok()?;
         // The core handles inputs in order, and the storage stores requests in order.
         let (question, answer) = oneshot::channel();
         self.control.send(ControlInput::FilterCount(question)).await.ok()?;

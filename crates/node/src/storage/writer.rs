@@ -14,7 +14,7 @@ use crate::run_clock::RunClock;
 use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
-use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, LogEntry, Position, Problem};
+use enroute_broker::{Fetched, Input, LOG_FORMAT, LogEntry, Position, Problem};
 use enroute_log::{Error, Log};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -218,7 +218,7 @@ impl Writer {
             Ok((mut log, ..)) => {
                 log.set_settings(settings);
                 // The disk may have been read-only at the start.
-                self.send_control(ControlInput::StorageExt(InputExt::LogFormat(log.format())));
+                self.send_control(ControlInput::Storage(Input::LogFormat(log.format())));
                 self.on_opened();
                 log.keep_summaries(summaries::settings(&self.data_dir));
                 self.log = Some(log);
@@ -261,7 +261,7 @@ impl Writer {
         }
         let bytes = space.map_or(AMPLE_BYTES, |space| space.room(self.log.as_ref()));
         if std::mem::replace(&mut self.room, bytes).min(bytes) < AMPLE_BYTES {
-            self.send_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes }));
+            self.send_control(ControlInput::Storage(Input::DiskRoom { bytes }));
         }
     }
 
@@ -323,9 +323,9 @@ impl Writer {
             };
             match begun {
                 Ok(()) => {
-                    let format = InputExt::LogFormat(log.format());
+                    let format = Input::LogFormat(log.format());
                     self.next_segment_attempt = None;
-                    self.send_control(ControlInput::StorageExt(format));
+                    self.send_control(ControlInput::Storage(format));
                     self.on_opened();
                 }
                 // The last segment grows meanwhile.
@@ -357,14 +357,14 @@ impl Writer {
         if std::mem::replace(&mut self.due, due) != due
             && let Some(Due { upto, is_over_size }) = due
         {
-            self.send_control(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size }));
+            self.send_control(ControlInput::Storage(Input::RetentionDue { upto, is_over_size }));
         }
         let needs_room = self.limits.yields_to_disk && due.is_none() && Space::is_scarce(self.room, self.limits);
         let oldest = self.log.as_ref().filter(|_| needs_room).and_then(Log::oldest_segment).map(end_of);
         if std::mem::replace(&mut self.room_request, oldest) != oldest
             && let Some(upto) = oldest
         {
-            self.send_control(ControlInput::StorageExt(InputExt::RoomNeeded { upto }));
+            self.send_control(ControlInput::Storage(Input::RoomNeeded { upto }));
         }
     }
 
@@ -441,7 +441,7 @@ impl Writer {
             self.context.problems.is_disk_full.store(true, Ordering::Relaxed);
             tracing::warn!(%error, "durable events are waiting for free disk space");
             // Any input ends the wait of the publishers, who would otherwise learn of it only after a timeout.
-            self.send_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes: self.room }));
+            self.send_control(ControlInput::Storage(Input::DiskRoom { bytes: self.room }));
         }
     }
 

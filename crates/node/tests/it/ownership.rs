@@ -1,9 +1,8 @@
 //! Durable subscriptions under access rules: owned names, restricted consumers and dead letters.
 
 use crate::support::{Rules, client, end_of, event, filter, message, number, take, within};
-use enroute_broker::{Attachment, CommandExt, DurableCommand, FilterChange, ReplyExt};
+use enroute_broker::{Attachment, Command, DurableCommand, FilterChange, Reply};
 use enroute_node::{Client, ClientError, Event, Mode, Node, Options, RejectionKind};
-use enroute_session::Response;
 use std::time::Duration;
 
 const RULES: &str = r#"
@@ -43,8 +42,8 @@ async fn user(node: &Node, name: &str) -> Client {
     within("connect", node.client_for(Some(name), Options::default())).await.unwrap()
 }
 
-async fn call(client: &Client, name: &str, command: DurableCommand) -> Result<Response, ClientError> {
-    within("a command", client.command_ext(CommandExt::Durable { name: name.into(), command })).await
+async fn call(client: &Client, name: &str, command: DurableCommand) -> Result<Reply, ClientError> {
+    within("a command", client.execute(Command::Durable { name: name.into(), command })).await
 }
 
 async fn create(client: &Client, name: &str, wanted: &str) {
@@ -54,7 +53,7 @@ async fn create(client: &Client, name: &str, wanted: &str) {
 
 async fn peek(client: &Client, name: &str) -> usize {
     match call(client, name, DurableCommand::Peek { limit: 10 }).await {
-        Ok(Response::Data(ReplyExt::Events(events))) => events.len(),
+        Ok(Reply::Events(events)) => events.len(),
         other => panic!("{other:?}"),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::request::Request;
 use enroute_filter::Filter;
-use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Reply};
+use enroute_protocol::{Attachment, BrokerId, Command, ConsumerLimits, DurableCommand, Reply};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl ConsumerEntry {
                 attachment.shared.clone_from(shared);
                 attachment.max_in_flight = *max_in_flight;
                 attachment.must_exist = true;
-                let command = CommandExt::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
+                let command = Command::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
                 Request::Reattach { command: Box::new(command) }
             }
         }
@@ -58,34 +58,23 @@ impl ActiveSubscriptions {
         match command {
             Command::Subscribe { name, filter } => drop(filters.subscriptions.insert(name.clone(), filter.clone())),
             Command::Advertise { name, filter } => drop(filters.advertisements.insert(name.clone(), filter.clone())),
-            Command::Unsubscribe { name } => {
-                if filters.subscriptions.remove(name).is_none() {
-                    filters.shared.remove(name);
-                }
+            Command::Unsubscribe { name } if filters.subscriptions.contains_key(name) => {
+                drop(filters.subscriptions.remove(name))
             }
             Command::Unadvertise { name } => drop(filters.advertisements.remove(name)),
             Command::Join { name, .. } => {
                 drop(filters.shared.insert(name.clone(), ConsumerEntry::Group(command.clone())))
             }
-            Command::Forget { name } => drop(filters.shared.remove(name)),
-            Command::Publisher { .. }
-            | Command::SubscribeDurably { .. }
-            | Command::Acknowledge { .. }
-            | Command::Refuse { .. }
-            | Command::Replay { .. }
-            | Command::FindDurable { .. }
-            | Command::ReloadAccess => {}
-        }
-    }
-
-    /// Like [`ActiveSubscriptions::record`], for an extension command.
-    pub(crate) fn record_ext(&self, command: &CommandExt) {
-        if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
-            let consumer =
-                ConsumerEntry::Durable { shared: attachment.shared.clone(), max_in_flight: attachment.max_in_flight };
-            let mut filters = self.0.lock();
-            filters.narrowed.remove(name);
-            filters.shared.insert(name.clone(), consumer);
+            Command::Unsubscribe { name } | Command::Forget { name } => drop(filters.shared.remove(name)),
+            Command::Durable { name, command: DurableCommand::Attach(attachment) } => {
+                let consumer = ConsumerEntry::Durable {
+                    shared: attachment.shared.clone(),
+                    max_in_flight: attachment.max_in_flight,
+                };
+                filters.narrowed.remove(name);
+                filters.shared.insert(name.clone(), consumer);
+            }
+            _ => {}
         }
     }
 

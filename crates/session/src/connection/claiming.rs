@@ -2,10 +2,10 @@
 
 use super::request::Request;
 use super::request_queue::session_ended;
-use crate::consume::handle::mismatch;
+use crate::ClientError;
+use crate::client::unexpected;
 use crate::publish::claim::{Claim, Stage};
-use crate::{ClientError, Response};
-use enroute_protocol::{BrokerId, CommandExt, ProducerClaim, ProducerInfo, ReplyExt};
+use enroute_protocol::{BrokerId, Command, ProducerClaim, ProducerInfo, Reply};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,7 +25,7 @@ impl Claiming {
         };
         self.claim.on_granted(self.broker, &granted);
         if self.claim.stage() == Stage::FailedOver {
-            self.call(CommandExt::AllowSequenceGaps).await?;
+            self.call(Command::AllowSequenceGaps).await?;
         }
         Ok(granted)
     }
@@ -40,22 +40,22 @@ impl Claiming {
 
     async fn request_claim(&self) -> Result<ProducerClaim, ClientError> {
         let (name, token) = (self.claim.name.clone(), self.claim.token(self.broker));
-        match self.call(CommandExt::ClaimProducer { name, token }).await? {
-            Response::Data(ReplyExt::ProducerClaim(granted)) => Ok(*granted),
-            response => Err(mismatch(response)),
+        match self.call(Command::ClaimProducer { name, token }).await? {
+            Reply::ProducerClaim(granted) => Ok(*granted),
+            reply => Err(unexpected(reply)),
         }
     }
 
     async fn describe(&self) -> Result<ProducerInfo, ClientError> {
-        match self.call(CommandExt::DescribeProducer { name: self.claim.name.clone() }).await? {
-            Response::Data(ReplyExt::Producer(stored)) => Ok(stored.unwrap_or_default()),
-            response => Err(mismatch(response)),
+        match self.call(Command::DescribeProducer { name: self.claim.name.clone() }).await? {
+            Reply::Producer(stored) => Ok(stored.unwrap_or_default()),
+            reply => Err(unexpected(reply)),
         }
     }
 
-    async fn call(&self, command: CommandExt) -> Result<Response, ClientError> {
+    async fn call(&self, command: Command) -> Result<Reply, ClientError> {
         let (answer, reply) = oneshot::channel();
-        self.requests.send(Request::Extension { command: Box::new(command), answer }).map_err(|_| session_ended())?;
-        reply.await.map_err(|_| session_ended())?
+        self.requests.send(Request::Command { command: Box::new(command), answer }).map_err(|_| session_ended())?;
+        super::request::unless_refused(reply.await.map_err(|_| session_ended())??)
     }
 }

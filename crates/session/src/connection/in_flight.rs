@@ -120,8 +120,7 @@ impl InFlight {
 impl Window {
     /// Returns whether a close can go on.
     fn settle(&mut self) -> bool {
-        let is_dispensable = |waiter: &&Waiter| matches!(waiter, Waiter::Extension { is_only_waiting: true, .. });
-        self.dispensable = self.waiters.iter().flatten().filter(is_dispensable).count();
+        self.dispensable = self.waiters.iter().flatten().filter(|waiter| waiter.is_dispensable()).count();
         self.unanswered == self.dispensable
     }
 

@@ -13,7 +13,7 @@ use crate::memory::Untaken;
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, Refusal, Reply, ReplyExt, RequestId};
+use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame, Traffic, decode_age};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -228,10 +228,10 @@ impl Reader<'_> {
                 ServerFrame::Receipts { first, count, receipt } => {
                     self.on_receipts(first, count, receipt, &mut batch.tickets, on_reply)?;
                 }
-                ServerFrame::Status { request: NOTIFICATION, json } => match enroute_wire::decode_reply_ext(&json) {
-                    Ok(ReplyExt::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
-                    Ok(ReplyExt::SourceComplete(source)) => self.session.gaps.end_delay(source),
-                    Ok(ReplyExt::Bookmark { name, ids, covered }) => {
+                ServerFrame::Status { request: NOTIFICATION, json } => match enroute_wire::decode_reply(&json) {
+                    Ok(Reply::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
+                    Ok(Reply::SourceComplete(source)) => self.session.gaps.end_delay(source),
+                    Ok(Reply::Bookmark { name, ids, covered }) => {
                         self.session.inbox.durable.bookmark(&name, &ids, covered)
                     }
                     _ => {}

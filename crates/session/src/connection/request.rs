@@ -8,8 +8,8 @@ use crate::publish::batch::PublishBatch;
 use crate::publish::claim::Claim;
 use crate::publish::receipts::Ticket;
 use enroute_filter::Event;
-use enroute_protocol::{Command, CommandExt, ProducerClaim, Purpose, Reply, ReplyExt};
-use enroute_wire::{ServerFrame, decode_reply_ext};
+use enroute_protocol::{Command, ProducerClaim, Purpose, Reply};
+use enroute_wire::{ServerFrame, decode_reply};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -42,13 +42,9 @@ pub(crate) enum Request {
     Restore {
         command: Box<Command>,
     },
-    Extension {
-        command: Box<CommandExt>,
-        answer: oneshot::Sender<Result<Response, ClientError>>,
-    },
     /// Attaches a durable consumer again on a new connection.
     Reattach {
-        command: Box<CommandExt>,
+        command: Box<Command>,
     },
     /// Obtains or restores a claim on a producer id.
     Claim {
@@ -87,9 +83,6 @@ impl Request {
                 Waiter::Publish { ticket: outgoing.ticket, again: outgoing.is_numbered().then(|| Box::new(outgoing)) }
             }
             Request::Status { event: _, answer } => Waiter::Status { answer },
-            Request::Extension { command, answer } => {
-                Waiter::Extension { answer, is_only_waiting: matches!(*command, CommandExt::WaitUploaded { .. }) }
-            }
             Request::Reattach { command } => Waiter::Reattach { name: command.name().into() },
             Request::Claim { claim: _, answer } => Waiter::Claim { answer },
             Request::Close { .. } | Request::Batch(_) => unreachable!("the caller handles these"),
@@ -103,11 +96,6 @@ pub(crate) enum Waiter {
     Command {
         command: Box<Command>,
         answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
-    },
-    Extension {
-        answer: oneshot::Sender<Result<Response, ClientError>>,
-        /// Whether the command changes nothing and can take long, so that a close does not wait for its reply.
-        is_only_waiting: bool,
     },
     Reattach {
         name: Arc<str>,
@@ -126,13 +114,17 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
+    /// Whether its command changes nothing and can take long, so that a close does not wait for the reply.
+    pub(super) fn is_dispensable(&self) -> bool {
+        matches!(self, Waiter::Command { command, .. } if matches!(**command, Command::WaitUploaded { .. }))
+    }
+
     /// Fails the request. Its sender may have stopped waiting.
     pub(crate) fn fail(self, requests: &RequestQueue, error: ClientError) {
         match self {
             Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
             Waiter::Command { answer: Some(answer), .. } => drop(answer.send(Err(error))),
             Waiter::Status { answer } => drop(answer.send(Err(error))),
-            Waiter::Extension { answer, .. } => drop(answer.send(Err(error))),
             Waiter::Claim { answer } => drop(answer.send(Err(error))),
             Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
         }
@@ -153,25 +145,19 @@ impl Waiter {
     }
 }
 
-/// The broker's answer to [`Client::command_ext`](crate::Client::command_ext).
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Response {
-    /// An answer without data, such as `Stored`. It is never a refusal.
-    Reply(Reply),
-    /// An answer with data.
-    Data(ReplyExt),
+/// The reply to a command in a frame.
+pub(crate) fn reply_in(frame: ServerFrame) -> Result<Reply, ClientError> {
+    match frame {
+        ServerFrame::Reply { reply, .. } => Ok(reply),
+        ServerFrame::Status { json, .. } => decode_reply(&json).map_err(ClientError::protocol),
+        _ => Err(ClientError::protocol("unexpected kind of reply")),
+    }
 }
 
-impl Response {
-    pub(crate) fn read(frame: ServerFrame) -> Result<Response, ClientError> {
-        match frame {
-            ServerFrame::Reply { reply: Reply::Refused(refusal), .. } => Err(refusal.into()),
-            ServerFrame::Reply { reply, .. } => Ok(Response::Reply(reply)),
-            ServerFrame::Status { json, .. } => {
-                decode_reply_ext(&json).map(Response::Data).map_err(ClientError::protocol)
-            }
-            _ => Err(ClientError::protocol("unexpected kind of reply")),
-        }
+/// Converts a refusal to an error.
+pub(crate) fn unless_refused(reply: Reply) -> Result<Reply, ClientError> {
+    match reply {
+        Reply::Refused(refusal) => Err(refusal.into()),
+        reply => Ok(reply),
     }
 }

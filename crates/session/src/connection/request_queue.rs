@@ -256,10 +256,8 @@ impl RequestQueue {
         state.extra_capacity = Arc::strong_count(&self.blocked) - 1;
         drop(state);
         for request in taken.iter() {
-            match request {
-                Request::Command { command, .. } => self.active.record(command),
-                Request::Extension { command, .. } => self.active.record_ext(command),
-                _ => {}
+            if let Request::Command { command, .. } = request {
+                self.active.record(command);
             }
         }
         self.emptied.notify_waiters();

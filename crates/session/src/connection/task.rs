@@ -3,7 +3,7 @@
 use super::failover::{DialTarget, Failover};
 use super::in_flight::{Abandoned, InFlight};
 use super::notices::Notices;
-use super::request::{Request, Waiter};
+use super::request::{Request, Waiter, reply_in};
 use super::request_queue::RequestQueue;
 use super::{Connection, Dialed};
 use crate::client::expect_receipt;
@@ -11,7 +11,7 @@ use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
 use crate::consume::losses::Loss;
 use crate::publish::offline_buffer::OfflineBuffer;
-use crate::{ClientError, ConnectionState, ConnectionStatus, Notice, Options, Response, Subscribed};
+use crate::{ClientError, ConnectionState, ConnectionStatus, Notice, Options, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, Gap, Refusal, RejectionKind, Reply};
 use enroute_wire::{RefusalCode, ServerFrame};
@@ -333,7 +333,11 @@ fn is_worth_reporting(error: &ClientError) -> bool {
 fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
     let SessionState { requests, notices, inbox, .. } = session;
     match (waiter, frame) {
-        (Waiter::Command { command, answer }, ServerFrame::Reply { reply, .. }) => {
+        (Waiter::Command { command, answer }, frame) => {
+            let reply = match reply_in(frame) {
+                Ok(reply) => reply,
+                Err(error) => return Waiter::Command { command, answer }.fail(requests, error),
+            };
             if lasting_refusal(&reply).is_some() {
                 requests.active.refused(&command);
             }
@@ -355,7 +359,6 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
         (Waiter::Status { answer }, ServerFrame::Reply { reply: Reply::Refused(refusal), .. }) => {
             drop(answer.send(Err(refusal.into())));
         }
-        (Waiter::Extension { answer, .. }, frame) => drop(answer.send(Response::read(frame))),
         (Waiter::Reattach { name }, ServerFrame::Reply { reply, .. }) => {
             if let Some(refusal) = lasting_refusal(&reply) {
                 session.end_consumer(&name, refusal.clone().into());

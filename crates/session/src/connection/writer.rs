@@ -53,7 +53,7 @@ impl<S: AsyncWrite> Writer<S> {
     /// Changes the heartbeat interval, and asks the broker to do the same.
     pub(super) fn set_keep_alive(&mut self, interval: Duration) -> Result<(), ClientError> {
         self.keepalive.set_interval(interval);
-        wire::encode_keep_alive(interval, &mut self.buffer).map_err(ClientError::Unsendable)
+        wire::ClientFrame::HeartbeatInterval(interval).encode(&mut self.buffer).map_err(ClientError::Unsendable)
     }
 
     /// Sends a goodbye and shuts the stream down. Returns whether that has worked.
@@ -137,11 +137,8 @@ impl<S: AsyncWrite> Writer<S> {
                 Request::Publish(Outgoing { purpose, event, .. }) => {
                     wire::encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)
                 }
-                Request::Command { command, .. } | Request::Restore { command } => {
-                    ClientFrame::Request { request: number, command: (**command).clone() }.encode(&mut self.buffer)
-                }
-                Request::Extension { command, .. } | Request::Reattach { command } => {
-                    wire::encode_command_ext(number, command, &mut self.buffer)
+                Request::Command { command, .. } | Request::Restore { command } | Request::Reattach { command } => {
+                    wire::encode_command(number, command, &mut self.buffer)
                 }
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)

@@ -1,14 +1,13 @@
 //! The common part of all consumers that acknowledge events: durable subscriptions, queue groups and replays.
 
-use super::handle::{mismatch, subscribed};
 use super::losses::{Loss, Losses};
 use crate::client::expect_stored;
 use crate::consumer::PublishTime;
 use crate::mailbox::Mailbox;
 use crate::memory::Untaken;
-use crate::{Client, ClientError, Delivery, Response, Subscribed};
+use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Nack, NameHash, Position, Retry, SetCommand};
+use enroute_protocol::{BrokerId, Command, EventId, Nack, NameHash, Position, Retry, SetCommand};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -338,14 +337,8 @@ pub(crate) fn send_nack(client: &Client, name: Arc<str>, nack: Nack) {
     if nack.retry == Retry::Backoff {
         client.command_nowait(Command::Refuse { name, at: nack.at, reason: nack.reason.into() });
     } else {
-        drop(client.command_ext_pipelined(CommandExt::Nack { name, nack }));
+        drop(client.execute_pipelined(Command::Nack { name, nack }));
     }
-}
-
-/// The request that starts the deliveries.
-pub(crate) enum StartRequest {
-    Command(Command),
-    Extension(CommandExt),
 }
 
 impl Attached {
@@ -356,15 +349,12 @@ impl Attached {
     }
 
     /// Starts the deliveries, replacing any consumer of the same name.
-    pub(crate) async fn start(&self, request: StartRequest) -> Result<Subscribed, ClientError> {
+    pub(crate) async fn start(&self, request: Command) -> Result<Subscribed, ClientError> {
         let older = self.client.inbox().durable.0.lock().insert(self.name.clone(), self.queue.clone());
         if let Some(older) = older {
             older.close(&ClientError::disconnected("this session has attached to the subscription again"));
         }
-        match request {
-            StartRequest::Command(command) => Subscribed::from_reply(self.client.command(command).await?),
-            StartRequest::Extension(command) => subscribed(self.client.command_ext(command).await?),
-        }
+        Subscribed::from_reply(self.client.command(request).await?)
     }
 
     /// Sends an acknowledgement now. The future waits for the confirmation, and resends after each reconnect.
@@ -399,18 +389,17 @@ impl Attached {
         let (client, name) = (self.client.clone(), self.name.clone());
         let command = if nack.retry == Retry::Backoff {
             let command = Box::new(SetCommand::Fail { at: nack.at, names, reason: nack.reason.clone() });
-            CommandExt::FilterSet { name: name.clone(), command }
+            Command::FilterSet { name: name.clone(), command }
         } else {
-            CommandExt::Nack { name: name.clone(), nack: nack.clone().for_names(names) }
+            Command::Nack { name: name.clone(), nack: nack.clone().for_names(names) }
         };
-        let mut reply = client.command_ext_pipelined(command.clone());
+        let mut reply = client.execute_pipelined(command.clone());
         async move {
             loop {
                 match reply.await {
-                    Ok(Response::Reply(reply)) => return expect_stored(reply),
-                    Ok(response) => return Err(mismatch(response)),
+                    Ok(reply) => return expect_stored(reply),
                     Err(ClientError::Disconnected { .. }) if client.connected().await? == broker => {
-                        reply = client.command_ext_pipelined(command.clone());
+                        reply = client.execute_pipelined(command.clone());
                     }
                     Err(error @ ClientError::Disconnected { .. }) => return Err(error),
                     Err(error) => {

@@ -4,7 +4,7 @@ use crate::connection::request::Request;
 use crate::connection::state::SourceDelay;
 use crate::mailbox::Mailbox;
 use crate::{Client, ConnectionStatus};
-use enroute_protocol::{BrokerId, CommandExt, EventId, Gap};
+use enroute_protocol::{BrokerId, Command, EventId, Gap};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use tokio::sync::{oneshot, watch};
@@ -96,8 +96,8 @@ impl Gaps {
     /// The request with which a new connection continues the delays.
     pub(crate) fn restore_request(&self) -> Option<Request> {
         let starts: Vec<EventId> = self.lock().state.awaited.values().copied().collect();
-        let command = (!starts.is_empty()).then(|| Box::new(CommandExt::AwaitSources(starts)))?;
-        Some(Request::Extension { command, answer: oneshot::channel().0 })
+        let command = (!starts.is_empty()).then(|| Box::new(Command::AwaitSources(starts)))?;
+        Some(Request::Command { command, answer: oneshot::channel().0 })
     }
 
     fn change_statuses(&self, change: &dyn Fn(&mut ConnectionStatus)) {
@@ -152,14 +152,14 @@ impl Client {
     /// Continues the delays of another session. Only the gateway needs this, for a browser that reconnects.
     ///
     /// # Errors
-    /// As [`Client::command_ext`]. The sources then stay incomplete.
+    /// As [`Client::execute`]. The sources then stay incomplete.
     #[doc(hidden)]
     pub async fn await_sources(&self, sources: &[BrokerId]) -> Result<(), crate::ClientError> {
         let starts: Vec<_> = sources.iter().map(|&origin| EventId { origin, incarnation: 0, sequence: 0 }).collect();
         for after in &starts {
             self.shared.gaps.begin_delay(*after);
         }
-        self.command_ext(CommandExt::AwaitSources(starts)).await.map(drop)
+        self.execute(Command::AwaitSources(starts)).await.map(drop)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Operations on one durable subscription at its home.
 
-use super::attached::{Attached, Kind, StartRequest};
+use super::attached::{Attached, Kind};
 use crate::client::{Shared, expect_stored, unexpected};
-use crate::{Client, ClientError, Response, Subscribed};
+use crate::{Client, ClientError, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{
-    Attachment, Command, CommandExt, ConsumerLimits, DurableCommand, DurableInfo, DurableOptions, EventId,
-    FilterChange, ReplyExt, StartPosition,
+    Attachment, Command, ConsumerLimits, DurableCommand, DurableInfo, DurableOptions, EventId, FilterChange, Reply,
+    StartPosition,
 };
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -116,14 +116,14 @@ impl DurableHandle {
         start: StartPosition,
         options: DurableOptions,
     ) -> Result<Subscribed, ClientError> {
-        subscribed(self.send(DurableCommand::Create { filter, start, options }).await?)
+        Subscribed::from_reply(self.send(DurableCommand::Create { filter, start, options }).await?)
     }
 
     /// Returns the subscription's configuration and state.
     pub async fn show(&self) -> Result<DurableInfo, ClientError> {
         match self.send(DurableCommand::Show).await? {
-            Response::Data(ReplyExt::Durable(info)) => Ok(*info),
-            response => Err(mismatch(response)),
+            Reply::Durable(info) => Ok(*info),
+            reply => Err(unexpected(reply)),
         }
     }
 
@@ -131,23 +131,20 @@ impl DurableHandle {
     /// broker refuses a change that would discard events with
     /// [`FilterChange`](enroute_protocol::RejectionKind::FilterChange).
     pub async fn update(&self, filter: Option<Filter>, options: DurableOptions) -> Result<Subscribed, ClientError> {
-        subscribed(self.send(DurableCommand::Update { filter, options, change: self.change() }).await?)
+        Subscribed::from_reply(self.send(DurableCommand::Update { filter, options, change: self.change() }).await?)
     }
 
     /// Moves the subscription to another position. Without [`force`](DurableHandle::force), the broker refuses with
     /// [`InUse`](enroute_protocol::RejectionKind::InUse) while a consumer is attached.
     pub async fn seek(&self, to: StartPosition) -> Result<(), ClientError> {
-        match self.send(DurableCommand::Seek { to, force: self.force }).await? {
-            Response::Reply(reply) => expect_stored(reply),
-            response => Err(mismatch(response)),
-        }
+        expect_stored(self.send(DurableCommand::Seek { to, force: self.force }).await?)
     }
 
     /// Returns the oldest unacknowledged events without consuming them: at most `limit`, 1,000 events or 1 MiB.
     pub async fn peek(&self, limit: u32) -> Result<Vec<WaitingEvent>, ClientError> {
         let events = match self.send(DurableCommand::Peek { limit }).await? {
-            Response::Data(ReplyExt::Events(events)) => events,
-            response => return Err(mismatch(response)),
+            Reply::Events(events) => events,
+            reply => return Err(unexpected(reply)),
         };
         let limits = self.home.connection().borrow().limits.clone();
         let decoded = events.into_iter().map(|peeked| {
@@ -188,7 +185,7 @@ impl DurableHandle {
         filter: Option<Filter>,
         shared: Option<ConsumerLimits>,
         key: Option<Arc<str>>,
-    ) -> StartRequest {
+    ) -> Command {
         let mut attachment = Attachment::default();
         attachment.must_exist = filter.is_none();
         attachment.filter = filter;
@@ -196,39 +193,25 @@ impl DurableHandle {
         attachment.shared = shared;
         attachment.key = key;
         attachment.change = self.change();
-        StartRequest::Extension(self.command(DurableCommand::Attach(attachment)))
+        self.command(DurableCommand::Attach(attachment))
     }
 
     fn change(&self) -> FilterChange {
         if self.force { FilterChange::Force } else { FilterChange::Safe }
     }
 
-    fn command(&self, command: DurableCommand) -> CommandExt {
-        CommandExt::Durable { name: self.name.clone(), command }
+    fn command(&self, command: DurableCommand) -> Command {
+        Command::Durable { name: self.name.clone(), command }
     }
 
-    async fn send(&self, command: DurableCommand) -> Result<Response, ClientError> {
-        self.home.command_ext(self.command(command)).await
-    }
-}
-
-pub(crate) fn subscribed(response: Response) -> Result<Subscribed, ClientError> {
-    match response {
-        Response::Reply(reply) => Subscribed::from_reply(reply),
-        response => Err(mismatch(response)),
+    async fn send(&self, command: DurableCommand) -> Result<Reply, ClientError> {
+        self.home.execute(self.command(command)).await
     }
 }
 
-pub(crate) fn count(response: Response) -> Result<u64, ClientError> {
+pub(crate) fn count(response: Reply) -> Result<u64, ClientError> {
     match response {
-        Response::Data(ReplyExt::Count(count)) => Ok(count),
-        response => Err(mismatch(response)),
-    }
-}
-
-pub(crate) fn mismatch(response: Response) -> ClientError {
-    match response {
-        Response::Reply(reply) => unexpected(reply),
-        Response::Data(data) => ClientError::protocol(format!("unexpected reply: {data:?}")),
+        Reply::Count(count) => Ok(count),
+        reply => Err(unexpected(reply)),
     }
 }

@@ -1,8 +1,8 @@
 //! Lists the durable subscriptions of one broker or of the whole network.
 
-use super::handle::mismatch;
-use crate::{Client, ClientError, Response};
-use enroute_protocol::{BrokerId, CommandExt, DurableInfo, Home, Refusal, ReplyExt};
+use crate::client::unexpected;
+use crate::{Client, ClientError};
+use enroute_protocol::{BrokerId, Command, DurableInfo, Home, Refusal, Reply};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -101,9 +101,9 @@ impl Client {
     async fn list_pages(&self, subscriptions: &mut Vec<DurableInfo>) -> Result<Vec<BrokerId>, ClientError> {
         let mut after = None;
         loop {
-            let page = match self.command_ext(CommandExt::ListDurable { after: after.clone() }).await? {
-                Response::Data(ReplyExt::DurablePage(page)) => page,
-                response => return Err(mismatch(response)),
+            let page = match self.execute(Command::ListDurable { after: after.clone() }).await? {
+                Reply::DurablePage(page) => page,
+                reply => return Err(unexpected(reply)),
             };
             subscriptions.extend(page.subscriptions);
             match page.next {

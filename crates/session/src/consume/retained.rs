@@ -1,8 +1,8 @@
 //! Reading a broker's map of retained messages.
 
-use super::handle::mismatch;
-use crate::{Client, ClientError, Response};
-use enroute_protocol::{CommandExt, ReplyExt, RetainedPage, RetainedQuery};
+use crate::client::unexpected;
+use crate::{Client, ClientError};
+use enroute_protocol::{Command, Reply, RetainedPage, RetainedQuery};
 
 impl Client {
     /// Makes the broker keep the retained messages of the whole network until it stops. Returns when the broker has
@@ -11,22 +11,22 @@ impl Client {
     /// A retained message is an event with `mqtt.retain = true`, a `topic` and that topic's levels.
     ///
     /// # Errors
-    /// As [`Client::command_ext`].
+    /// As [`Client::execute`].
     #[doc(hidden)]
     pub async fn keep_retained(&self) -> Result<(), ClientError> {
-        self.command_ext(CommandExt::KeepRetained).await.map(drop)
+        self.execute(Command::KeepRetained).await.map(drop)
     }
 
     /// Returns one page of the retained messages that match a query and that this client may read.
     ///
     /// # Errors
-    /// As [`Client::command_ext`]. The broker refuses the query unless it [keeps](Client::keep_retained) retained
+    /// As [`Client::execute`]. The broker refuses the query unless it [keeps](Client::keep_retained) retained
     /// messages.
     #[doc(hidden)]
     pub async fn find_retained(&self, query: RetainedQuery) -> Result<RetainedPage, ClientError> {
-        match self.command_ext(CommandExt::FindRetained(query)).await? {
-            Response::Data(ReplyExt::Retained(page)) => Ok(page),
-            response => Err(mismatch(response)),
+        match self.execute(Command::FindRetained(query)).await? {
+            Reply::Retained(page) => Ok(page),
+            reply => Err(unexpected(reply)),
         }
     }
 }

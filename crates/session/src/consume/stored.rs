@@ -1,14 +1,13 @@
 //! Stored sessions: state and one ordered queue under a name that is unique in the network.
 
 use crate::client::unexpected;
-use crate::connection::request::Request;
 use crate::memory::{IDLE_CAPACITY, Untaken};
-use crate::{Client, ClientError, Response};
+use crate::{Client, ClientError};
 use enroute_filter::Event;
 use enroute_protocol::session_delivery::{REDELIVERY, WITHHELD};
 use enroute_protocol::{
-    CommandExt, EventId, OpenMode, OpenSession, Position, RejectionKind, Reply, ReplyExt, SessionChange,
-    SessionCommand, SessionNotice, SessionPage, SessionState,
+    Command, EventId, OpenMode, OpenSession, Position, RejectionKind, Reply, SessionChange, SessionCommand,
+    SessionNotice, SessionPage, SessionState,
 };
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -199,9 +198,9 @@ impl Client {
         let mut session = StoredSession { client, handle, is_shared, slot, state };
         let clock_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         let command = SessionCommand::Open { name: name.into(), options, clock_ms };
-        match self.command_ext(CommandExt::Session { handle, command: Box::new(command) }).await? {
-            Response::Data(ReplyExt::Session(state)) => session.state = *state,
-            other => return Err(unexpected_response(other)),
+        match self.execute(Command::Session { handle, command: Box::new(command) }).await? {
+            Reply::Session(state) => session.state = *state,
+            other => return Err(unexpected(other)),
         }
         Ok(session)
     }
@@ -219,7 +218,7 @@ impl Client {
             routes.watchers.retain(|watcher| !watcher.is_closed());
             routes.watchers.push(watcher);
         }
-        self.command_ext(CommandExt::WatchSessions).await?;
+        self.execute(Command::WatchSessions).await?;
         names.await.map_err(|_| self.shared.requests.reason())?
     }
 
@@ -229,21 +228,14 @@ impl Client {
     /// The client is not an admin, or the connection is lost.
     #[doc(hidden)]
     pub async fn list_sessions(&self, after: Option<&str>) -> Result<SessionPage, ClientError> {
-        match self.command_ext(CommandExt::ListSessions { after: after.map(Arc::from) }).await? {
-            Response::Data(ReplyExt::SessionPage(page)) => Ok(page),
-            other => Err(unexpected_response(other)),
+        match self.execute(Command::ListSessions { after: after.map(Arc::from) }).await? {
+            Reply::SessionPage(page) => Ok(page),
+            other => Err(unexpected(other)),
         }
     }
 
     fn sessions(&self) -> &SessionRouter {
         &self.shared.inbox.sessions
-    }
-}
-
-fn unexpected_response(response: Response) -> ClientError {
-    match response {
-        Response::Reply(reply) => unexpected(reply),
-        Response::Data(_) => ClientError::protocol("unexpected kind of reply"),
     }
 }
 
@@ -337,14 +329,11 @@ impl StoredSession {
     }
 
     fn send(&self, command: SessionCommand) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
-        let (answer, response) = oneshot::channel();
-        let command = Box::new(CommandExt::Session { handle: self.handle, command: Box::new(command) });
-        let requests = Arc::clone(&self.client.shared.requests);
-        requests.put_now(Request::Extension { command, answer });
+        let reply = self.client.execute_pipelined(Command::Session { handle: self.handle, command: Box::new(command) });
         async move {
-            match response.await.map_err(|_| requests.reason())?? {
-                Response::Reply(Reply::Stored) => Ok(()),
-                other => Err(unexpected_response(other)),
+            match reply.await? {
+                Reply::Stored => Ok(()),
+                other => Err(unexpected(other)),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The options of a consumer, and the kind of subscription that they select.
 
 use super::{Consumer, ResumeToken, WhenFull};
-use crate::consume::attached::{Attached, Kind, StartRequest};
+use crate::consume::attached::{Attached, Kind};
 use crate::consume::queue::SubscriptionQueue;
 use crate::filter_set::FilterSet;
 use crate::{Client, ClientError, DurableHandle};
@@ -271,7 +271,7 @@ impl Options {
     async fn join(&self, client: Client, name: Arc<str>, filter: Filter) -> Result<Consumer, ClientError> {
         let max_in_flight = self.max_in_flight.unwrap_or(MemberOptions::default().at_once);
         let sharing = MemberOptions { at_once: max_in_flight, by: self.key.clone() };
-        let request = StartRequest::Command(Command::Join { name: name.clone(), filter, sharing });
+        let request = Command::Join { name: name.clone(), filter, sharing };
         let attached = Attached::new(client, name, Kind::Group { max_in_flight });
         Consumer::attach(attached, request, !self.ignores_losses).await
     }

@@ -3,10 +3,11 @@
 use super::Consumer;
 use super::feed::{AttachedFeed, Feed, PlainFeed, SessionFeed};
 use super::history::ReplayCursor;
-use crate::consume::attached::{Attached, Kind, ReplayState, StartRequest};
+use crate::consume::attached::{Attached, Kind, ReplayState};
 use crate::consume::queue::SubscriptionQueue;
 use crate::{Client, ClientError, ResumeToken, Subscribed};
 use enroute_filter::Filter;
+use enroute_protocol::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ impl Consumer {
     /// Attaches to a durable subscription, or joins a group.
     pub(super) async fn attach(
         attached: Attached,
-        request: StartRequest,
+        request: Command,
         reports_losses: bool,
     ) -> Result<Consumer, ClientError> {
         let subscribed = attached.start(request).await?;
@@ -59,7 +60,7 @@ impl Consumer {
             bookmark: None,
             is_caught_up: false,
         };
-        let request = StartRequest::Command(past.command(&name, past.started));
+        let request = past.command(&name, past.started);
         let attached = Arc::new(Attached::new(client, name, Kind::Replay));
         attached.queue.lock().state.past = Some(past);
         let subscribed = attached.start(request).await?;

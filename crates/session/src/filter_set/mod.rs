@@ -19,11 +19,12 @@ mod replace;
 pub use enroute_protocol::{FilterPage, NamedFilter, RefusedFilter};
 pub use replace::ReplaceReport;
 
-use crate::consume::handle::{count, mismatch, subscribed};
+use crate::client::unexpected;
+use crate::consume::handle::count;
 use crate::consumer::ConsumerBuilder;
-use crate::{Client, ClientError, DurableHandle, Response, Subscribed};
+use crate::{Client, ClientError, DurableHandle, Subscribed};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::{CommandExt, DurableOptions, Refusal, RejectionKind, ReplyExt, SetCommand};
+use enroute_protocol::{Command, DurableOptions, Refusal, RejectionKind, Reply, SetCommand};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -92,13 +93,13 @@ impl FilterSet {
     /// The set accepts only filters that `within` covers, and only clients that may read all events of `within`. By
     /// default, those are the events that this client may read.
     pub async fn create(&self, within: Option<Filter>, options: DurableOptions) -> Result<Subscribed, ClientError> {
-        subscribed(self.send(SetCommand::Create { within, options }).await?)
+        Subscribed::from_reply(self.send(SetCommand::Create { within, options }).await?)
     }
 
     /// Creates the set without options for a user of a gateway, who may read only some events.
     #[doc(hidden)]
     pub async fn open_within(&self, readable: Filter) -> Result<Subscribed, ClientError> {
-        subscribed(self.send(SetCommand::Open { readable }).await?)
+        Subscribed::from_reply(self.send(SetCommand::Open { readable }).await?)
     }
 
     /// Adds a filter, or replaces the one of this name, which has 1 to 255 bytes. Returns when the filter is stored and
@@ -122,11 +123,11 @@ impl FilterSet {
             }
             let Some(reply) = pending.pop_front() else { break };
             match reply.await? {
-                Response::Data(ReplyExt::RefusedFilters(more)) => refused.extend(more),
-                response => return Err(mismatch(response)),
+                Reply::RefusedFilters(more) => refused.extend(more),
+                reply => return Err(unexpected(reply)),
             }
         }
-        let subscribed = subscribed(self.send(SetCommand::Confirm).await?)?;
+        let subscribed = Subscribed::from_reply(self.send(SetCommand::Confirm).await?)?;
         Ok(PutReport { stored: total.saturating_sub(refused.len()) as u64, refused, subscribed })
     }
 
@@ -139,8 +140,8 @@ impl FilterSet {
     /// For the next page, pass [`FilterPage::next`] as `after`.
     pub async fn list(&self, prefix: &str, after: Option<&str>, limit: u32) -> Result<FilterPage, ClientError> {
         match self.send(SetCommand::List { prefix: prefix.into(), after: after.map(Into::into), limit }).await? {
-            Response::Data(ReplyExt::FilterPage(page)) => Ok(page),
-            response => Err(mismatch(response)),
+            Reply::FilterPage(page) => Ok(page),
+            reply => Err(unexpected(reply)),
         }
     }
 
@@ -150,8 +151,8 @@ impl FilterSet {
         loop {
             let response =
                 self.send(SetCommand::Match { event: Some(event.clone()), after: all.last().cloned() }).await?;
-            let Response::Data(ReplyExt::Matched { names, has_more }) = response else {
-                return Err(mismatch(response));
+            let Reply::Matched { names, has_more } = response else {
+                return Err(unexpected(response));
             };
             all.extend(names);
             if !has_more {
@@ -167,9 +168,9 @@ impl FilterSet {
     }
 
     /// Sends a command now, so that commands keep their order.
-    fn send(&self, command: SetCommand) -> impl Future<Output = Result<Response, ClientError>> + Send + use<> {
-        let command = CommandExt::FilterSet { name: self.name().into(), command: Box::new(command) };
-        self.0.client().command_ext_pipelined(command)
+    fn send(&self, command: SetCommand) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
+        let command = Command::FilterSet { name: self.name().into(), command: Box::new(command) };
+        self.0.client().execute_pipelined(command)
     }
 }
 

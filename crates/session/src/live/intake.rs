@@ -2,12 +2,12 @@
 
 use super::stored::{Storage, StoredFeed};
 use super::subscription::SubscriptionFeed;
-use crate::consume::handle::mismatch;
+use crate::client::unexpected;
 use crate::memory::Charge;
-use crate::{Client, ClientError, ConnectionStatus, Response};
+use crate::{Client, ClientError, ConnectionStatus};
 use enroute_filter::{Event, Filter};
 use enroute_live::{Table, TableOptions};
-use enroute_protocol::{CommandExt, EventId, ReplyExt};
+use enroute_protocol::{Command, EventId, Reply};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -41,11 +41,9 @@ enum Feed {
 
 /// Returns the broker's age, and whether its log has entries of earlier runs.
 async fn broker_age(client: &Client) -> Result<(Duration, bool), ClientError> {
-    match client.command_ext(CommandExt::Age).await? {
-        Response::Data(ReplyExt::Age(millis, has_earlier_runs)) => {
-            Ok((Duration::from_millis(millis), has_earlier_runs))
-        }
-        response => Err(mismatch(response)),
+    match client.execute(Command::Age).await? {
+        Reply::Age(millis, has_earlier_runs) => Ok((Duration::from_millis(millis), has_earlier_runs)),
+        reply => Err(unexpected(reply)),
     }
 }
 

@@ -1,10 +1,10 @@
 //! The retained MQTT messages with which a new stored table starts. They outlive the events in the logs.
 
-use crate::consume::handle::mismatch;
-use crate::{Client, ClientError, Response, RetainedQuery};
+use crate::client::unexpected;
+use crate::{Client, ClientError, RetainedQuery};
 use enroute_filter::{Event, Filter, Limits};
 use enroute_live::Table;
-use enroute_protocol::{CommandExt, ReplyExt};
+use enroute_protocol::{Command, Reply};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, timeout};
 
@@ -30,8 +30,8 @@ pub(super) async fn read_retained(
         let Some(next) = page.next else { break };
         query.from = next;
     }
-    match client.command_ext(CommandExt::Status).await? {
-        Response::Data(ReplyExt::Status(status)) => Ok(is_caught_up && status.retained.dropped == 0),
-        response => Err(mismatch(response)),
+    match client.execute(Command::Status).await? {
+        Reply::Status(status) => Ok(is_caught_up && status.retained.dropped == 0),
+        reply => Err(unexpected(reply)),
     }
 }

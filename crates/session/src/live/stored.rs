@@ -10,15 +10,15 @@ use super::retained::read_retained;
 use super::subscription::with_clearings;
 use super::wake_after;
 use crate::client::expect_stored;
+use crate::client::unexpected;
 use crate::connection::request_queue::session_ended;
-use crate::consume::handle::mismatch;
 use crate::consumer::{AckHandle, Consumer, Message};
-use crate::{Client, ClientError, DurableHandle, Response};
+use crate::{Client, ClientError, DurableHandle};
 use bytes::Bytes;
 use enroute_filter::{Filter, Test};
 use enroute_live::{Block, Table, TableOptions};
 use enroute_protocol::{
-    ASK_ATTRIBUTE, CommandExt, DurableInfo, DurableOptions, Refusal, ReplyExt, StartPosition, StateBytes, StateCommand,
+    ASK_ATTRIBUTE, Command, DurableInfo, DurableOptions, Refusal, Reply, StartPosition, StateBytes, StateCommand,
     TABLE_ATTRIBUTE, TABLE_SUBSCRIPTION_PREFIX, guard_tables,
 };
 use futures::future::{BoxFuture, OptionFuture, Shared};
@@ -343,8 +343,8 @@ impl Store {
         without_pages(with_clearings(scope, self.clearings.as_ref()).as_ref().unwrap_or(scope))
     }
 
-    async fn send(&self, command: StateCommand) -> Result<Response, ClientError> {
-        self.handle.client().command_ext(CommandExt::State(self.handle.name().into(), command)).await
+    async fn send(&self, command: StateCommand) -> Result<Reply, ClientError> {
+        self.handle.client().execute(Command::State(self.handle.name().into(), command)).await
     }
 
     /// Returns whether there were any blocks.
@@ -352,9 +352,9 @@ impl Store {
         let mut from = 0;
         loop {
             let blocks = match self.send(StateCommand::Read(from)).await? {
-                Response::Data(ReplyExt::State(blocks)) if blocks.is_empty() => return Ok(from > 0),
-                Response::Data(ReplyExt::State(blocks)) => blocks,
-                response => return Err(mismatch(response)),
+                Reply::State(blocks) if blocks.is_empty() => return Ok(from > 0),
+                Reply::State(blocks) => blocks,
+                reply => return Err(unexpected(reply)),
             };
             for (number, block) in blocks {
                 let block = (self.storage.decompress)(&block.0).map_err(ClientError::invalid)?;
@@ -406,14 +406,13 @@ impl Store {
     async fn write(&self, block: &Block) -> Result<u64, ClientError> {
         let bytes = Bytes::from((self.storage.compress)(&block.bytes).map_err(ClientError::invalid)?);
         for (index, part) in bytes.chunks(PART_BYTES).enumerate() {
-            match self.send(StateCommand::Write(index * PART_BYTES, StateBytes(bytes.slice_ref(part)))).await? {
-                Response::Reply(reply) => expect_stored(reply)?,
-                response => return Err(mismatch(response)),
-            }
+            expect_stored(
+                self.send(StateCommand::Write(index * PART_BYTES, StateBytes(bytes.slice_ref(part)))).await?,
+            )?;
         }
         match self.send(StateCommand::Commit(block.number, block.keep_from)).await? {
-            Response::Data(ReplyExt::Count(room)) => Ok(room),
-            response => Err(mismatch(response)),
+            Reply::Count(room) => Ok(room),
+            reply => Err(unexpected(reply)),
         }
     }
 

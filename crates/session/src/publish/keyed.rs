@@ -1,13 +1,9 @@
 //! Publishing with an idempotency key.
 
 use crate::client::expect_receipt;
-use crate::connection::request::Request;
-use crate::consume::handle::mismatch;
-use crate::{Client, ClientError, Response};
+use crate::{Client, ClientError};
 use enroute_filter::Event;
-use enroute_protocol::{CommandExt, KeyedEvent, Receipt, ReplyExt, chain_digest};
-use std::sync::Arc;
-use tokio::sync::oneshot;
+use enroute_protocol::{Command, KeyedEvent, Receipt, Reply, chain_digest};
 
 /// The result of [`Client::publish_once`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,17 +49,13 @@ impl Client {
     ) -> impl Future<Output = Result<KeyedReceipt, ClientError>> + Send + use<> {
         super::warn_of_hidden_values(&event);
         super::warn_of_missing_levels(enroute_protocol::Purpose::Event(crate::Mode::Durable), &event);
-        let (answer, response) = oneshot::channel();
-        let command = Box::new(CommandExt::PublishOnce(KeyedEvent::new(key, fingerprint, event)));
-        let requests = Arc::clone(&self.shared.requests);
-        requests.put_now(Request::Extension { command, answer });
+        let reply = self.execute_pipelined(Command::PublishOnce(KeyedEvent::new(key, fingerprint, event)));
         async move {
-            match response.await.map_err(|_| requests.reason())?? {
-                Response::Reply(reply) => Ok(KeyedReceipt { receipt: expect_receipt(reply)?, is_duplicate: false }),
-                Response::Data(ReplyExt::Duplicate(id)) => {
+            match reply.await? {
+                Reply::Duplicate(id) => {
                     Ok(KeyedReceipt { receipt: Receipt { id, destinations: 0, complete: true }, is_duplicate: true })
                 }
-                response => Err(mismatch(response)),
+                reply => Ok(KeyedReceipt { receipt: expect_receipt(reply)?, is_duplicate: false }),
             }
         }
     }

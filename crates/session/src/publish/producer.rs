@@ -3,10 +3,10 @@
 use super::claim::Claim;
 use crate::client::expect_stored;
 use crate::connection::request::Request;
-use crate::{Client, ClientError, Publication, Response};
+use crate::{Client, ClientError, Publication};
 use enroute_filter::Event;
-use enroute_protocol::{CommandExt, ProducerClaim, ProducerInfo, Purpose, Receipt};
-use enroute_protocol::{Refusal, ReplyExt};
+use enroute_protocol::{Command, ProducerClaim, ProducerInfo, Purpose, Receipt};
+use enroute_protocol::{Refusal, Reply};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -88,10 +88,10 @@ impl Client {
     /// Returns the state of a producer id without claiming it, or `None` if this broker has no events of it.
     ///
     /// # Errors
-    /// As [`Client::command_ext`].
+    /// As [`Client::execute`].
     pub async fn describe_producer(&self, name: &str) -> Result<Option<ProducerInfo>, ClientError> {
-        match self.command_ext(CommandExt::DescribeProducer { name: name.into() }).await? {
-            Response::Data(ReplyExt::Producer(info)) => Ok(info),
+        match self.execute(Command::DescribeProducer { name: name.into() }).await? {
+            Reply::Producer(info) => Ok(info),
             response => Err(ClientError::protocol(format!("unexpected reply: {response:?}"))),
         }
     }
@@ -99,12 +99,9 @@ impl Client {
     /// Deletes a producer id, so that its sequence starts again at 1. Its events stay in the log.
     ///
     /// # Errors
-    /// As [`Client::command_ext`]. The broker refuses an unknown id.
+    /// As [`Client::execute`]. The broker refuses an unknown id.
     pub async fn delete_producer(&self, name: &str) -> Result<(), ClientError> {
-        match self.command_ext(CommandExt::DeleteProducer { name: name.into() }).await? {
-            Response::Reply(reply) => expect_stored(reply),
-            response => Err(ClientError::protocol(format!("unexpected reply: {response:?}"))),
-        }
+        expect_stored(self.execute(Command::DeleteProducer { name: name.into() }).await?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Waiting until the hubs have stored a leaf's durable events.
 
 use crate::{Client, ClientError};
-use enroute_protocol::{CommandExt, RejectionKind};
+use enroute_protocol::{Command, RejectionKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Client {
 
     async fn call_wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let reply = self.command_ext(CommandExt::WaitUploaded { timeout_ms });
+        let reply = self.execute(Command::WaitUploaded { timeout_ms });
         match tokio::time::timeout(timeout.saturating_add(REPLY_TIME), reply).await {
             Ok(reply) => reply.map(drop),
             Err(_) => Err(RejectionKind::NotUploaded.refusal(NO_REPLY).into()),

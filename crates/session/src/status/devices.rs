@@ -1,7 +1,7 @@
 //! Listing the MQTT clients of a broker's gateway.
 
-use crate::{Client, ClientError, Response};
-use enroute_protocol::{CommandExt, DevicePage, MqttStatus, ReplyExt, StatusExt};
+use crate::{Client, ClientError};
+use enroute_protocol::{Command, DevicePage, MqttStatus, Reply, StatusExt};
 use futures::future::BoxFuture;
 
 /// The source from which a broker reports MQTT clients. A gateway implements it, because the broker does not see them.
@@ -21,8 +21,8 @@ impl Client {
     /// [`ClientError::Refused`] without that right, or if the broker's release has no such extension.
     #[doc(hidden)]
     pub async fn status_ext(&self) -> Result<StatusExt, ClientError> {
-        match self.command_ext(CommandExt::Status).await? {
-            Response::Data(ReplyExt::Status(status)) => Ok(*status),
+        match self.execute(Command::Status).await? {
+            Reply::Status(status) => Ok(*status),
             _ => Err(ClientError::protocol("the reply is not a status")),
         }
     }
@@ -34,9 +34,9 @@ impl Client {
     /// [`ClientError::Refused`] without that right, or if the broker's release cannot list devices.
     #[doc(hidden)]
     pub async fn devices(&self, search: &str, after: Option<&str>) -> Result<DevicePage, ClientError> {
-        let command = CommandExt::ListDevices { search: search.to_owned(), after: after.map(str::to_owned) };
-        match self.command_ext(command).await? {
-            Response::Data(ReplyExt::Devices(page)) => Ok(page),
+        let command = Command::ListDevices { search: search.to_owned(), after: after.map(str::to_owned) };
+        match self.execute(command).await? {
+            Reply::Devices(page) => Ok(page),
             _ => Err(ClientError::protocol("the reply is not a list of devices")),
         }
     }

@@ -1,7 +1,7 @@
 //! Listing and retiring the brokers of a network.
 
-use crate::{Client, ClientError, Response};
-use enroute_protocol::{CommandExt, FleetBroker, ReplyExt};
+use crate::{Client, ClientError};
+use enroute_protocol::{Command, FleetBroker, Reply};
 
 impl Client {
     /// Lists all brokers of the network in the order of their ids, including the absent ones. Needs the admin right,
@@ -13,7 +13,7 @@ impl Client {
         let mut all: Vec<FleetBroker> = Vec::new();
         loop {
             let after = all.last().map(|last| last.id.as_str().into());
-            match self.fleet_command(CommandExt::ListFleet { after }).await? {
+            match self.fleet_command(Command::ListFleet { after }).await? {
                 page if page.is_empty() => return Ok(all),
                 page => all.extend(page),
             }
@@ -28,13 +28,13 @@ impl Client {
     /// # Errors
     /// As [`Client::fleet`], and if the broker is online or unknown, or several absent brokers have the name.
     pub async fn retire_broker(&self, broker: &str) -> Result<FleetBroker, ClientError> {
-        let mut retired = self.fleet_command(CommandExt::RetireBroker { broker: broker.into() }).await?;
+        let mut retired = self.fleet_command(Command::RetireBroker { broker: broker.into() }).await?;
         retired.pop().ok_or_else(|| ClientError::protocol("the reply names no broker"))
     }
 
-    async fn fleet_command(&self, command: CommandExt) -> Result<Vec<FleetBroker>, ClientError> {
-        match self.command_ext(command).await? {
-            Response::Data(ReplyExt::Fleet(brokers)) => Ok(brokers),
+    async fn fleet_command(&self, command: Command) -> Result<Vec<FleetBroker>, ClientError> {
+        match self.execute(command).await? {
+            Reply::Fleet(brokers) => Ok(brokers),
             _ => Err(ClientError::protocol("the reply is not a list of brokers")),
         }
     }

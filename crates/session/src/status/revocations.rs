@@ -1,7 +1,7 @@
 //! Listing a broker's revocations.
 
-use crate::{Client, ClientError, Response};
-use enroute_protocol::{CommandExt, ReplyExt, RevocationInfo};
+use crate::{Client, ClientError};
+use enroute_protocol::{Command, Reply, RevocationInfo};
 
 impl Client {
     /// Lists the revocations that the broker enforces, with the latest one for each peer. Needs the admin right.
@@ -13,9 +13,9 @@ impl Client {
         let mut all: Vec<RevocationInfo> = Vec::new();
         loop {
             let after = all.last().map(|last| last.peer.as_str().into());
-            match self.command_ext(CommandExt::ListRevocations { after }).await? {
-                Response::Data(ReplyExt::Revocations(page)) if page.is_empty() => return Ok(all),
-                Response::Data(ReplyExt::Revocations(page)) => all.extend(page),
+            match self.execute(Command::ListRevocations { after }).await? {
+                Reply::Revocations(page) if page.is_empty() => return Ok(all),
+                Reply::Revocations(page) => all.extend(page),
                 _ => return Err(ClientError::protocol("the reply is not a list of revocations")),
             }
         }

@@ -2,24 +2,18 @@
 
 use super::*;
 use crate::ResumeToken;
-use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, RejectionKind};
-use enroute_wire::ClientFrameExt;
+use enroute_protocol::{Attachment, Command, DurableCommand, Gap, Home, RejectionKind};
 use std::sync::Arc;
 
 impl Broker {
     /// Answers the next request, which must be an attachment, and returns it.
     pub(super) async fn answer_attachment(&mut self, reply: Reply) -> Attachment {
-        loop {
-            let frame = self.next_frame().await;
-            if let Some(ClientFrameExt::Command { request, command }) = ClientFrameExt::decode(&frame).unwrap() {
-                let CommandExt::Durable { command: DurableCommand::Attach(attachment), .. } = command else {
-                    panic!("{command:?}")
-                };
-                self.send(&ServerFrame::Reply { request, reply }).await;
-                return attachment;
-            }
-            assert!(matches!(ClientFrame::decode(frame), Ok(ClientFrame::Credit { .. } | ClientFrame::KeepAlive)));
-        }
+        let (request, command) = self.next_command().await;
+        let Command::Durable { command: DurableCommand::Attach(attachment), .. } = command else {
+            panic!("{command:?}")
+        };
+        self.send(&ServerFrame::Reply { request, reply }).await;
+        attachment
     }
 
     pub(super) async fn deliver_at(&mut self, at: (u64, u64), sequence: u64) {

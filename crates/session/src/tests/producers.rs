@@ -1,8 +1,8 @@
 //! Idempotent producers across reconnections.
 
 use super::*;
-use enroute_protocol::{CommandExt, ProducerClaim, ProducerInfo, Purpose, ReplyExt, chain_digest};
-use enroute_wire::{ClientFrameExt, ServerFrameExt};
+use enroute_protocol::{Command, ProducerClaim, ProducerInfo, Purpose, Reply, chain_digest};
+use enroute_wire::{ClientFrame, ServerFrame};
 
 const TOKEN: Position = Position { incarnation: 1, number: 3 };
 
@@ -24,34 +24,22 @@ impl Broker {
         }
     }
 
-    async fn next_extension(&mut self) -> (RequestId, CommandExt) {
-        loop {
-            let frame = self.next_frame().await;
-            if let Some(ClientFrameExt::Command { request, command }) = ClientFrameExt::decode(&frame).unwrap() {
-                return (request, command);
-            }
-            assert!(matches!(ClientFrame::decode(frame), Ok(ClientFrame::Credit { .. } | ClientFrame::KeepAlive)));
-        }
-    }
-
     async fn describe(&mut self, stored: ProducerInfo) {
-        let (request, CommandExt::DescribeProducer { .. }) = self.next_extension().await else { panic!("no lookup") };
-        self.send(&ServerFrameExt::Reply { request, reply: ReplyExt::Producer(Some(stored)) }.into()).await;
+        let (request, Command::DescribeProducer { .. }) = self.next_command().await else { panic!("no lookup") };
+        self.send(&ServerFrame::Reply { request, reply: Reply::Producer(Some(stored)) }).await;
     }
 
     /// Grants a claim, and returns the token that the client has presented.
     async fn grant(&mut self, stored: ProducerInfo) -> Option<Position> {
-        let (request, CommandExt::ClaimProducer { token, .. }) = self.next_extension().await else {
-            panic!("no claim")
-        };
+        let (request, Command::ClaimProducer { token, .. }) = self.next_command().await else { panic!("no claim") };
         let mut granted = Box::<ProducerClaim>::default();
         (granted.token, granted.stored) = (Some(TOKEN), stored);
-        self.send(&ServerFrameExt::Reply { request, reply: ReplyExt::ProducerClaim(granted) }.into()).await;
+        self.send(&ServerFrame::Reply { request, reply: Reply::ProducerClaim(granted) }).await;
         token
     }
 
     async fn refuse_claim(&mut self, refusal: Refusal) {
-        let (request, CommandExt::ClaimProducer { .. }) = self.next_extension().await else { panic!("no claim") };
+        let (request, Command::ClaimProducer { .. }) = self.next_command().await else { panic!("no claim") };
         self.send(&ServerFrame::Reply { request, reply: Reply::Refused(refusal) }).await;
     }
 
@@ -161,7 +149,7 @@ async fn a_second_producer_replaces_the_first_only_when_its_claim_is_granted() {
     let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut first = tokio::join!(client.publisher("meter"), broker.grant(stored(0, None))).0.unwrap();
     let cut = async {
-        broker.next_extension().await;
+        broker.next_command().await;
         broker.expect_silence(&client).await;
         broker.reconnect(&mut streams).await
     };

@@ -13,9 +13,9 @@ impl Broker {
             }
             Command::Unsubscribe { .. } | Command::Unadvertise { .. } => Reply::Withdrawn,
             Command::Acknowledge { .. } | Command::Refuse { .. } | Command::Forget { .. } => Reply::Stored,
-            Command::Publisher { .. } | Command::SubscribeDurably { .. } => panic!("{command:?}"),
             Command::ReloadAccess => Reply::Reloaded { rules: 0 },
             Command::FindDurable { .. } => Reply::Home(None),
+            _ => panic!("{command:?}"),
         };
         self.send(&ServerFrame::Reply { request, reply }).await;
         command

@@ -1,9 +1,10 @@
 //! Forwarding control messages: everything received fits into outgoing frames, with little amplification.
 
 use crate::fixtures::{decode_batch, encode_batch, identity, link_state, part};
+use enroute_broker::output::Output;
 use enroute_broker::{
     Broker, BrokerId, BrokerIncarnation, Config, ControlBatch, Detach, Input, Interest, InterestPart, LinkEnd, LinkId,
-    LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Output, Payload, Role, Routed, RoutedBody, Time,
+    LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Payload, Role, Routed, RoutedBody, Time,
 };
 use enroute_wire::MAX_CONTROL;
 use proptest::collection::vec;
@@ -24,7 +25,7 @@ fn id(number: u64) -> BrokerId {
 
 fn handle(broker: &mut Broker, input: Input) -> Vec<Output> {
     let mut out = Vec::new();
-    broker.handle(input, Time(0), &mut out);
+    broker.process(input, Time(0), &mut out);
     out
 }
 
@@ -94,7 +95,7 @@ fn forward(frames: Vec<Vec<u8>>) -> usize {
         let message = Message::Routed(ControlBatch(messages));
         out.extend(handle(&mut broker, Input::Message { link: LinkId(0), message }));
     }
-    broker.handle(Input::Timer, Time(1_000_000_000), &mut out);
+    broker.process(Input::Timer, Time(1_000_000_000), &mut out);
     for output in out {
         match output {
             Output::Send { link, message: Message::Routed(messages) } => {
@@ -261,7 +262,7 @@ impl Forwarder {
 
     fn input(&mut self, input: Input) {
         let mut out = Vec::new();
-        self.broker.handle(input, self.now, &mut out);
+        self.broker.process(input, self.now, &mut out);
         for output in out {
             let Output::Send { link, message: Message::Routed(messages) } = output else { continue };
             let number = self.links[link.0 as usize];

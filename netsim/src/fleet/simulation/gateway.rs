@@ -5,7 +5,6 @@
 //! a fault causes. This gateway plays one fixed sequence with the real gateway's names and filters, whose bytes the
 //! simulation counts, and takes any refusal for a violation.
 
-use super::Stimulus;
 use super::clock::WallClock;
 use crate::fleet::{Ledger, Publication, name};
 use crate::world::mqtt::commands::{acknowledge, in_session, open, subscribe};
@@ -13,8 +12,8 @@ use crate::world::mqtt::messages::{message, retained};
 use enroute_broker::output::Output;
 use enroute_broker::session_delivery::REDELIVERY;
 use enroute_broker::{
-    ClientId, CommandExt, Input, InputExt, Mode, OpenMode, Purpose, Reply, ReplyExt, RequestId, RetainedQuery,
-    SessionChange, SessionCommand, Time,
+    ClientId, Command, Input, Mode, OpenMode, Purpose, Reply, RequestId, RetainedQuery, SessionChange, SessionCommand,
+    Time,
 };
 use enroute_filter::{Event, Filter, Limits};
 use enroute_wire::session_name::SessionName;
@@ -40,14 +39,14 @@ pub(super) struct Gateway {
     last_request: u64,
     pending: BTreeMap<RequestId, Step>,
     /// The inputs that the broker has yet to receive.
-    pub(super) outbox: Vec<Stimulus>,
+    pub(super) outbox: Vec<Input>,
 }
 
 impl Gateway {
     pub(super) fn start(broker: usize, clock: WallClock) -> Gateway {
-        let outbox = [SHARED, HOLDER].map(|client| Stimulus::Input(Input::ClientConnected { client })).into();
+        let outbox = [SHARED, HOLDER].map(|client| Input::ClientConnected { client }).into();
         let mut gateway = Gateway { broker, clock, outbox, ..Gateway::default() };
-        gateway.command(SHARED, Some(Step::Serve), CommandExt::KeepRetained);
+        gateway.command(SHARED, Some(Step::Serve), Command::KeepRetained);
         gateway
     }
 
@@ -62,7 +61,7 @@ impl Gateway {
         let fields = crate::read_event(payload).expect("the ledger's payloads are JSON");
         let event = base.merged(&fields, payload.as_bytes()).expect("the ledger's payloads are small");
         let (request, purpose) = (self.request(Some(Step::Publish)), Purpose::Event(Mode::Durable));
-        self.outbox.push(Stimulus::Input(Input::PublishAs { client: SHARED, request, purpose, event }));
+        self.outbox.push(Input::PublishAs { client: SHARED, request, purpose, event });
     }
 
     /// Handles a broker's output for a client.
@@ -71,15 +70,14 @@ impl Gateway {
             Output::Reply { reply: Reply::Refused(refusal), .. } => {
                 ledger.complain(self.broker, format!("was refused: {refusal}"));
             }
-            Output::Reply { request, .. } => self.on_reply(request, false, ledger, now),
-            Output::ReplyExt { reply: ReplyExt::Retained(page), .. } => {
+            Output::Reply { reply: Reply::Retained(page), .. } => {
                 for event in page.events.iter().filter_map(|it| Event::from_bytes(it.clone(), &Limits::default()).ok())
                 {
                     ledger.delivered_retained(self.broker, topic_of(&event), &event.payload());
                 }
             }
-            Output::ReplyExt { request, reply, .. } => {
-                self.on_reply(request, matches!(reply, ReplyExt::Session(state) if state.is_present), ledger, now);
+            Output::Reply { request, reply, .. } => {
+                self.on_reply(request, matches!(reply, Reply::Session(state) if state.is_present), ledger, now);
             }
             Output::DeliverDurably { at, delivery, tries, .. } => {
                 let Ok(event) = Event::from_bytes(delivery.event, &Limits::default()) else {
@@ -98,7 +96,7 @@ impl Gateway {
         let pattern = ledger.subscription(self.broker);
         match step {
             Step::Serve => {
-                self.command(SHARED, None, CommandExt::WatchSessions);
+                self.command(SHARED, None, Command::WatchSessions);
                 let name = SessionName { user: None, client_id: &name(self.broker), stated_user: None }.encode();
                 let open = open(&name, OpenMode::Resume, SessionChange::default(), self.clock.read(now));
                 self.session(Some(Step::Connect), open);
@@ -111,11 +109,7 @@ impl Gateway {
             }
             Step::Subscribe => {
                 ledger.subscribed(self.broker);
-                self.command(
-                    SHARED,
-                    None,
-                    CommandExt::FindRetained(RetainedQuery::new(filter(&pattern), Some(&pattern))),
-                );
+                self.command(SHARED, None, Command::FindRetained(RetainedQuery::new(filter(&pattern), Some(&pattern))));
             }
             Step::Publish => ledger.acknowledged(self.broker),
         }
@@ -127,9 +121,9 @@ impl Gateway {
         RequestId(self.last_request)
     }
 
-    fn command(&mut self, client: ClientId, step: Option<Step>, command: CommandExt) {
+    fn command(&mut self, client: ClientId, step: Option<Step>, command: Command) {
         let request = self.request(step);
-        self.outbox.push(Stimulus::Extension(InputExt::Command { client, request, command, readable: None }));
+        self.outbox.push(Input::Command { client, request, command });
     }
 
     fn session(&mut self, step: Option<Step>, command: SessionCommand) {

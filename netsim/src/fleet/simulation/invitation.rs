@@ -2,7 +2,7 @@
 
 use crate::fleet::name;
 use enroute_broker::rights::{guard_publish, guard_read};
-use enroute_broker::{Bound, EventFrame, InputExt, LeafInvitation, LinkId, Membership, event_of, without_event};
+use enroute_broker::{Bound, EventFrame, Input, LeafInvitation, LinkId, Membership, event_of, without_event};
 use enroute_filter::{Filter, Limits};
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ impl Invitation {
     }
 
     /// The input with which the site starts.
-    pub(super) fn confinement(&self) -> InputExt {
-        InputExt::KeepForbiddenLocal(Some(Arc::clone(&self.bound)))
+    pub(super) fn confinement(&self) -> Input {
+        Input::KeepForbiddenLocal(Some(Arc::clone(&self.bound)))
     }
 
     /// The inputs that follow a new link at the hub.
-    pub(super) fn rights(&self, link: LinkId) -> Vec<InputExt> {
+    pub(super) fn rights(&self, link: LinkId) -> Vec<Input> {
         let invitation = LeafInvitation {
             expires_at: EXPIRY,
             team: Some("sites".into()),
@@ -37,10 +37,10 @@ impl Invitation {
             ..LeafInvitation::default()
         };
         vec![
-            InputExt::LeafTrust { link, is_restricted: true },
-            InputExt::LeafRights { link, readable: vec![self.bound.subscribe.clone()] },
-            InputExt::LeafBound { link, bound: Arc::clone(&self.bound) },
-            InputExt::Membership(Box::new(Membership::Admitted { link, invitation: Some(invitation) })),
+            Input::LeafTrust { link, is_restricted: true },
+            Input::LeafRights { link, readable: vec![self.bound.subscribe.clone()] },
+            Input::LeafBound { link, bound: Arc::clone(&self.bound) },
+            Input::Membership(Box::new(Membership::Admitted { link, invitation: Some(invitation) })),
         ]
     }
 

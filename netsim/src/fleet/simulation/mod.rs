@@ -15,7 +15,7 @@ use super::plan::Usage;
 use super::report::Month;
 use super::{Action, DRAIN_TIMEOUT, FleetReport, Measurement, Plan, script};
 use crate::report::usage::HOURS_PER_MONTH;
-use enroute_broker::{EventFrame, Input, InputExt, Message};
+use enroute_broker::{EventFrame, Message};
 use network::Network;
 use std::time::Duration;
 
@@ -31,12 +31,6 @@ const ESTIMATED_HOURS: usize = 6;
 enum Frame {
     Control(Message),
     Event(EventFrame),
-}
-
-/// An input of either kind.
-enum Stimulus {
-    Input(Input),
-    Extension(InputExt),
 }
 
 /// Simulates the phases of a plan, and its everyday traffic.

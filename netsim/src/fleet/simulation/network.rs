@@ -1,19 +1,18 @@
 //! The brokers of a simulated fleet, and their connections. Each leaf dials a hub, and the second hub dials the first.
 
+use super::Frame;
 use super::clock::WallClock;
 use super::gateway::Gateway;
 use super::invitation::Invitation;
 use super::log::Log;
 use super::meter::Meter;
-use super::{Frame, Stimulus};
 use crate::fleet::{ClockError, Gaps, HUBS, HubUsage, Ledger, Plan, name};
 use crate::process::Process;
 use crate::wire::Volume;
 use crate::{Random, seeded};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, CloseReason, Config, EventFrame, Identity, Input, InputExt, LOG_FORMAT, LinkId, Neighbour, Role,
-    RunConfig, Time, extended_start_nonce,
+    Broker, BrokerId, CloseReason, EventFrame, Identity, Input, LOG_FORMAT, LinkId, Neighbour, Role, Time, start_nonce,
 };
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +72,7 @@ struct Suspension {
 }
 
 enum Task {
-    Feed(Box<Stimulus>),
+    Feed(Box<Input>),
     Wake,
     Write,
     Dial { backoff: Duration },
@@ -105,7 +104,7 @@ impl<'a> Network<'a> {
         let (Host { clock, stored_incarnation, .. }, peer_id) = (&self.hosts[broker], name(broker));
         let (clock, shown) = (*clock, clock.read(self.now).as_millis() as u64);
         let incarnation = shown.max(stored_incarnation + INCARNATION_STEP);
-        let start_nonce = extended_start_nonce(self.random.random());
+        let start_nonce = start_nonce(self.random.random());
         let identity = Identity {
             id: BrokerId::of_peer(&peer_id),
             peer_id: peer_id.into(),
@@ -115,12 +114,10 @@ impl<'a> Network<'a> {
             invitation: None,
             letter_key: None,
         };
-        let config = Config { leaf: broker >= HUBS, ..Config::default() };
-        let mut core = Process::start(self.now, |now| Broker::new(identity, config, now));
         let mut config = self.plan.config(broker);
-        let run = config.run.insert(RunConfig::default());
-        (run.random, run.is_clock_behind) = (self.random.random(), !clock.is_set(self.now) || shown < incarnation);
-        core.configure(config);
+        config.run.random = self.random.random();
+        config.run.is_clock_behind = !clock.is_set(self.now) || shown < incarnation;
+        let mut core = Process::start(self.now, |now| Broker::new(identity, config, now));
         show_clock(&mut core, clock, self.now);
         let host = &mut self.hosts[broker];
         host.core = Some(Box::new(core));
@@ -132,10 +129,10 @@ impl<'a> Network<'a> {
         host.stored_incarnation = incarnation;
         let recovered = host.log.recover(clock, self.now);
         self.ledger.set_running(broker, true);
-        self.feed(broker, Stimulus::Input(Input::Recovered(recovered)));
-        self.feed(broker, Stimulus::Extension(InputExt::LogFormat(LOG_FORMAT)));
+        self.feed(broker, Input::Recovered(recovered));
+        self.feed(broker, Input::LogFormat(LOG_FORMAT));
         if let Some(input) = self.hosts[broker].invitation.as_ref().map(Invitation::confinement) {
-            self.feed(broker, Stimulus::Extension(input));
+            self.feed(broker, input);
         }
         if broker > 0 {
             self.dial(broker, FIRST_REDIAL_DELAY);
@@ -149,7 +146,7 @@ impl<'a> Network<'a> {
     }
 
     pub(super) fn stop(&mut self, broker: usize) {
-        self.feed(broker, Stimulus::Extension(InputExt::Stopping));
+        self.feed(broker, Input::Stopping);
         self.hosts[broker].log.write(self.now);
         self.kill(broker);
     }
@@ -261,7 +258,7 @@ impl Network<'_> {
     }
 
     fn feed_later(&mut self, broker: usize, after: Duration, input: Input) {
-        self.schedule(broker, after, Task::Feed(Box::new(Stimulus::Input(input))));
+        self.schedule(broker, after, Task::Feed(Box::new(input)));
     }
 
     fn submit_requests(&mut self, broker: usize) {
@@ -272,29 +269,26 @@ impl Network<'_> {
 
     fn run(&mut self, broker: usize, task: Task) {
         match task {
-            Task::Feed(stimulus) => self.feed(broker, *stimulus),
+            Task::Feed(input) => self.feed(broker, *input),
             Task::Dial { backoff } => self.dial(broker, backoff),
             Task::Wake => {
                 if self.hosts[broker].wake_at.take_if(|at| *at <= self.now).is_some() {
-                    self.feed(broker, Stimulus::Input(Input::Timer));
+                    self.feed(broker, Input::Timer);
                 }
             }
             Task::Write => {
                 if let Some(upto) = self.hosts[broker].log.write(self.now) {
-                    self.feed(broker, Stimulus::Input(Input::Stored { upto, is_full: false }));
+                    self.feed(broker, Input::Stored { upto, is_full: false });
                 }
             }
         }
     }
 
-    fn feed(&mut self, broker: usize, stimulus: Stimulus) {
+    fn feed(&mut self, broker: usize, input: Input) {
         let (host, mut outputs) = (&mut self.hosts[broker], Vec::new());
         let Some(core) = &mut host.core else { return };
         show_clock(core, host.clock, self.now);
-        match stimulus {
-            Stimulus::Input(input) => core.process(input, self.now, &mut outputs),
-            Stimulus::Extension(input) => core.process_ext(input, self.now, &mut outputs),
-        }
+        core.process(input, self.now, &mut outputs);
         // Time advances even if a timer is always due.
         let due = core.wake_at().map(|at| at.max(Time(self.now.0 + 1)));
         if let Some(at) = due.filter(|&at| host.wake_at.is_none_or(|scheduled| at < scheduled)) {
@@ -378,7 +372,7 @@ impl Network<'_> {
             self.feed_later(own, delay, Input::RoundTrip { link, took: 2 * delay });
         }
         for input in self.hosts[dialler].invitation.as_ref().map(|it| it.rights(link)).unwrap_or_default() {
-            self.schedule(hub, delay, Task::Feed(Box::new(Stimulus::Extension(input))));
+            self.schedule(hub, delay, Task::Feed(Box::new(input)));
         }
     }
 

@@ -9,7 +9,7 @@ use crate::oracle::durable::DurableId;
 use crate::world::clients::PendingRequest;
 use crate::world::clients::consumer::DurableRequest;
 use crate::{Ticket, World};
-use enroute_broker::{CommandExt, DurableCommand, DurableOptions, FilterChange, StartPosition};
+use enroute_broker::{Command, DurableCommand, DurableOptions, FilterChange, StartPosition};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 
@@ -22,7 +22,7 @@ impl World {
     ) -> Option<Ticket> {
         self.oracle.disturb();
         let name = request.place().1.clone();
-        self.ask_ext(client, PendingRequest::Durable(request), CommandExt::Durable { name, command })
+        self.ask_alone(client, PendingRequest::Durable(request), Command::Durable { name, command })
     }
 
     /// Asks for a new filter without forcing it.

@@ -8,8 +8,8 @@ use crate::oracle::shared::InFlight;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, FilterChange, Input, Position,
-    Refusal, RejectionKind, Reply, Time, is_window_full,
+    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, FilterChange, Input, Position, Refusal,
+    RejectionKind, Reply, Time, is_window_full,
 };
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,7 +133,7 @@ impl World {
         attachment.filter = Some(filter);
         attachment.shared = shared;
         attachment.change = FilterChange::Force;
-        self.ask_ext(client, answer, CommandExt::Durable { name, command: DurableCommand::Attach(attachment) })
+        self.ask_alone(client, answer, Command::Durable { name, command: DurableCommand::Attach(attachment) })
     }
 
     /// Attaches a consumer again whose broker has woken. The redeliveries that became due meanwhile belong to the

@@ -11,7 +11,7 @@ use crate::World;
 use crate::oracle::loss::stores;
 use crate::oracle::{Checked, require};
 use crate::world::clients::PendingRequest;
-use enroute_broker::{CommandExt, EventId, KeyedEvent, Mode, Position, Purpose, RejectionKind, Reply};
+use enroute_broker::{Command, EventId, KeyedEvent, Mode, Position, Purpose, RejectionKind, Reply};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -84,7 +84,7 @@ impl World {
         self.metrics.count_publication(&event, self.now);
         let mut keyed = KeyedEvent::new(key, fingerprint as u64, event);
         keyed.owner = self.clients[client].name.to_string();
-        self.ask_ext(client, pending, CommandExt::PublishOnce(keyed));
+        self.ask_alone(client, pending, Command::PublishOnce(keyed));
     }
 
     pub(crate) fn note_key_share(&mut self, host: usize) {

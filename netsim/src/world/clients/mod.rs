@@ -22,8 +22,7 @@ use crate::world::clients::groups::Memberships;
 use crate::world::clients::producers::Producer;
 use crate::{Verdict, World};
 use enroute_broker::{
-    ClientId, Command, CommandExt, Delivery, EventId, Input, InputExt, Mode, Purpose, Refusal, RejectionKind, Reply,
-    ReplyExt, RequestId, Time,
+    ClientId, Command, Delivery, EventId, Input, Mode, Purpose, Refusal, RejectionKind, Reply, RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
@@ -481,11 +480,11 @@ impl World {
         Some(ticket)
     }
 
-    /// Like [`World::ask`], for an extension command.
-    pub(super) fn ask_ext(&mut self, client: usize, answer: PendingRequest, command: CommandExt) -> Option<Ticket> {
+    /// Like [`World::ask`], for a command that a node handles alone.
+    pub(super) fn ask_alone(&mut self, client: usize, answer: PendingRequest, command: Command) -> Option<Ticket> {
         let ticket = self.clients.begin_request(client, answer)?;
-        let input = InputExt::Command { client: ticket.client, request: ticket.request, command, readable: None };
-        self.feed_ext(self.clients[client].host, input);
+        let input = Input::Command { client: ticket.client, request: ticket.request, command };
+        self.feed_alone(self.clients[client].host, input);
         Some(ticket)
     }
 
@@ -495,21 +494,21 @@ impl World {
         }
     }
 
-    /// Handles an extension reply.
-    pub(crate) fn on_reply_ext(&mut self, client: ClientId, request: RequestId, reply: &ReplyExt) {
+    /// Handles a notification, or a reply with stored data.
+    pub(crate) fn on_data(&mut self, client: ClientId, request: RequestId, reply: &Reply) {
         match reply {
-            ReplyExt::Duplicate(id) => {
+            Reply::Duplicate(id) => {
                 let pending = self.clients.open.remove(&Ticket { client, request });
                 self.on_duplicate(pending, *id);
             }
-            ReplyExt::Bookmark { ids, .. } => {
+            Reply::Bookmark { ids, .. } => {
                 if let Some(client) = self.clients.of(client) {
                     self.oracle.replays.bookmark(client, ids);
                 }
             }
             // A retirement waits for the disk, which can outlast its client.
-            ReplyExt::Fleet(_) if !self.clients.sessions.contains_key(&client) => {}
-            ReplyExt::Count(_) | ReplyExt::Fleet(_) => self.on_reply(client, request, Reply::Stored),
+            Reply::Fleet(_) if !self.clients.sessions.contains_key(&client) => {}
+            Reply::Count(_) | Reply::Fleet(_) => self.on_reply(client, request, Reply::Stored),
             _ => self.complain(format!("an unexpected reply: {reply:?}")),
         }
     }

@@ -12,7 +12,7 @@ use crate::oracle::loss::Cause;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::retained::Map;
 use crate::oracle::{Checked, require};
-use enroute_broker::{ClientId, CommandExt, ReplyExt, RetainedQuery, SessionInfo};
+use enroute_broker::{ClientId, Command, Reply, RetainedQuery, SessionInfo};
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,25 +68,25 @@ impl World {
         self.mqtt.survey = Survey::default();
         for host in 0..self.hosts.len() {
             if let Some(client) = self.open_connection(host, "") {
-                self.submit(client, Request::Survey, CommandExt::ListSessions { after: None });
+                self.submit(client, Request::Survey, Command::ListSessions { after: None });
             }
         }
         self.run_for(POLL_INTERVAL);
     }
 
     /// Records one page, and asks for the next.
-    pub(super) fn on_survey_reply(&mut self, client: ClientId, host: usize, reply: ReplyExt) {
+    pub(super) fn on_survey_reply(&mut self, client: ClientId, host: usize, reply: Reply) {
         let mut query = RetainedQuery::new(Filter::always(), None);
         let next = match reply {
-            ReplyExt::SessionPage(page) => {
+            Reply::SessionPage(page) => {
                 self.mqtt.survey.sessions.extend(page.sessions.into_iter().map(|session| (host, session)));
-                page.next.map_or(CommandExt::FindRetained(query), |it| CommandExt::ListSessions { after: Some(it) })
+                page.next.map_or(Command::FindRetained(query), |it| Command::ListSessions { after: Some(it) })
             }
-            ReplyExt::Retained(page) => {
+            Reply::Retained(page) => {
                 self.mqtt.survey.maps.entry(host).or_default().extend(map_of(&page));
                 let Some(from) = page.next else { return self.close_connection(client) };
                 query.from = from;
-                CommandExt::FindRetained(query)
+                Command::FindRetained(query)
             }
             _ => return self.complain(format!("an unexpected reply to a survey: {reply:?}")),
         };

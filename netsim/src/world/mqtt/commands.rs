@@ -1,12 +1,12 @@
 //! The commands for stored sessions, as the real gateway forms them.
 
-use enroute_broker::{CommandExt, OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry};
+use enroute_broker::{Command, OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry};
 use enroute_filter::Filter;
 use std::time::Duration;
 
 /// A command for the only session of a connection.
-pub(crate) fn in_session(command: SessionCommand) -> CommandExt {
-    CommandExt::Session { handle: 1, command: Box::new(command) }
+pub(crate) fn in_session(command: SessionCommand) -> Command {
+    Command::Session { handle: 1, command: Box::new(command) }
 }
 
 /// Claims a session. `clock` is the gateway's wall clock.

@@ -7,7 +7,7 @@ use crate::oracle::retained::Map;
 use crate::{ScenarioError, World};
 use bytes::Bytes;
 use enroute_broker::{
-    CommandExt, EventId, Mode, Position, RetainedPage, RetainedQuery, SessionChange, SessionCommand, Time,
+    Command, EventId, Mode, Position, RetainedPage, RetainedQuery, SessionChange, SessionCommand, Time,
 };
 use enroute_filter::{Event, EventBuilder, Filter, Limits};
 use std::collections::BTreeSet;
@@ -147,7 +147,7 @@ impl World {
         let query = RetainedQuery::new(Filter::always(), Some(topic));
         let look_up = move |world: &mut World| {
             if let Some(client) = world.open_connection(host, "") {
-                world.submit(client, Request::ReadBack(number), CommandExt::FindRetained(query));
+                world.submit(client, Request::ReadBack(number), Command::FindRetained(query));
             }
         };
         self.later(Duration::ZERO, Box::new(look_up));

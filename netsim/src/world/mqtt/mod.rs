@@ -13,13 +13,13 @@ pub(crate) mod messages;
 pub(crate) mod sites;
 mod wills;
 
+use super::driver::has_data;
 use crate::World;
 use check::Survey;
 use devices::Device;
 use enroute_broker::output::Output;
 use enroute_broker::{
-    ClientId, CommandExt, Input, InputExt, Refusal, RejectionKind, Reply, ReplyExt, RequestId, SessionCommand,
-    SessionNotice, Time,
+    ClientId, Command, Input, Refusal, RejectionKind, Reply, RequestId, SessionCommand, SessionNotice, Time,
 };
 use messages::Sent;
 use sites::SiteSettings;
@@ -139,7 +139,7 @@ impl World {
         let Some(gateway) = self.mqtt.gateways.get_mut(&host) else { return };
         gateway.started = self.now;
         let Some(client) = self.open_connection(host, "") else { return };
-        for command in [CommandExt::KeepRetained, CommandExt::WatchSessions] {
+        for command in [Command::KeepRetained, Command::WatchSessions] {
             self.submit(client, Request::Unchecked, command);
         }
         self.reconnect_devices();
@@ -213,12 +213,12 @@ impl World {
         self.feed(connection.host, Input::ClientDisconnected { client });
     }
 
-    fn submit(&mut self, client: ClientId, purpose: Request, command: CommandExt) {
+    fn submit(&mut self, client: ClientId, purpose: Request, command: Command) {
         let Some(connection) = self.mqtt.connections.get_mut(&client) else { return };
         self.mqtt.last_request += 1;
         let (host, request) = (connection.host, RequestId(self.mqtt.last_request));
         connection.requests.insert(request, purpose);
-        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+        self.feed_alone(host, Input::Command { client, request, command });
     }
 
     fn submit_to_session(&mut self, client: ClientId, purpose: Request, command: SessionCommand) {
@@ -227,8 +227,10 @@ impl World {
 
     pub(crate) fn on_gateway_output(&mut self, output: Output) {
         match output {
+            Output::Reply { client, request, reply } if has_data(&reply) => {
+                self.on_gateway_data(client, request, reply)
+            }
             Output::Reply { client, request, reply } => self.on_gateway_reply(client, request, reply),
-            Output::ReplyExt { client, request, reply } => self.on_gateway_reply_ext(client, request, reply),
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
                 self.on_device_delivery(client, at.number, &delivery, tries);
             }
@@ -278,20 +280,20 @@ impl World {
         }
     }
 
-    fn on_gateway_reply_ext(&mut self, client: ClientId, request: RequestId, reply: ReplyExt) {
+    fn on_gateway_data(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let Some(connection) = self.mqtt.connections.get_mut(&client) else { return };
         let host = connection.host;
         match (connection.requests.remove(&request), reply) {
-            (Some(Request::Claim), ReplyExt::Session(state)) => self.on_device_opened(client, &state),
-            (Some(Request::Maintain), ReplyExt::Session(state)) => self.publish_will(client, &state),
-            (Some(Request::ReadBack(number)), ReplyExt::Retained(page)) => {
+            (Some(Request::Claim), Reply::Session(state)) => self.on_device_opened(client, &state),
+            (Some(Request::Maintain), Reply::Session(state)) => self.publish_will(client, &state),
+            (Some(Request::ReadBack(number)), Reply::Retained(page)) => {
                 self.check_read_back(host, number, &page);
                 self.close_connection(client);
             }
             (Some(Request::Survey), reply) => self.on_survey_reply(client, host, reply),
-            (None, ReplyExt::SessionNotice(SessionNotice::Due(names))) => self.on_sessions_due(client, host, &names),
-            (None, ReplyExt::SessionNotice(SessionNotice::TakenOver { .. })) => self.on_device_taken_over(client),
-            (None, ReplyExt::SessionNotice(SessionNotice::Ended { .. })) => self.on_device_evicted(client),
+            (None, Reply::SessionNotice(SessionNotice::Due(names))) => self.on_sessions_due(client, host, &names),
+            (None, Reply::SessionNotice(SessionNotice::TakenOver { .. })) => self.on_device_taken_over(client),
+            (None, Reply::SessionNotice(SessionNotice::Ended { .. })) => self.on_device_evicted(client),
             (purpose, reply) => self.complain(format!("an unexpected reply to a gateway: {purpose:?}, {reply:?}")),
         }
     }

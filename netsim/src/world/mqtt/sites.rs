@@ -6,7 +6,7 @@
 use super::Mqtt;
 use crate::World;
 use crate::oracle::require;
-use enroute_broker::{ClientIds, ConfigExt, Time};
+use enroute_broker::{ClientIds, Config, Time};
 use std::time::Duration;
 
 /// A claim may wait for a stalled connection and for a lower leaf, but not for the timeout of an uplink as well.
@@ -32,7 +32,7 @@ impl Mqtt {
     }
 
     /// Adds the settings of a site to a broker's configuration.
-    pub(crate) fn configure(&self, host: usize, mut config: ConfigExt) -> ConfigExt {
+    pub(crate) fn configure(&self, host: usize, mut config: Config) -> Config {
         config.retained.is_wanted_only = self.settings(host).wanted_retained;
         config.client_ids = if self.settings(host).site_client_ids { ClientIds::Site } else { ClientIds::Network };
         config

@@ -3,7 +3,7 @@
 use super::Request;
 use super::messages::{message, stored_number};
 use crate::World;
-use enroute_broker::{ClientId, CommandExt, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
+use enroute_broker::{ClientId, Command, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl World {
                 self.claim_session(client, Request::Maintain, OpenMode::Maintain, SessionChange::default());
             }
         }
-        self.submit(watcher, Request::Unchecked, CommandExt::WatchSessions);
+        self.submit(watcher, Request::Unchecked, Command::WatchSessions);
     }
 
     pub(super) fn publish_will(&mut self, client: ClientId, state: &SessionState) {

@@ -10,7 +10,7 @@ use crate::world::network::impairments::Silence;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
 use crate::world::storage::is_clock_set;
-use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_control};
+use enroute_broker::{Broker, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_control};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl World {
         self.invalidate_links();
         let start_nonce = match self.hosts[host].is_replicated {
             true => enroute_broker::replicated_start_nonce(self.random.next_u64() as u16),
-            false => enroute_broker::extended_start_nonce(self.random.next_u64() as u16),
+            false => enroute_broker::start_nonce(self.random.next_u64() as u16),
         };
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);
@@ -113,13 +113,11 @@ impl World {
             invitation: None,
             letter_key: self.settings.signed.then_some(MAC_PUBLIC_KEY),
         };
-        let config = Config { leaf: self.settings.uplinks.contains_key(&host), ..self.settings.config.clone() };
+        let config = self.config_of(host, self.now.since(Time(0)));
         let mut core = Process::start(self.now, |now| match &self.shared {
             Some(shared) => Broker::with_filters(identity, config, now, Box::new(shared.place())),
             None => Broker::new(identity, config, now),
         });
-        let config = self.config_of(host, &core);
-        core.configure(config);
         if has_set_clock {
             core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         }

@@ -87,7 +87,7 @@ impl World {
         let links = LinkState {
             origin,
             peer_id,
-            start_nonce: enroute_broker::extended_start_nonce(1),
+            start_nonce: enroute_broker::start_nonce(1),
             version,
             starting: false,
             addresses: Vec::new(),

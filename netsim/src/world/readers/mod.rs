@@ -6,14 +6,15 @@ mod check;
 mod session;
 mod tally;
 
+use super::driver::has_data;
 use crate::oracle::contract::ReaderModel;
 use crate::oracle::durable::DurableId;
 use crate::oracle::reliable::ReliableEvent;
 use crate::{ReaderKind, World};
 use enroute_broker::output::Output;
-use enroute_broker::{BrokerId, ClientId, Input, InputExt, ReplyExt};
+use enroute_broker::{BrokerId, ClientId, Command, Input, Reply};
 use enroute_filter::Filter;
-use session::{AnyCommand, Reader, Request};
+use session::{Reader, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,11 +162,13 @@ impl World {
         let Some(reader) = self.readers.on(client) else { return };
         let awaits_sources = reader.awaits_sources_after(&purpose);
         let (request, command) = reader.begin(purpose, arrival);
-        match command {
-            AnyCommand::Released(command) => self.feed(host, Input::Command { client, request, command }),
-            AnyCommand::Extension(command) => {
-                self.feed_ext(host, InputExt::Command { client, request, command, readable: None })
-            }
+        let is_alone =
+            !matches!(command, Command::Acknowledge { .. } | Command::Replay { .. } | Command::Subscribe { .. });
+        let input = Input::Command { client, request, command };
+        if is_alone {
+            self.feed_alone(host, input)
+        } else {
+            self.feed(host, input)
         }
         if awaits_sources {
             self.send_from_reader(client, Request::AwaitSources);
@@ -173,13 +176,13 @@ impl World {
     }
 
     pub(crate) fn on_reader_output(&mut self, client: ClientId, output: Output) {
-        if let Output::ReplyExt { reply: ReplyExt::SourceComplete(source), .. } = output {
+        if let Output::Reply { reply: Reply::SourceComplete(source), .. } = output {
             self.check_completion(client, source);
         }
         let Some(reader) = self.readers.on(client) else { return };
         let next = match output {
+            Output::Reply { request, reply, .. } if has_data(&reply) => reader.on_data(request, reply),
             Output::Reply { request, reply, .. } => reader.on_reply(request, &reply, self.oracle.publications()),
-            Output::ReplyExt { request, reply, .. } => reader.on_reply_ext(request, reply),
             Output::Deliver { delivery, .. } => {
                 let is_at_leaf = self.net.is_leaf(reader.host);
                 reader.on_plain_delivery(&delivery, is_at_leaf, &mut self.oracle).map(|()| None)

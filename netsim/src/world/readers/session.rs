@@ -7,8 +7,8 @@ use crate::oracle::contract::ReaderModel;
 use crate::oracle::{Checked, Oracle};
 use crate::world::Host;
 use enroute_broker::{
-    Attachment, BrokerId, ClientId, Command, CommandExt, Delivery, DurableCommand, EventId, Gap, Position, Refusal,
-    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, StateBytes, StateCommand, Time, is_window_full,
+    Attachment, BrokerId, ClientId, Command, Delivery, DurableCommand, EventId, Gap, Position, Refusal, RejectionKind,
+    Reply, RequestId, StartPosition, StateBytes, StateCommand, Time, is_window_full,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -83,11 +83,6 @@ pub(super) enum Request {
     AwaitSources,
 }
 
-pub(super) enum AnyCommand {
-    Released(Command),
-    Extension(CommandExt),
-}
-
 /// The request that follows a reply, or a violation.
 type Next = Result<Option<Request>, String>;
 
@@ -154,18 +149,17 @@ impl Reader {
         }
     }
 
-    pub(super) fn begin(&mut self, request: Request, now: Time) -> (RequestId, AnyCommand) {
+    pub(super) fn begin(&mut self, request: Request, now: Time) -> (RequestId, Command) {
         self.connection.last_request += 1;
         let (id, command) = (RequestId(self.connection.last_request), self.command(&request, now));
         self.connection.requests.insert(id, request);
         (id, command)
     }
 
-    fn command(&self, request: &Request, now: Time) -> AnyCommand {
-        use AnyCommand::{Extension, Released};
+    fn command(&self, request: &Request, now: Time) -> Command {
         let (name, filter) = (self.plan.subscription(), self.plan.filter.clone());
-        let durable = |command| Extension(CommandExt::Durable { name: name.clone(), command });
-        let state = |command| Extension(CommandExt::State(name.clone(), command));
+        let durable = |command| Command::Durable { name: name.clone(), command };
+        let state = |command| Command::State(name.clone(), command);
         let history = now.since(Time(0)) + HISTORY_MARGIN;
         let oldest =
             if self.plan.kind == ReaderKind::Table { StartPosition::Ago(history) } else { StartPosition::Start };
@@ -176,20 +170,18 @@ impl Reader {
             }
             Request::Seek => durable(DurableCommand::Seek { to: oldest, force: true }),
             Request::Attach => durable(DurableCommand::Attach(Attachment::default())),
-            Request::Acknowledge(batch) => Released(Command::Acknowledge { name, upto: batch.upto }),
+            Request::Acknowledge(batch) => Command::Acknowledge { name, upto: batch.upto },
             Request::ReadBlocks => state(StateCommand::Read(0)),
             Request::WriteBlock => state(StateCommand::Write(0, StateBytes("rows".into()))),
             Request::CommitBlock(number, _) => state(StateCommand::Commit(*number, *number)),
             Request::Replay => {
                 let since = if self.plan.from_start { history } else { now.since(self.started) };
-                Released(Command::Replay { name, filter, since, after: self.token.values().copied().collect() })
+                Command::Replay { name, filter, since, after: self.token.values().copied().collect() }
             }
-            Request::Subscribe => Released(Command::Subscribe { name, filter }),
-            Request::FollowRetained => Extension(CommandExt::FollowRetained),
-            Request::RetrieveMissed => Extension(CommandExt::RetrieveMissed { name }),
-            Request::AwaitSources => {
-                Extension(CommandExt::AwaitSources(self.delays.values().map(|delay| delay.after).collect()))
-            }
+            Request::Subscribe => Command::Subscribe { name, filter },
+            Request::FollowRetained => Command::FollowRetained,
+            Request::RetrieveMissed => Command::RetrieveMissed { name },
+            Request::AwaitSources => Command::AwaitSources(self.delays.values().map(|delay| delay.after).collect()),
         }
     }
 
@@ -225,30 +217,28 @@ impl Reader {
         Ok(None)
     }
 
-    pub(super) fn on_reply_ext(&mut self, id: RequestId, reply: ReplyExt) -> Next {
+    pub(super) fn on_data(&mut self, id: RequestId, reply: Reply) -> Next {
         match (self.connection.requests.remove(&id), reply) {
-            (None, ReplyExt::SourceComplete(source)) => {
+            (None, Reply::SourceComplete(source)) => {
                 self.delays.remove(&source);
                 Ok(None)
             }
-            (None, ReplyExt::Bookmark { ids, covered, .. }) => {
+            (None, Reply::Bookmark { ids, covered, .. }) => {
                 self.token.extend(ids.into_iter().map(|id| (id.origin, id)));
                 if self.plan.kind == ReaderKind::Browser {
                     self.token.retain(|source, _| !covered.contains(source));
                 }
                 Ok(None)
             }
-            (Some(Request::ReadBlocks), ReplyExt::State(blocks)) => {
-                match blocks.last().map_or(0, |(number, _)| *number) {
-                    last if last < self.stored_block => Err(format!("lost its stored block {}", self.stored_block)),
-                    _ => Ok(Some(self.opening.clone())),
-                }
-            }
-            (Some(Request::CommitBlock(number, batch)), ReplyExt::Count(_)) => {
+            (Some(Request::ReadBlocks), Reply::State(blocks)) => match blocks.last().map_or(0, |(number, _)| *number) {
+                last if last < self.stored_block => Err(format!("lost its stored block {}", self.stored_block)),
+                _ => Ok(Some(self.opening.clone())),
+            },
+            (Some(Request::CommitBlock(number, batch)), Reply::Count(_)) => {
                 self.stored_block = number;
                 Ok(Some(Request::Acknowledge(batch)))
             }
-            (Some(Request::Seek), ReplyExt::Count(_)) => {
+            (Some(Request::Seek), Reply::Count(_)) => {
                 self.opening = Request::Attach;
                 Ok(Some(Request::Attach))
             }

@@ -14,9 +14,7 @@ use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
 use crate::{Random, World, seeded};
 use bytes::Bytes;
-use enroute_broker::{
-    After, Input, InputExt, LOG_FORMAT, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time,
-};
+use enroute_broker::{After, Input, LOG_FORMAT, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -260,12 +258,12 @@ impl World {
         let mut outputs = Vec::new();
         if let Some(core) = &mut machine.core {
             core.process(Input::Recovered(recovered), self.now, &mut outputs);
-            core.process_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
+            core.process(Input::LogFormat(LOG_FORMAT), self.now, &mut outputs);
             for [after, until] in gaps {
-                core.process_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
+                core.process(Input::LogGap { after, until }, self.now, &mut outputs);
             }
             if !machine.disk.outvoted.is_empty() {
-                core.process_ext(InputExt::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
+                core.process(Input::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
             }
         }
         for output in outputs {

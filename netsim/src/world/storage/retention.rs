@@ -4,7 +4,7 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
-use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy, RunConfig, Time};
+use enroute_broker::{Config, Input, Position, RetentionPolicy, Time};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -33,10 +33,9 @@ impl Retention {
         self.max_segments.is_some() || self.disk_segments.is_some() || self.max_age.is_some()
     }
 
-    /// The broker's configuration for these settings.
-    pub(crate) fn config(&self, run: RunConfig, has_archive: bool) -> ConfigExt {
-        let mut config = ConfigExt::default();
-        (config.retention, config.run) = (self.policy, Some(run));
+    /// Adds these settings to a broker's configuration.
+    pub(crate) fn config(&self, mut config: Config, has_archive: bool) -> Config {
+        config.retention = self.policy;
         config.retention_size = (self.policy == RetentionPolicy::Refuse).then_some(NOMINAL_SIZE);
         config.retention_age = self.max_age;
         config.archive = has_archive.then(Default::default);
@@ -128,9 +127,9 @@ impl World {
             if !self.refuses_when_full(host) {
                 self.oracle.uploads.note_evictable(host, upto);
             }
-            self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });
+            self.feed_alone(host, Input::RetentionDue { upto, is_over_size });
         } else if let Some(upto) = oldest.filter(|_| self.needs_room(host)) {
-            self.feed_ext(host, InputExt::RoomNeeded { upto });
+            self.feed_alone(host, Input::RoomNeeded { upto });
         }
         self.watch_retention(host, CHECK_INTERVAL);
     }

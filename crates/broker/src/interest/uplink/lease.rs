@@ -51,7 +51,7 @@ impl Lease {
 
     /// The interval between requests if the parent grants what is wanted, and the time that a lease must last beyond it.
     fn interval_and_reserve(&self, cx: &Context) -> (Duration, Duration) {
-        let keep_alive = cx.config_ext.keep_alive;
+        let keep_alive = cx.config.keep_alive;
         let round_trip = self.delay.max(cx.round_trips.across_core());
         // A request shortly before every fourth heartbeat replaces that heartbeat.
         let (interval, reserve) = match keep_alive > cx.config.lease / 2 {
@@ -113,8 +113,8 @@ impl Interests {
 
     /// Whether this is a metered leaf that needs the remote interest only to save best-effort uploads.
     fn accepts_match_all(&self, cx: &Context) -> bool {
-        let is_metered = cx.config_ext.keep_alive >= METERED_KEEP_ALIVE && cx.config_ext.run.is_some();
-        is_metered && !cx.config_ext.keep_unwanted_local && !self.watches.is_used() && self.leaves.accept_match_all()
+        let is_metered = cx.config.keep_alive >= METERED_KEEP_ALIVE;
+        is_metered && !cx.config.keep_unwanted_local && !self.watches.is_used() && self.leaves.accept_match_all()
     }
 
     /// Tells the parent before the first scope that a match-all filter is acceptable. This request gets no lease.

@@ -44,7 +44,7 @@ impl Growth {
 impl Archive {
     /// `feed_positions` counts the positions in other brokers' streams that all feeds track.
     pub(crate) fn problem(&self, feed_positions: usize, net: &Network) -> Option<Problem> {
-        let Some(config) = net.cx.config_ext.archive else {
+        let Some(config) = net.cx.config.archive else {
             let cause = format!(
                 "the leaves of this hub track {feed_positions} positions in each other's streams, so a restart is slow"
             );

@@ -118,9 +118,9 @@ impl Item {
 
 /// Whether this broker is configured and able to archive.
 pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
-    net.cx.config_ext.archive.is_some()
+    net.cx.config.archive.is_some()
         && !net.cx.config.leaf
-        && journal.records_lineage(&net.cx)
+        && journal.records_lineage()
         && !net.interest.is_restricted(net.cx.identity.id)
 }
 

@@ -52,7 +52,7 @@ impl Archive {
         if is_neighbour && self.is_settled() {
             return false;
         }
-        let is_apart = |hub| net.router.placement(hub, &net.cx).is_apart_from(&net.cx.config_ext.placement);
+        let is_apart = |hub| net.router.placement(hub, &net.cx).is_apart_from(&net.cx.config.placement);
         let may_compete = self.is_settled() && is_apart(server);
         self.hubs.keys().copied().filter(|hub| *hub != server).any(|hub| {
             self.is_copying_from(hub, net) || may_compete && self.is_neighbour_catching_up(hub) && !is_apart(hub)

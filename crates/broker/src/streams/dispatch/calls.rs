@@ -11,8 +11,8 @@ use crate::streams::durable::is_catching_up;
 use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Namespace, ReplayRequest};
 use crate::{
-    BrokerId, ClientId, CommandExt, ConsumerLimits, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
-    RequestId, StatusExt, Time,
+    BrokerId, ClientId, Command, ConsumerLimits, Position, Problem, Refusal, ReliableStatus, Reply, RequestId,
+    StatusExt, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,37 +191,37 @@ impl Streams {
         self.leaf_streams.release_feed_requests(net);
     }
 
-    pub(crate) fn on_command_ext(
+    pub(crate) fn on_command(
         &mut self,
         caller: (ClientId, RequestId),
-        command: CommandExt,
+        command: Command,
         readable: Option<&Filter>,
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
         match command {
-            CommandExt::ListFleet { after } => {
-                let page = ReplyExt::Fleet(self.listing(net).page(after.as_deref())?);
-                self.journal.reply_ext_fenced(caller.0, caller.1, page, &mut net.cx);
+            Command::ListFleet { after } => {
+                let page = Reply::Fleet(self.listing(net).page(after.as_deref())?);
+                self.journal.reply_with_data_fenced(caller.0, caller.1, page, &mut net.cx);
                 Ok(())
             }
-            CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
-            CommandExt::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
-            CommandExt::WaitUploaded { timeout_ms } => {
+            Command::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
+            Command::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
+            Command::WaitUploaded { timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms);
                 self.sources.on_wait_uploaded(caller, timeout, &mut self.pacer, &mut self.journal, net)
             }
-            CommandExt::FollowRetained => {
+            Command::FollowRetained => {
                 local.clients.follow_retained(caller.0);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
                 Ok(())
             }
-            CommandExt::RetrieveMissed { name } => {
+            Command::RetrieveMissed { name } => {
                 self.retrieval.on_subscribed(local.clients.retrieve_missed(caller.0, name, net.cx.now)?, net.cx.now);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
                 Ok(())
             }
-            _ => self.durables.on_command_ext(caller, command, readable, lower!(self), local, net),
+            _ => self.durables.on_command(caller, command, readable, lower!(self), local, net),
         }
     }
 

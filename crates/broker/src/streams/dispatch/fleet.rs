@@ -8,7 +8,7 @@ use crate::streams::base::base;
 use crate::streams::journal::OnCommit;
 use crate::streams::readers::{GivenUp, Supply};
 use crate::streams::roster::{Listing, release_sessions, send_goodbye_down};
-use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
+use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, Reply, RequestId, StatusExt};
 use enroute_filter::Filter;
 use enroute_protocol::diagnostics::name_brokers;
 use std::sync::Arc;
@@ -146,15 +146,15 @@ impl Streams {
             return Err(RejectionKind::NotOwner.refusal("a broker whose invitation has filters may not retire others"));
         } else if let Some(refusal) = self.journal.log_failure() {
             return Err(refusal);
-        } else if self.journal.has_log() && !self.journal.records_lineage(&net.cx) {
+        } else if self.journal.has_log() && !self.journal.records_lineage() {
             let message = "the log still has the format of an earlier release; upgrade all replicas first";
             return Err(RejectionKind::Unsupported.refusal(message));
         }
         let age = self.listing(net).absence(id).unwrap_or_default();
         self.roster.retire(id, age, &mut self.journal, net);
         self.apply_roster_changes(local, net);
-        let reply = ReplyExt::Fleet(vec![self.listing(net).describe(id)]);
-        self.durables.when_stored(OnCommit::ReplyExt(client, request, reply), lower!(self), net);
+        let reply = Reply::Fleet(vec![self.listing(net).describe(id)]);
+        self.durables.when_stored(OnCommit::Reply(client, request, reply), lower!(self), net);
         Ok(())
     }
 

@@ -29,7 +29,7 @@ impl Streams {
         drop(checkpoint);
         net.cx.earlier_uptime = ran;
         (self.journal, self.durables) = (journal, Durables::default());
-        self.journal.limit_keys(net.cx.config_ext.key_bytes);
+        self.journal.limit_keys(net.cx.config.key_bytes);
         self.durables.recover(entries.into_iter().chain(rest), downtime, &mut self.journal, net);
         self.readers.restore_cursors(&self.journal, downtime, &net.cx);
         self.replays.archive = Archive::open(&self.journal, &net.cx);

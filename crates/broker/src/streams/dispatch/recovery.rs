@@ -14,7 +14,7 @@ use crate::streams::journal::{DelayChange, is_table};
 use crate::streams::readers::Supply;
 use crate::streams::replay::{Key, Namespace};
 use crate::streams::shared::event_id;
-use crate::{BrokerId, ClientId, EventId, Gap, Position, Refusal, Reply, ReplyExt, RequestId};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_covering::filter_overlaps;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Streams {
             Waiter::Selected => self.journal.set_partial_outage(origin, None, cx),
             Waiter::Subscription(name) => self.end_delay_of_subscription(name, origin, cx),
             Waiter::Client(client) if !cx.delays.has(&waiter, origin.0) => {
-                cx.reply_ext(client, RequestId(0), ReplyExt::SourceComplete(origin.0))
+                cx.reply(client, RequestId(0), Reply::SourceComplete(origin.0))
             }
             Waiter::Leaf(leaf, feed) => self.answer_inquiry(leaf, feed, origin, Supply::Complete, net),
             Waiter::Later | Waiter::Client(_) | Waiter::Transfers => {}

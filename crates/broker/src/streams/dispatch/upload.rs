@@ -31,7 +31,7 @@ impl Streams {
         let has_subscriptions = self.durables.has_durable_subscriptions();
         let has_failed = self.journal.log_failure().is_some();
         // A failed log has no uncommitted entries, although it has not stored them.
-        if has_failed && (has_subscriptions || net.cx.config_ext.archive.is_some()) {
+        if has_failed && (has_subscriptions || net.cx.config.archive.is_some()) {
             return;
         }
         // The answers must not pile up behind a stalled disk.

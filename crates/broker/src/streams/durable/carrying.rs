@@ -20,7 +20,7 @@ use std::sync::Arc;
 const COPIES_PER_BYTE: u64 = 4;
 
 fn budget(cx: &Context) -> Option<u64> {
-    cx.config_ext.retention_size.map(|bytes| bytes / 2)
+    cx.config.retention_size.map(|bytes| bytes / 2)
 }
 
 /// The sets whose messages up to a position are to be carried.
@@ -34,13 +34,13 @@ pub(super) fn sets_to_carry(
     let Some(mut room) = budget(cx).filter(|_| journal.is_logging() && !journal.is_disk_full()) else { return sets };
     let behind = journal.ledger().subscriptions.iter();
     let behind = behind.filter(|(_, it)| it.set.is_some() && it.waiting > 0 && it.cursor() < upto);
-    if cx.config_ext.retention == RetentionPolicy::Refuse {
+    if cx.config.retention == RetentionPolicy::Refuse {
         return behind.map(|(name, _)| name).filter(|name| consumers.has_any(name)).cloned().collect();
     }
     let (carried, mut sizes) = (journal.carried_backlogs(), Vec::new());
     for (name, set) in behind {
         let age = carried.get(name).map(|it| cx.uptime().since(it.stored));
-        if age.zip(cx.config_ext.retention_age).is_none_or(|(age, limit)| age < limit) {
+        if age.zip(cx.config.retention_age).is_none_or(|(age, limit)| age < limit) {
             // Both sizes outlast a worker that restarts, and a set that has had no worker has neither.
             let estimate = consumers.mean_bytes(name).map(|mean| mean.saturating_mul(set.waiting));
             sizes.extend(estimate.max(carried.get(name).map(|it| it.bytes)).map(|bytes| (bytes, name)));
@@ -58,7 +58,7 @@ pub(super) fn sets_to_carry(
 /// The sets that accept no events. If the budget is exceeded, they are those with more than an equal part of it.
 pub(super) fn full_sets(consumers: &Consumers, journal: &Journal, cx: &Context) -> BTreeSet<Arc<str>> {
     let mut carried = journal.carried_backlogs();
-    carried.retain(|name, _| cx.config_ext.retention == RetentionPolicy::Refuse && consumers.has_any(name));
+    carried.retain(|name, _| cx.config.retention == RetentionPolicy::Refuse && consumers.has_any(name));
     let (total, count) = (carried.values().map(|it| it.bytes).sum(), carried.len() as u64);
     carried.retain(|_, it| budget(cx).is_some_and(|budget| budget < total && budget / count < it.bytes));
     carried.into_keys().collect()

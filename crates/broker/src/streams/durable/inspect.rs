@@ -11,7 +11,7 @@ use crate::streams::journal::{
     BackfillRange, Entry, Journal, LogRecord, OnCommit, Seek, Settings, before, size_of_names,
 };
 use crate::streams::readers::Readers;
-use crate::{After, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, ReplyExt, StartPosition, Time};
+use crate::{After, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, Reply, StartPosition, Time};
 use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,7 +111,7 @@ impl Peek {
     pub(super) fn finish(self, outcome: Outcome, cx: &mut Context) {
         let Peek { caller, events, .. } = self;
         match check_outcome(outcome) {
-            Ok(()) => cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
+            Ok(()) => cx.reply(caller.client, caller.request, Reply::Events(events)),
             Err(refusal) => cx.refuse(caller.client, caller.request, refusal),
         }
     }

@@ -17,7 +17,7 @@ const REPLACEMENT_STEP: usize = 1 << 10;
 /// The bytes by which sessions, sets and states may grow together. Retained messages always keep their whole limit.
 pub(super) fn checkpoint_room(session_bytes: usize, journal: &Journal, cx: &Context) -> usize {
     let ledger = journal.ledger();
-    let shared = CHECKPOINT_BYTES.saturating_sub(cx.config_ext.retained.max_bytes.max(ledger.retained.bytes()));
+    let shared = CHECKPOINT_BYTES.saturating_sub(cx.config.retained.max_bytes.max(ledger.retained.bytes()));
     shared.saturating_sub(session_bytes + ledger.set_bytes + ledger.states.bytes())
 }
 

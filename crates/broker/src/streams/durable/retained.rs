@@ -349,7 +349,7 @@ impl RetainedStore {
 
     /// Evicts the oldest tombstones while they exceed their own limit. Returns whether more may have to go.
     pub(crate) fn evict_excess_tombstones(&mut self, journal: &mut Journal, cx: &mut Context) -> bool {
-        let Some(limit) = cx.config_ext.tombstone_bytes else { return false };
+        let Some(limit) = cx.config.tombstone_bytes else { return false };
         for _ in 0..MAX_EVICTIONS {
             let Some(oldest) = journal.retained().tombstone_beyond(limit) else { return false };
             let Some(topic) = retained_topic(&oldest.event) else { return false };
@@ -469,7 +469,7 @@ fn plan_room(topic: &str, event: &Event, journal: &Journal, cx: &Context) -> Res
     if event.as_bytes().len() > max_event_bytes() {
         return Err(limit("bytes of a retained message", max_event_bytes()));
     }
-    let (map, config) = (journal.retained(), &cx.config_ext.retained);
+    let (map, config) = (journal.retained(), &cx.config.retained);
     let replaced = map.get(topic).map(|current| current.event.as_bytes().len());
     let mut entries = map.len() + usize::from(replaced.is_none());
     let mut bytes = map.bytes() + event.as_bytes().len() - replaced.unwrap_or(0);

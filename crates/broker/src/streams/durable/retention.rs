@@ -182,7 +182,7 @@ impl Retention {
         cx: &mut Context,
     ) -> Decision {
         let is_over_size = pressure == Pressure::Size;
-        let policy = if pressure == Pressure::Disk { RetentionPolicy::Refuse } else { cx.config_ext.retention };
+        let policy = if pressure == Pressure::Disk { RetentionPolicy::Refuse } else { cx.config.retention };
         self.pressure = pressure;
         if self.is_sweeping || upto > journal.last_stored() {
             return Decision::Wait;
@@ -255,7 +255,7 @@ impl Retention {
         self.kept = sweep.kept(&losses, is_needed_elsewhere, &net.cx);
         if self.kept.is_some() {
             // Under `evict`, the next reminder deletes the segment.
-            let is_full = self.pressure == Pressure::Size && net.cx.config_ext.retention == RetentionPolicy::Refuse;
+            let is_full = self.pressure == Pressure::Size && net.cx.config.retention == RetentionPolicy::Refuse;
             self.set_full(is_full, lower.journal, &mut net.cx);
         } else {
             sweep.keep_delays(consumers, lower.journal, &mut net.cx);
@@ -357,7 +357,7 @@ pub(super) fn update_remote_homes(homes: &Homes, sources: &Sources, journal: &mu
         if let Some(progress) = progress {
             *needs_after = progress.min(stored).max(*needs_after);
         }
-        net.cx.config_ext.retention == RetentionPolicy::Refuse && (progress.is_none() || homes.has_any(*broker))
+        net.cx.config.retention == RetentionPolicy::Refuse && (progress.is_none() || homes.has_any(*broker))
     });
 }
 

@@ -5,7 +5,7 @@ use super::requests::Caller;
 use crate::context::Context;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, StateRecord};
-use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
+use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, StateBytes, StateCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ struct Table {
 pub(super) fn crowding_problem(journal: &Journal, cx: &Context) -> Option<Problem> {
     let bytes = journal.ledger().states.bytes() as u64;
     let needed = LOG_BYTES_PER_BYTE * bytes;
-    (needed > cx.config_ext.retention_size?).then(|| {
+    (needed > cx.config.retention_size?).then(|| {
         let [stored, needed] = [bytes, needed].map(|bytes| bytes.div_ceil(1 << 20));
         Problem::new(
             "tables_shorten_retention",
@@ -82,7 +82,7 @@ impl Tables {
                         break;
                     }
                 }
-                journal.reply_ext_fenced(client, request, ReplyExt::State(page), cx);
+                journal.reply_with_data_fenced(client, request, Reply::State(page), cx);
             }
             StateCommand::Write(offset, part) if offset <= buffer.len() => {
                 buffer.truncate(offset);
@@ -104,7 +104,7 @@ impl Tables {
                 }
                 let until_full = (limit * FULL_PERCENT / 100).saturating_sub(total);
                 let record = StateRecord { name, number, keep_from, block: std::mem::take(buffer).into() };
-                let reply = OnCommit::ReplyExt(client, request, ReplyExt::Count(until_full));
+                let reply = OnCommit::Reply(client, request, Reply::Count(until_full));
                 journal.append(&LogRecord::State(record), None, reply, cx);
             }
             _ => return Err(RejectionKind::InvalidArgument.refusal("an earlier part of the block is missing")),

@@ -5,7 +5,7 @@ use super::sets::{Matched, size_of_names};
 use super::span::Span;
 use crate::context::Context;
 use crate::envelope::{LostRange, Verdict};
-use crate::{BrokerId, ClientId, EventId, Gap, Position, Reply, ReplyExt, RequestId};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Reply, RequestId};
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,6 @@ pub(crate) enum OnCommit {
     /// Confirms a durable subscription once its filter has propagated.
     Confirm(ClientId, RequestId, Arc<Filter>),
     Reply(ClientId, RequestId, Reply),
-    ReplyExt(ClientId, RequestId, ReplyExt),
     Gap(Gap),
     /// Starts the oldest scan that waits.
     Scan,
@@ -79,21 +78,21 @@ impl OnCommit {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) => event.as_bytes().len(),
             OnCommit::Deliver(_, _, event, matched, _) => event.as_bytes().len() + size_of_names(matched),
             OnCommit::Archived(bytes) => *bytes,
-            OnCommit::ReplyExt(.., reply) => reply_size(reply),
+            OnCommit::Reply(.., reply) => reply_size(reply),
             _ => 0,
         }
     }
 }
 
 /// The approximate memory of a reply that waits for its fence.
-fn reply_size(reply: &ReplyExt) -> usize {
+fn reply_size(reply: &Reply) -> usize {
     const ITEM_OVERHEAD: usize = 256;
     match reply {
-        ReplyExt::Retained(page) => page.events.iter().map(|event| size_of_val(event) + event.len()).sum(),
-        ReplyExt::DurablePage(page) => page.subscriptions.iter().map(|it| ITEM_OVERHEAD + it.filter.len()).sum(),
-        ReplyExt::FilterPage(page) => ITEM_OVERHEAD * page.filters.len(),
-        ReplyExt::Matched { names, .. } => size_of_names(names),
-        ReplyExt::SessionPage(page) => page.sessions.iter().map(|it| ITEM_OVERHEAD * (1 + it.entries.len())).sum(),
+        Reply::Retained(page) => page.events.iter().map(|event| size_of_val(event) + event.len()).sum(),
+        Reply::DurablePage(page) => page.subscriptions.iter().map(|it| ITEM_OVERHEAD + it.filter.len()).sum(),
+        Reply::FilterPage(page) => ITEM_OVERHEAD * page.filters.len(),
+        Reply::Matched { names, .. } => size_of_names(names),
+        Reply::SessionPage(page) => page.sessions.iter().map(|it| ITEM_OVERHEAD * (1 + it.entries.len())).sum(),
         _ => 0,
     }
 }
@@ -169,7 +168,6 @@ impl Journal {
         if let OnCommit::Publish(client, request, ..)
         | OnCommit::Receipt(client, request)
         | OnCommit::Confirm(client, request, _)
-        | OnCommit::ReplyExt(client, request, _)
         | OnCommit::Reply(client, request, _) = *action
             && let Err(refusal) = self.check_log()
         {

@@ -24,7 +24,7 @@ pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The running time for which the events of an absent source are expected. A fleet that keeps events for longer than
 /// [`RETIREMENT_TIME`] plans such absences.
 pub(crate) fn expected_time(cx: &Context) -> Duration {
-    cx.config_ext.retention_age.unwrap_or_default().clamp(RETIREMENT_TIME, FOREVER)
+    cx.config.retention_age.unwrap_or_default().clamp(RETIREMENT_TIME, FOREVER)
 }
 
 /// Whether a source is no longer expected.
@@ -113,7 +113,7 @@ impl Journal {
     /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
     pub(crate) fn note_remote_home(&mut self, broker: BrokerId, cx: &mut Context) {
         let is_new = !self.ledger.remote_homes.contains_key(&broker);
-        if is_new && cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
+        if is_new && cx.config.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
             self.append(&LogRecord::RemoteHome(broker), None, OnCommit::Nothing, cx);
         }
     }

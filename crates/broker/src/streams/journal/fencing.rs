@@ -20,7 +20,7 @@ use super::entry::LogRecord;
 use crate::context::Context;
 use crate::is_replicated;
 use crate::output::Output;
-use crate::{ClientId, Position, Refusal, Reply, ReplyExt, RequestId};
+use crate::{ClientId, Position, Refusal, Reply, RequestId};
 
 /// The fence of a failed log, which is never stored.
 const NEVER: Position = Position { incarnation: u64::MAX, number: u64::MAX };
@@ -39,7 +39,7 @@ impl Journal {
         // An entry that the driver has not seen yet cannot be stored before the current input arrived.
         let last_write = cx.out.iter().rfind(|it| matches!(it, Output::Append { .. } | Output::StoreIncarnation(_)));
         if self.unstored.is_empty() || !matches!(last_write, Some(Output::Append { .. })) {
-            // Every release can read an empty list of cursors.
+            // An empty list of cursors has no effect.
             self.append(&LogRecord::Cursors(Vec::new()), None, OnCommit::Nothing, cx);
         }
         Some(if self.failed.is_some() { NEVER } else { self.last_appended() })
@@ -75,15 +75,21 @@ impl Journal {
         }
     }
 
-    /// As [`Journal::reply_fenced`], for an extension reply.
-    pub(crate) fn reply_ext_fenced(&mut self, client: ClientId, request: RequestId, reply: ReplyExt, cx: &mut Context) {
+    /// As [`Journal::reply_fenced`], for a reply that can be large.
+    pub(crate) fn reply_with_data_fenced(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        reply: Reply,
+        cx: &mut Context,
+    ) {
         // Publishers alone stay below half of this limit, so they cannot starve the readers.
         let limit = 2 * cx.config.stream_bytes;
         if self.is_fenced(cx) && self.unstored_bytes > limit {
             let what = "bytes of replies that wait for the other replicas".into();
             cx.refuse(client, request, Refusal::Limit { what, limit: limit as u64 });
-        } else if let Some(OnCommit::ReplyExt(.., reply)) = self.defer(OnCommit::ReplyExt(client, request, reply), cx) {
-            cx.reply_ext(client, request, reply);
+        } else {
+            self.reply_fenced(client, request, reply, cx);
         }
     }
 

@@ -70,7 +70,7 @@ pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use reads::ReadOwner;
 pub(crate) use retained::{
     Checked, Dependent, ExpiryKey, Note, ParentMap, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
-    hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
+    hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time, without_payload,
 };
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, has_lenient_sessions};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};

@@ -190,7 +190,7 @@ impl Journal {
 
     /// Applies a note, and stores it if the log can.
     pub(super) fn apply_note(&mut self, note: Note, cx: &mut Context) {
-        if self.records_lineage(cx) { self.append_note(&note, cx) } else { self.ledger.apply_note(note) }
+        if self.records_lineage() { self.append_note(&note, cx) } else { self.ledger.apply_note(note) }
     }
 }
 

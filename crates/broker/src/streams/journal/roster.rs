@@ -111,7 +111,7 @@ impl Journal {
 
     /// Stores this broker's last entry. Its next run shows the goodbye to the readers that have stopped earlier.
     pub(crate) fn store_own_goodbye(&mut self, entry: RosterEntry, cx: &mut Context) {
-        if self.records_lineage(cx) {
+        if self.records_lineage() {
             let record = RosterRecord { entry, at: cx.uptime() };
             self.append(&LogRecord::Roster(Box::new(record)), None, OnCommit::Nothing, cx);
         }
@@ -119,14 +119,14 @@ impl Journal {
 
     /// Appends the profiles and entries that the log lacks, if its format allows that.
     pub(crate) fn record_roster(&mut self, cx: &mut Context) {
-        while self.records_lineage(cx)
+        while self.records_lineage()
             && let Some(leaf) = self.unrecorded_profiles.pop_first()
         {
             if let Some(profile) = self.profile(leaf) {
                 self.append_note(&Note::Profile(leaf, Box::new(profile.clone())), cx);
             }
         }
-        while self.records_lineage(cx)
+        while self.records_lineage()
             && let Some(broker) = self.unrecorded_roster.pop_first()
         {
             if let Some(record) = self.ledger.roster.get(&broker) {

@@ -20,7 +20,7 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 /// Whether downtime does not count towards the expiry of sessions. The devices of a site cannot connect elsewhere, and
 /// often lose their power together with their broker.
 pub(crate) fn has_lenient_sessions(cx: &Context) -> bool {
-    cx.config.leaf && cx.config_ext.client_ids == ClientIds::Site
+    cx.config.leaf && cx.config.client_ids == ClientIds::Site
 }
 
 fn has_time_limit(session: &Session) -> bool {

@@ -17,8 +17,8 @@ impl Journal {
     }
 
     /// Whether new entries may describe the lineage.
-    pub(crate) fn records_lineage(&self, cx: &Context) -> bool {
-        self.log_format >= LOG_FORMAT && self.is_logging() && cx.config_ext.run.is_some()
+    pub(crate) fn records_lineage(&self) -> bool {
+        self.log_format >= LOG_FORMAT && self.is_logging()
     }
 
     /// Whether the entries so far include the record of a run. During recovery, this tells what
@@ -47,14 +47,13 @@ impl Journal {
 
     pub(super) fn record_run(&mut self, cx: &mut Context) {
         let incarnation = cx.identity.incarnation;
-        if self.recorded_run == incarnation || !self.records_lineage(cx) {
+        if self.recorded_run == incarnation || !self.records_lineage() {
             return;
         }
         self.recorded_run = incarnation;
         let earlier = self.ledger.history.incarnations.range(..incarnation).next_back();
         let predecessor = earlier.map(|(&incarnation, run)| Position { incarnation, number: run.last });
-        let is_clock_behind =
-            incarnation == cx.first_incarnation && cx.config_ext.run.is_some_and(|it| it.is_clock_behind);
+        let is_clock_behind = incarnation == cx.first_incarnation && cx.config.run.is_clock_behind;
         let run =
             Run { id: cx.run_id(), predecessor: predecessor.unwrap_or_default(), base: cx.ids.base, is_clock_behind };
         self.append(&LogRecord::Run(run), None, OnCommit::Milestone(None), cx);
@@ -84,7 +83,7 @@ impl Journal {
     /// Stores this broker's trail in another broker's log, unless that alone would begin this log.
     pub(crate) fn store_trail(&mut self, source: BrokerId, trail: &Trail, cx: &mut Context) {
         let is_news = self.ledger.lineage.trails.get(&source) != Some(trail);
-        if is_news && self.last_appended().is_set() && self.records_lineage(cx) {
+        if is_news && self.last_appended().is_set() && self.records_lineage() {
             self.append(&LogRecord::Trail { source, trail: trail.clone() }, None, OnCommit::Nothing, cx);
         }
     }
@@ -92,7 +91,7 @@ impl Journal {
     /// Whether a reliable event may be acknowledged now. The first call of an incarnation stores the marker, which lets
     /// the next start report those events to the readers that have never heard of them.
     pub(crate) fn mark_reliable_events(&mut self, event: &Event, net: &mut Network) -> bool {
-        if !self.records_lineage(&net.cx) {
+        if !self.records_lineage() {
             return true;
         }
         if self.extend_marker(event, net) {
@@ -108,7 +107,7 @@ impl Journal {
 
     /// Clears the marker, because all readers have the reliable events or have been notified of their loss.
     pub(crate) fn confirm_reliable_events(&mut self, cx: &mut Context) {
-        if self.ledger.lineage.unconfirmed_reliable.is_some() && self.records_lineage(cx) {
+        if self.ledger.lineage.unconfirmed_reliable.is_some() && self.records_lineage() {
             self.append(&LogRecord::ReliableEvents { are_confirmed: true }, None, OnCommit::Nothing, cx);
         }
     }

@@ -46,7 +46,7 @@ impl Journal {
     /// Records the advertisement of an event that is appended next, unless the stored scope contains the event.
     pub(crate) fn record_scope(&mut self, event: &Event, net: &mut Network) {
         let stored = &self.ledger.scope;
-        if self.records_lineage(&net.cx)
+        if self.records_lineage()
             && stored.filters.len() < MAX_FILTERS
             && !stored.contains(event)
             && let Some(advertised) = net.interest.scope().advertisement_of(event)

@@ -10,14 +10,13 @@ use super::commit::OnCommit;
 use super::entry::LogRecord;
 use crate::context::Context;
 use crate::envelope::{EventRange, PositionKind};
-use crate::{EventId, Position, is_replicated};
+use crate::{EventId, Position};
 
 impl Journal {
     /// Applies rule 1, once the driver has reported the log's format.
     #[inline]
     pub(crate) fn review_downtime(&mut self, cx: &mut Context) {
-        let is_unknown =
-            cx.config_ext.run.is_some_and(|run| run.is_downtime_unknown || cx.wall_clock.is_start_refuted());
+        let is_unknown = cx.config.run.is_downtime_unknown || cx.wall_clock.is_start_refuted();
         if is_unknown && !self.has_marked_earlier_runs && self.log_format > 0 {
             self.mark_earlier_runs(cx);
         }
@@ -54,7 +53,7 @@ impl Journal {
     pub(crate) fn mark_unknown_ages(&mut self, range: EventRange, cx: &mut Context) {
         cx.unknown_ages.insert(range);
         let is_new = self.ledger.unknown_ages.covering(range).is_none();
-        if is_new && self.records_lineage(cx) && self.last_appended().is_set() {
+        if is_new && self.records_lineage() && self.last_appended().is_set() {
             self.append(&LogRecord::UnknownAges(range), None, OnCommit::Nothing, cx);
         }
     }

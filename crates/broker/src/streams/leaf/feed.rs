@@ -345,7 +345,7 @@ impl LeafStreams {
         // A cursor in its own stream records that this leaf has had a position for every source.
         readers.advance(cx.own_stream(Stream::Durable), Position::default(), journal, cx);
         readers.store_cursors(journal, cx);
-        if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx) {
+        if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage() {
             journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
         }
     }

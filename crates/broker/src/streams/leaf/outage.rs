@@ -49,7 +49,7 @@ struct Provisional {
 
 /// The start of an outage that is noticed now. A suspended leaf notices nothing until it wakes.
 pub(super) fn earliest_start(net: &Network) -> Time {
-    let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
+    let margin = QUEUEING_MARGIN + 3 * (net.cx.config.keep_alive + net.uplink_round_trip());
     let suspend = net.cx.last_suspend.as_ref().filter(|it| net.cx.now <= it.end + margin);
     before(suspend.map_or(net.cx.now, |it| it.start), margin)
 }

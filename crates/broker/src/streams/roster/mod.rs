@@ -123,7 +123,7 @@ fn own_entry(state: RosterState, journal: &Journal, net: &Network) -> RosterEntr
     let entry = revise(cx.identity.id, state, Some(cx.identity.incarnation), journal, cx);
     RosterEntry {
         hub: entry.id,
-        name: printable(&cx.config_ext.name),
+        name: printable(&cx.config.name),
         is_transient: !journal.has_log(),
         is_archiving: is_archiving(journal, net),
         ..entry
@@ -132,7 +132,7 @@ fn own_entry(state: RosterState, journal: &Journal, net: &Network) -> RosterEntr
 
 /// Introduces this leaf to its hub.
 pub(super) fn say_hello(pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-    let name = printable(&net.cx.config_ext.name);
+    let name = printable(&net.cx.config.name);
     send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log() }, pacer, net);
 }
 
@@ -190,7 +190,7 @@ impl Roster {
         if !is_kept(&net.cx) {
             return;
         }
-        if !net.cx.config_ext.name.is_empty() || journal.roster_record(own).is_some() {
+        if !net.cx.config.name.is_empty() || journal.roster_record(own).is_some() {
             self.put(own_entry(RosterState::Connected, journal, net), None, journal, net);
         }
         let others = journal.ledger().roster.keys().filter(|it| **it != own && !self.leaves.contains_key(it));

@@ -207,8 +207,7 @@ impl Sources {
     fn retain(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) {
         let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.streams[origin];
-        let cache_bytes =
-            net.cx.config_ext.durable_cache_bytes.filter(|_| origin == net.cx.own_stream(Stream::Durable));
+        let cache_bytes = net.cx.config.durable_cache_bytes.filter(|_| origin == net.cx.own_stream(Stream::Durable));
         let limit = match cache_bytes {
             _ if source.leaf_incarnation.is_some() => MAX_PROXY_CACHE_BYTES,
             Some(limit) => limit,

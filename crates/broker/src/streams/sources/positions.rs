@@ -81,7 +81,7 @@ impl Sources {
             return self.respond_with_loss(response, fork, Some(lost), Age::default(), outlets, net);
         }
         // A start with a slow clock does not bound the branch. An empty log has no record of this start yet.
-        let is_behind = next == own_start && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind);
+        let is_behind = next == own_start && net.cx.config.run.is_clock_behind;
         let is_open = can_go_back && at < next && (is_behind || positions.is_on_open_branch(at));
         let is_foreign = can_go_back && at < next && positions.shared_part(at).is_none();
         if let Some(end) = end_of_run_beside(at.incarnation, next.incarnation, outlets.journal, &net.cx) {

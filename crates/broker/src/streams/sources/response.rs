@@ -18,7 +18,7 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
-use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
+use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing, resume_soon};
 use crate::streams::shared::{FOREVER, event_id, unknown_age_mark};
 use crate::streams::signals::IMPLIED_MARGIN;
@@ -156,7 +156,7 @@ impl Response {
 
     /// Whether this is for the map of retained messages, in which an expired one still replaces the one before it.
     pub(super) fn wants_expired(&self) -> bool {
-        self.filter.as_ref().is_some_and(|it| [retained_filter(), old_retained_filter()].contains(&&*it.requested))
+        self.filter.as_ref().is_some_and(|it| *it.requested == *retained_filter())
     }
 
     pub(super) fn is_barrier(&self) -> bool {

@@ -42,7 +42,7 @@ impl Sources {
         let Some(incarnation) = journal.positions(&net.cx).lineage.unconfirmed_reliable else { return };
         let end = Position::from(net.cx.next_event_id());
         self.unconfirmed.found = Some(Marker { incarnation, end_of_gap: end });
-        let scope = journal.run_scope(end).filter(|_| net.cx.config_ext.run.is_some_and(|run| !run.is_restored));
+        let scope = journal.run_scope(end).filter(|_| !net.cx.config.run.is_restored);
         self.run_scopes.set(net.cx.own_stream(Stream::Reliable), scope.map(Into::into), &net.cx);
         self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some(Moment { at: end, time: net.cx.uptime() });
     }

@@ -110,7 +110,7 @@ fn time_of_retry(delay: Duration, net: &Network) -> Time {
 }
 
 fn refuses(cx: &Context) -> bool {
-    cx.config_ext.retention == RetentionPolicy::Refuse
+    cx.config.retention == RetentionPolicy::Refuse
 }
 
 /// The name of an offer in the questions that also wait for absent brokers. A proxy repeats the name in its answers, so

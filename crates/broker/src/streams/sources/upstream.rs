@@ -1,7 +1,7 @@
 //! A leaf broker's side of its own streams: it offers them to its [proxy](super::leaf_proxy), and **pushes** its new
 //! events there as the [window](crate::streams::pacing) allows.
 //!
-//! With [`ConfigExt::keep_unwanted_local`](crate::ConfigExt), a leaf skips the durable events that match no remote
+//! With [`Config::keep_unwanted_local`](crate::Config), a leaf skips the durable events that match no remote
 //! filter while it has a lease. Its offer marks the stream as **partial**. The proxy then sends every fetch on to the
 //! leaf, so a later subscription or replay still finds those events.
 //!
@@ -108,7 +108,7 @@ pub(crate) fn is_same_offer(one: Position, other: Position) -> bool {
 }
 
 fn is_partial(stream: Stream, net: &Network) -> bool {
-    stream == Stream::Durable && net.cx.config_ext.keep_unwanted_local
+    stream == Stream::Durable && net.cx.config.keep_unwanted_local
 }
 
 impl Sources {

@@ -11,7 +11,7 @@ const SILENT: &str = "mute";
 /// Starts an incarnation of a fake broker that floods its link state and scope, and then stays silent.
 fn start_silent_broker(world: &mut World, to: BrokerId, incarnation: u64) {
     let (broker, link) = (BrokerId::of_peer(SILENT), LinkId(500 + incarnation));
-    let start_nonce = extended_start_nonce(incarnation as u16);
+    let start_nonce = start_nonce(incarnation as u16);
     let version = Version { incarnation, sequence: 1 };
     let told_incarnation = world.brokers[&to].incarnation();
     let neighbour =

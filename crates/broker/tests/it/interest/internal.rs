@@ -85,7 +85,7 @@ fn the_dead_letters_of_an_earlier_release_are_not_internal() {
 fn a_leaf_that_keeps_unwanted_events_downloads_no_ordinary_filter_in_advance() {
     for (keep_unwanted_local, expected) in [(false, ALERTS + 1), (true, 1)] {
         let (mut world, [hub, _]) = network();
-        world.config_ext.keep_unwanted_local = keep_unwanted_local;
+        world.config.keep_unwanted_local = keep_unwanted_local;
         let leaf = world.start_leaf_with_log("site");
         world.attach(leaf, hub);
         advertise_revocations(&mut world, leaf);

@@ -11,7 +11,7 @@ fn with_filters(count: i64, limit: Option<usize>) -> (World, [BrokerId; 2]) {
 fn with_publisher(role: Role, count: i64, limit: Option<usize>) -> (World, [BrokerId; 2]) {
     let mut world = World::new();
     let holder = world.start("holder");
-    world.config_ext.remote_filter_bytes = limit;
+    world.config.remote_filter_bytes = limit;
     let publisher = if role == Role::Leaf { world.start_leaf("publisher") } else { world.start("publisher") };
     if role == Role::Leaf {
         world.attach(publisher, holder)

@@ -11,10 +11,10 @@ fn network() -> (World, [BrokerId; 3]) {
     let [hub, other] = ["hub", "other"].map(|name| world.start_with_log(name));
     world.link(hub, other);
     let site = world.start_leaf_with_log("site");
-    world.input_ext(site, InputExt::Confined(true));
+    world.input(site, Input::Confined(true));
     world.attach(site, hub);
     let bound = Arc::new(Bound { publish: parse("x > 0"), subscribe: parse("x >= 100") });
-    world.input_ext(hub, InputExt::LeafBound { link: world.newest_link(), bound });
+    world.input(hub, Input::LeafBound { link: world.newest_link(), bound });
     world.advertise(other, "x > 0");
     world.advance(SETTLE_TIME);
     (world, [hub, other, site])
@@ -44,7 +44,7 @@ fn a_site_shows_only_the_filters_of_its_own_clients() {
     assert!(text.contains("x = 8") && !text.contains("x = 7") && !text.contains("secret"), "{text}");
     let trace = world.trace(site, 7);
     assert!(trace.parent.unwrap().verdict.wants && trace.leaves[0].verdict.wants);
-    world.input_ext(site, InputExt::Confined(false));
+    world.input(site, Input::Confined(false));
     assert!(reports(&mut world).contains("secret = 1"), "any other leaf shows them");
 }
 

@@ -6,8 +6,8 @@ use super::*;
 fn sites(is_wanted_only: bool) -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let hub = world.start_gateway("hub");
-    world.config_ext.keep_alive = 60 * SECOND;
-    (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (is_wanted_only, true);
+    world.config.keep_alive = 60 * SECOND;
+    (world.config.retained.is_wanted_only, world.config.keep_unwanted_local) = (is_wanted_only, true);
     let [north, south] = ["north", "south"].map(|name| start_site(&mut world, name, hub));
     // Each site confirms the end of the hub's first fetch.
     world.advance(30 * SECOND);
@@ -25,7 +25,7 @@ fn start_site(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
 
 /// Subscribes as a gateway does for a clean session.
 fn subscribe(world: &mut World, broker: BrokerId, filter: &str) {
-    assert_eq!(world.call(broker, 2, CommandExt::FollowRetained), Err(Reply::Stored));
+    assert_eq!(world.call(broker, 2, Command::FollowRetained), Err(Reply::Stored));
     world.subscribe(broker, 2, "mqtt", filter);
 }
 
@@ -91,7 +91,7 @@ fn a_lookup_fetches_only_the_changes_of_its_topics() {
     assert_eq!(world.retained(north), found);
 
     world.kill(north);
-    world.config_ext.retained.is_wanted_only = false;
+    world.config.retained.is_wanted_only = false;
     start_site(&mut world, "north", hub);
     assert_eq!(world.retained(north).len(), 199);
 }
@@ -119,7 +119,7 @@ fn a_subscriber_gets_the_latest_value_after_an_outage() {
 fn a_lower_leaf_without_the_setting_gets_everything() {
     let (mut world, [hub, north, _]) = sites(true);
     world.retain(hub, "before", "1");
-    world.config_ext.retained.is_wanted_only = false;
+    world.config.retained.is_wanted_only = false;
     let lower = start_site(&mut world, "lower", north);
     world.retain(hub, "after", "2");
     world.advance(SECOND);
@@ -165,7 +165,7 @@ fn a_site_sends_a_withheld_value_when_a_subscriber_appears_anywhere() {
     for (place, is_nested, is_offline) in (0..16).map(|n| (n % 4, n & 4 > 0, n & 8 > 0)) {
         let (mut world, [hub, north, south]) = sites(true);
         let source = if is_nested { start_site(&mut world, "lower", north) } else { north };
-        (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (false, false);
+        (world.config.retained.is_wanted_only, world.config.keep_unwanted_local) = (false, false);
         let other = world.start_gateway("other");
         world.link(hub, other);
         let broker = [hub, other, south, start_site(&mut world, "full", other)][place];

@@ -5,9 +5,9 @@ use super::*;
 /// A hub that evicts every tombstone at once, and a site that has copied the topics `deleted` and `kept`.
 fn hub_and_site(is_cache: bool) -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
-    world.config_ext.tombstone_bytes = Some(0);
+    world.config.tombstone_bytes = Some(0);
     let hub = world.start_gateway("hub");
-    (world.config_ext.tombstone_bytes, world.config_ext.retained.is_wanted_only) = (None, is_cache);
+    (world.config.tombstone_bytes, world.config.retained.is_wanted_only) = (None, is_cache);
     let site = world.start_leaf_with_log("site");
     world.keep(site);
     world.attach(site, hub);
@@ -63,9 +63,9 @@ fn the_first_lookup_of_a_connected_cache_omits_a_deleted_message() {
 #[test]
 fn a_message_that_the_parent_has_refused_stays() {
     let mut world = World::new();
-    (world.config_ext.tombstone_bytes, world.config_ext.retained.max_bytes) = (Some(0), 1_000);
+    (world.config.tombstone_bytes, world.config.retained.max_bytes) = (Some(0), 1_000);
     let hub = world.start_gateway("hub");
-    world.config_ext = ConfigExt::default();
+    world.config = Config::default();
     let site = world.start_leaf_with_log("site");
     world.keep(site);
     world.attach(site, hub);
@@ -94,7 +94,7 @@ fn a_message_that_a_crash_takes_from_the_parent_is_sent_again() {
     assert_eq!(world.broker(hub).status_ext().retained.messages, 2);
     world.kill(hub);
     world.disks.get_mut(&hub).expect("a disk").is_full = false;
-    world.config_ext.tombstone_bytes = Some(0);
+    world.config.tombstone_bytes = Some(0);
     world.start_gateway("hub");
     world.retain(hub, "later", "");
     world.attach(site, hub);
@@ -165,7 +165,7 @@ fn a_site_repairs_a_restored_parent_with_messages_in_the_forgotten_range() {
 #[test]
 fn a_live_message_that_a_cut_off_hub_lacks_returns() {
     let (mut world, hub, site) = hub_and_site(false);
-    world.config_ext.tombstone_bytes = Some(0);
+    world.config.tombstone_bytes = Some(0);
     let island = world.start_gateway("island");
     world.retain(island, "other", "");
     world.cut(site, hub);

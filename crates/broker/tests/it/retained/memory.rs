@@ -86,7 +86,7 @@ fn the_oldest_tombstones_give_way_at_their_own_limit_and_after_it_was_lowered() 
     let tombstone_size = world.broker(a).status_ext().retained.bytes as usize / 600;
     world.retain(a, "kept", &"x".repeat(100 * tombstone_size));
     world.kill(a);
-    world.config_ext.tombstone_bytes = Some(10 * tombstone_size + tombstone_size / 2);
+    world.config.tombstone_bytes = Some(10 * tombstone_size + tombstone_size / 2);
     world.start_gateway("a");
     world.advance(CONVERGENCE_TIME);
     assert_eq!(world.tombstone_counts(a), (10, 590));
@@ -99,7 +99,7 @@ fn the_oldest_tombstones_give_way_at_their_own_limit_and_after_it_was_lowered() 
 fn two_brokers_that_are_full_of_different_tombstones_stop_exchanging_them() {
     for (tombstone_bytes, max_messages) in [(Some(2_000), 1_000), (None, 12)] {
         let mut world = World::new();
-        (world.config_ext.tombstone_bytes, world.config_ext.retained.max_messages) = (tombstone_bytes, max_messages);
+        (world.config.tombstone_bytes, world.config.retained.max_messages) = (tombstone_bytes, max_messages);
         let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
         world.retain(a, "deleted", "1");
         world.clear_topics(a, "first", 40);
@@ -119,7 +119,7 @@ fn a_broker_that_evicts_a_recent_tombstone_still_copies_the_latest_of_a_peer() {
     world.retain(absent, "jobs/0039", "1");
     world.clear_topics(large, "jobs", 40);
     world.turn_log_over(large);
-    world.config_ext.tombstone_bytes = Some(2_000);
+    world.config.tombstone_bytes = Some(2_000);
     let small = world.start_gateway("small");
     world.retain(small, "recent", "");
     world.link(small, large);
@@ -137,7 +137,7 @@ fn the_map_and_the_durable_stream_share_a_large_message() {
     world.subscribe(a, 2, "maps", "topic = 'map'");
     world.advance(SECOND);
     world.retain(a, "map", &"x".repeat(2_000));
-    let reply = world.call(a, 1, CommandExt::FindRetained(RetainedQuery::new(Filter::always(), None)));
-    let Ok(ReplyExt::Retained(page)) = reply else { panic!("{reply:?}") };
+    let reply = world.call(a, 1, Command::FindRetained(RetainedQuery::new(Filter::always(), None)));
+    let Ok(Reply::Retained(page)) = reply else { panic!("{reply:?}") };
     assert_eq!(world.deliveries(a, 2)[0].1.as_bytes().as_ptr(), page.events[0].as_ptr());
 }

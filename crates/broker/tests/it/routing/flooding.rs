@@ -10,9 +10,6 @@ fn a_due_flood_skips_a_link_that_has_just_gone_down() {
     let config = Config::default();
     let due = Time(0) + config.coalesce;
     let mut broker = Broker::new(identity("a", 1), config, Time(0));
-    let mut config_ext = ConfigExt::default();
-    config_ext.run = Some(RunConfig::default());
-    broker.configure(config_ext);
     for (link, name) in [(LinkId(1), "b"), (LinkId(2), "c")] {
         broker.process(Input::LinkUp { link, neighbour: neighbour(name, Role::Core) }, Time(0), &mut Vec::new());
     }

@@ -25,7 +25,7 @@ fn pair(world: &mut World) -> [BrokerId; 2] {
 /// A forged link state and scope in the name of a broker.
 fn forged(name: &str, incarnation: u64) -> [Message; 2] {
     let (origin, version) = (BrokerId::of_peer(name), Version { incarnation, sequence: 9 });
-    let links = LinkState { start_nonce: extended_start_nonce(777), version, ..link_state(name) };
+    let links = LinkState { start_nonce: start_nonce(777), version, ..link_state(name) };
     let scope = ScopeRecord { origin, version, scope: Scope::Nobody, seal: None };
     [Message::LinkState(Arc::new(links)), Message::Scope(Arc::new(scope))]
 }

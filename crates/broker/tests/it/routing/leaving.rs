@@ -25,7 +25,7 @@ fn diamond() -> (World, [BrokerId; 4]) {
 /// Lets a broker leave while another publishes every millisecond. Returns the time that it took.
 fn leave(world: &mut World, broker: BrokerId, publisher: BrokerId, published: &mut i64) -> Duration {
     let began = world.now;
-    world.input_ext(broker, InputExt::Leaving);
+    world.input(broker, Input::Leaving);
     while !world.broker(broker).has_left() {
         *published += 1;
         world.publish(publisher, 1, event("x", *published));
@@ -109,9 +109,9 @@ fn a_leaving_broker_keeps_its_routes_whichever_end_lists_a_fixed_cost() {
     for is_own in [true, false] {
         let (mut world, [a, near, far, c]) = diamond();
         let [end, peer] = if is_own { [a, near] } else { [near, a] };
-        world.input_ext(end, InputExt::FixedCosts([(peer, 2_000)].into()));
+        world.input(end, Input::FixedCosts([(peer, 2_000)].into()));
         world.advance(5 * SECOND);
-        world.input_ext(a, InputExt::Leaving);
+        world.input(a, Input::Leaving);
         for _ in 0..100 {
             assert_eq!([next_hop(&mut world, a, c), next_hop(&mut world, c, a)], [far; 2], "{is_own}");
             world.advance(2 * DELAY);
@@ -127,10 +127,10 @@ fn the_fixed_costs_of_its_neighbours_do_not_prolong_the_stop_of_a_broker() {
         let middle = world.start(middle);
         for end in ends {
             world.link(end, middle);
-            world.input_ext(end, InputExt::FixedCosts([(middle, MAX_FIXED_COST)].into()));
+            world.input(end, Input::FixedCosts([(middle, MAX_FIXED_COST)].into()));
         }
         world.advance(SETTLE_TIME);
-        world.input_ext(middle, InputExt::Leaving);
+        world.input(middle, Input::Leaving);
         world.advance(SECOND);
         assert!(world.broker(middle).has_left());
     }
@@ -143,7 +143,7 @@ fn a_leaving_broker_keeps_its_routes_to_another_region_while_other_routes_avoid_
         for leaver in 0..4 {
             let mut world = World::new();
             let brokers = [0, 1, 2, 3].map(|place| {
-                world.config_ext.placement.region = Some(["eu", "us"][place / 2].into());
+                world.config.placement.region = Some(["eu", "us"][place / 2].into());
                 world.start(names[place])
             });
             for (a, b, cost) in [(0, 1, 1), (2, 3, 9), (0, 2, 20), (1, 3, 21), (0, 3, 22), (1, 2, 23)] {
@@ -154,7 +154,7 @@ fn a_leaving_broker_keeps_its_routes_to_another_region_while_other_routes_avoid_
             let others = Vec::from_iter(brokers.into_iter().filter(|it| *it != leaver));
             let routes = |world: &mut World| Vec::from_iter(others.iter().map(|to| next_hop(world, leaver, *to)));
             let before = routes(&mut world);
-            world.input_ext(leaver, InputExt::Leaving);
+            world.input(leaver, Input::Leaving);
             world.advance(4 * SECOND);
             assert_eq!(routes(&mut world), before, "{names:?}");
             for (from, to) in others.iter().flat_map(|from| others.iter().map(move |to| (*from, *to))) {
@@ -176,7 +176,7 @@ fn leaving_with_a_backlog() -> (World, Vec<BrokerId>) {
         world.publish_in(Mode::Reliable, line[0], x);
     }
     world.start_recording();
-    world.input_ext(line[0], InputExt::Leaving);
+    world.input(line[0], Input::Leaving);
     (world, line)
 }
 
@@ -214,7 +214,7 @@ fn a_leaving_broker_does_not_wait_for_an_unreachable_reader() {
 fn a_fixed_cost_moves_the_routes_of_both_directions_until_it_is_removed() {
     let (mut world, [a, near, far, c]) = diamond();
     for (costs, expected) in [(vec![(near, 2_000)], far), (vec![], near)] {
-        world.input_ext(a, InputExt::FixedCosts(costs.into_iter().collect()));
+        world.input(a, Input::FixedCosts(costs.into_iter().collect()));
         world.advance(5 * SECOND);
         assert_eq!([next_hop(&mut world, a, c), next_hop(&mut world, c, a)], [expected; 2]);
     }
@@ -228,7 +228,7 @@ fn the_highest_fixed_cost_draws_no_traffic_through_a_restricted_broker() {
         world.input(broker, Input::Bound { broker: near, bound: Some(bound.clone()) });
     }
     for broker in [a, c] {
-        world.input_ext(broker, InputExt::FixedCosts([(far, MAX_FIXED_COST)].into()));
+        world.input(broker, Input::FixedCosts([(far, MAX_FIXED_COST)].into()));
     }
     world.advance(5 * SECOND);
     assert_eq!(next_hop(&mut world, a, c), far);
@@ -239,7 +239,7 @@ fn a_fixed_cost_does_not_delay_the_repetition_of_a_lost_event() {
     let recovery_time = |cost: u32| {
         let mut world = World::new();
         let line = world.line(2);
-        world.input_ext(line[0], InputExt::FixedCosts([(line[1], cost)].into()));
+        world.input(line[0], Input::FixedCosts([(line[1], cost)].into()));
         world.await_subscribe(line[1], 1, "s", "x > 0");
         world.publish_in(Mode::Reliable, line[0], 1);
         world.advance(10 * SECOND);

@@ -4,7 +4,7 @@ use crate::support::{HOUR, SETTLE_TIME, World};
 use enroute_broker::*;
 
 fn start_in(world: &mut World, region: &str, name: &str) -> BrokerId {
-    world.config_ext.placement.region = Some(region.into());
+    world.config.placement.region = Some(region.into());
     world.start_with_log(name)
 }
 
@@ -13,7 +13,7 @@ fn two_regions() -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let home = start_in(&mut world, "eu", "home");
     let gateway = start_in(&mut world, "us", "gateway");
-    world.config_ext.name = "ohio".into();
+    world.config.name = "ohio".into();
     let inner = start_in(&mut world, "us", "inner");
     world.link(home, gateway);
     world.link(gateway, inner);
@@ -52,7 +52,7 @@ fn retiring_or_renaming_its_brokers_removes_a_region() {
     world.kill(gateway);
     world.kill(inner);
     world.advance(HOUR);
-    world.call(home, 1, CommandExt::RetireBroker { broker: gateway.to_string().into() }).expect("it is listed");
+    world.call(home, 1, Command::RetireBroker { broker: gateway.to_string().into() }).expect("it is listed");
     assert!(matches!(&causes(&mut world, home)[..], [cause] if !cause.contains(&gateway.to_string())));
     start_in(&mut world, "usa", "inner");
     world.link(home, inner);
@@ -64,8 +64,8 @@ fn retiring_or_renaming_its_brokers_removes_a_region() {
 #[test]
 fn a_region_that_has_stopped_in_order_is_no_problem() {
     let (mut world, [home, gateway, inner]) = two_regions();
-    world.input_ext(gateway, InputExt::Leaving);
-    world.input_ext(inner, InputExt::Leaving);
+    world.input(gateway, Input::Leaving);
+    world.input(inner, Input::Leaving);
     world.advance(SETTLE_TIME);
     // The second goodbye has no route.
     world.stop(gateway);

@@ -42,9 +42,9 @@ fn with_will() -> SessionChange {
     change(|it| (it.alarm, it.put) = (Some(Some(Duration::ZERO)), vec![("will".into(), SessionEntry::value("gone"))]))
 }
 
-fn send(world: &mut World, broker: BrokerId, client: ClientId, command: CommandExt) -> u64 {
+fn send(world: &mut World, broker: BrokerId, client: ClientId, command: Command) -> u64 {
     let request = NEXT.fetch_add(1, Ordering::Relaxed);
-    world.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
+    world.input(broker, Input::Command { client, request: RequestId(request), command });
     request
 }
 
@@ -57,7 +57,7 @@ fn new_client(world: &mut World, broker: BrokerId) -> Holder {
 /// Starts a gateway, which watches for due sessions.
 fn watch(world: &mut World, broker: BrokerId) -> Holder {
     let watcher = new_client(world, broker);
-    send(world, broker, watcher.client, CommandExt::WatchSessions);
+    send(world, broker, watcher.client, Command::WatchSessions);
     watcher
 }
 
@@ -105,7 +105,7 @@ impl Holder {
     }
 
     fn send(&self, world: &mut World, command: SessionCommand) -> u64 {
-        send(world, self.broker, self.client, CommandExt::Session { handle: 1, command: Box::new(command) })
+        send(world, self.broker, self.client, Command::Session { handle: 1, command: Box::new(command) })
     }
 
     /// Sends a command, and returns its reply after a second.
@@ -128,8 +128,8 @@ impl Holder {
     }
 
     fn state(&self, world: &World) -> Option<SessionState> {
-        match world.inboxes.get(&(self.broker, self.client))?.replies_ext.get(&self.opening)? {
-            ReplyExt::Session(state) => Some(SessionState::clone(state)),
+        match world.inboxes.get(&(self.broker, self.client))?.replies.get(&self.opening)? {
+            Reply::Session(state) => Some(SessionState::clone(state)),
             _ => None,
         }
     }
@@ -140,8 +140,8 @@ impl Holder {
 
     /// Takes the latest notice.
     fn notice(&self, world: &mut World) -> Option<SessionNotice> {
-        match world.inboxes.get_mut(&(self.broker, self.client))?.replies_ext.remove(&0)? {
-            ReplyExt::SessionNotice(notice) => Some(notice),
+        match world.inboxes.get_mut(&(self.broker, self.client))?.replies.remove(&0)? {
+            Reply::SessionNotice(notice) => Some(notice),
             _ => None,
         }
     }

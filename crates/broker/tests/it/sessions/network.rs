@@ -203,7 +203,7 @@ fn a_restricted_leaf_cannot_take_a_session() {
     let holder = Holder::resume(&mut world, a, "s");
     let restricted = leaf(&mut world, "restricted", a);
     let link = LinkId(world.status(a).leaves[0].link);
-    world.input_ext(a, InputExt::LeafTrust { link, is_restricted: true });
+    world.input(a, Input::LeafTrust { link, is_restricted: true });
     let claim = Holder::claim(&mut world, restricted, "s", OpenMode::Resume, persistent());
     world.advance(SECOND / 10);
     assert!(!claim.is_present(&world));
@@ -267,7 +267,7 @@ fn retiring_a_nested_leaf_frees_its_sessions_at_every_broker() {
     let blocked = Holder::claim(&mut world, depot, "s", OpenMode::Resume, persistent());
     world.advance(60 * SECOND);
     assert_eq!(rejection(blocked.reply(&world, blocked.opening)), Some(RejectionKind::HomeUnreachable));
-    world.call(b, 1, CommandExt::RetireBroker { broker: "van".into() }).expect("it is absent");
+    world.call(b, 1, Command::RetireBroker { broker: "van".into() }).expect("it is absent");
     world.advance(SECOND);
     assert!(!Holder::resume(&mut world, depot, "s").is_present(&world));
 }

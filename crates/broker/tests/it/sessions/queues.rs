@@ -100,13 +100,13 @@ fn retention_counts_what_it_takes_from_a_queue_or_keeps_it() {
         [(RetentionPolicy::Evict, &[(3, 3)][..], 2), (RetentionPolicy::Refuse, &[(1, 1), (2, 2), (3, 3)], 0)]
     {
         let mut world = World::new();
-        world.config_ext.retention = policy;
+        world.config.retention = policy;
         let [home] = cores(&mut world);
         Holder::resume(&mut world, home, "s").update(&mut world, subscribe("all", "x > 0"));
         publish_all(&mut world, home, [1, 2]);
         let upto = world.disks[&home].end();
         publish_all(&mut world, home, [3]);
-        world.input_ext(home, InputExt::RetentionDue { upto, is_over_size: true });
+        world.input(home, Input::RetentionDue { upto, is_over_size: true });
         world.advance(SECOND);
         restart(&mut world, home);
         let holder = Holder::resume(&mut world, home, "s");
@@ -299,32 +299,32 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
     let [home] = cores(&mut world);
     let filters = vec![NamedFilter::new("a", parse(&format!("x = '{}'", "a".repeat(2_000))))];
     world
-        .call(home, 1, CommandExt::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() })
+        .call(home, 1, Command::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() })
         .unwrap();
     let command = DurableCommand::Create {
         filter: parse("x = 1"),
         start: StartPosition::End,
         options: DurableOptions::default(),
     };
-    _ = world.call(home, 1, CommandExt::Durable { name: "table".into(), command });
+    _ = world.call(home, 1, Command::Durable { name: "table".into(), command });
     world.kill(home);
-    world.config_ext.retained.max_bytes = (992 << 20) - 10_000;
+    world.config.retained.max_bytes = (992 << 20) - 10_000;
     let [home] = cores(&mut world);
 
     let holder = Holder::resume(&mut world, home, "s");
     let value = |bytes| change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; bytes]))));
     let replace_rows = |world: &mut World, number, bytes| {
-        let mut call = |command| world.call(home, 2, CommandExt::State("table".into(), command));
+        let mut call = |command| world.call(home, 2, Command::State("table".into(), command));
         _ = call(StateCommand::Write(0, StateBytes(vec![0; bytes].into())));
         call(StateCommand::Commit(number, number))
     };
     holder.update(&mut world, value(2_000));
     assert!(matches!(replace_rows(&mut world, 1, 6_000), Err(Reply::Refused(Refusal::Limit { .. }))));
-    assert!(matches!(replace_rows(&mut world, 1, 3_000), Ok(ReplyExt::Count(1..600))));
-    assert_eq!(replace_rows(&mut world, 2, 5_000), Ok(ReplyExt::Count(0)));
+    assert!(matches!(replace_rows(&mut world, 1, 3_000), Ok(Reply::Count(1..600))));
+    assert_eq!(replace_rows(&mut world, 2, 5_000), Ok(Reply::Count(0)));
     let reply = holder.call(&mut world, SessionCommand::Update(value(3_000)));
     assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
-    _ = world.call(home, 1, CommandExt::Durable { name: "set".into(), command: DurableCommand::Delete });
+    _ = world.call(home, 1, Command::Durable { name: "set".into(), command: DurableCommand::Delete });
     holder.update(&mut world, value(3_000));
 }
 

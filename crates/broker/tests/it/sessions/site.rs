@@ -7,9 +7,9 @@ use crate::support::{HOUR, event};
 const ID: &str = r#"mqtt "" "telegraf""#;
 
 fn site(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
-    world.config_ext.client_ids = ClientIds::Site;
+    world.config.client_ids = ClientIds::Site;
     let site = leaf(world, name, parent);
-    world.config_ext.client_ids = ClientIds::Network;
+    world.config.client_ids = ClientIds::Network;
     site
 }
 
@@ -103,7 +103,7 @@ fn the_wills_of_a_restarted_site_do_not_wait_for_its_parent() {
     let edge = site(&mut world, "edge", hub);
     Holder::open(&mut world, edge, ID, OpenMode::Clean, with_will());
     world.kill(edge);
-    world.config_ext.client_ids = ClientIds::Site;
+    world.config.client_ids = ClientIds::Site;
     world.start_leaf_with_log("edge");
     let watcher = watch(&mut world, edge);
     world.advance(4 * SECOND);

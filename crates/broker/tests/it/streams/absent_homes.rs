@@ -24,8 +24,8 @@ enum Stored {
 
 fn put_in_set(world: &mut World, broker: BrokerId, filters: &[String]) {
     let filters: Vec<_> = filters.iter().map(|it| NamedFilter::new(it.as_str(), parse(it))).collect();
-    let command = CommandExt::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() };
-    assert_eq!(world.call(broker, 1, command), Ok(ReplyExt::RefusedFilters(Vec::new())));
+    let command = Command::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() };
+    assert_eq!(world.call(broker, 1, command), Ok(Reply::RefusedFilters(Vec::new())));
 }
 
 fn open_session(world: &mut World, broker: BrokerId, filter: &str) {
@@ -33,7 +33,7 @@ fn open_session(world: &mut World, broker: BrokerId, filter: &str) {
     options.change.is_persistent = Some(true);
     options.change.put.push(("key".into(), SessionEntry::subscription("", parse(filter), true)));
     let open = SessionCommand::Open { name: "phone".into(), options, clock_ms: 1 };
-    world.call(broker, 1, CommandExt::Session { handle: 1, command: Box::new(open) }).expect("it opens");
+    world.call(broker, 1, Command::Session { handle: 1, command: Box::new(open) }).expect("it opens");
 }
 
 impl Site {
@@ -87,7 +87,7 @@ impl Site {
     fn backfill(&mut self, home: BrokerId, filter: &str) {
         let (start, options) = (StartPosition::Start, DurableOptions::default());
         let command = DurableCommand::Create { filter: parse(filter), start, options };
-        let reply = self.world.call(home, 2, CommandExt::Durable { name: "past".into(), command });
+        let reply = self.world.call(home, 2, Command::Durable { name: "past".into(), command });
         assert!(matches!(reply, Err(Reply::InForce { .. } | Reply::Partial { .. })), "{reply:?}");
         self.world.advance(SECOND);
     }
@@ -240,7 +240,7 @@ fn a_new_subscription_does_not_hold_up_a_sleeping_site_whose_events_are_confirme
 fn a_filter_from_a_cut_gets_a_gap_for_a_site_that_has_joined_meanwhile() {
     let (mut site, office) = Site::without_office(Departure::Cut);
     site.world.await_command(office, 2, durable_subscription("new", "x > 0"));
-    site.world.config_ext.retention = RetentionPolicy::Refuse;
+    site.world.config.retention = RetentionPolicy::Refuse;
     site.leaf = site.world.start_leaf_with_log("second");
     site.connect();
     assert!(site.gets_rid_of(2..=5));
@@ -309,7 +309,7 @@ fn the_filters_outlast_a_scope_that_becomes_empty_before_the_purge() {
 #[test]
 fn a_site_that_joins_during_the_absence_is_not_held_up() {
     let (mut site, _) = Site::without_office(Departure::Crash);
-    site.world.config_ext.retention = RetentionPolicy::Refuse;
+    site.world.config.retention = RetentionPolicy::Refuse;
     site.leaf = site.world.start_leaf_with_log("second");
     site.connect();
     assert!(site.gets_rid_of(2..=5));
@@ -364,9 +364,9 @@ fn events_that_have_passed_another_hub_count_as_wanted() {
 #[test]
 fn events_that_a_leaf_withholds_count_as_wanted() {
     let mut site = Site::refusing();
-    site.world.config_ext.keep_unwanted_local = true;
+    site.world.config.keep_unwanted_local = true;
     site.restart_offline();
-    site.world.config_ext.keep_unwanted_local = false;
+    site.world.config.keep_unwanted_local = false;
     site.connect();
     let office = site.add_office(Stored::Subscription, "x < 0");
     site.world.kill(office);
@@ -378,9 +378,9 @@ fn events_that_a_leaf_withholds_count_as_wanted() {
 fn events_outside_the_scope_that_a_home_has_answered_count_as_wanted() {
     let mut world = World::new();
     let hub = start_core(&mut world, "hub", Reads::Durably);
-    world.config_ext.retention = RetentionPolicy::Refuse;
+    world.config.retention = RetentionPolicy::Refuse;
     let leaf = world.start_leaf_with_log("leaf");
-    world.config_ext.retention = RetentionPolicy::Evict;
+    world.config.retention = RetentionPolicy::Evict;
     let mut site = Site { world, hub, leaf, policy: RetentionPolicy::Refuse };
     site.connect();
     let advertise = |filter: &str| Command::Advertise { name: filter.into(), filter: parse(filter) };
@@ -424,7 +424,7 @@ fn the_subscriptions_at_the_leaves_of_a_crashed_home_count() {
 fn many_filters_of_an_absent_home_are_covered_within_the_memory_limit() {
     const SHARE: usize = 400_000;
     let mut world = World::new();
-    world.config_ext.remote_filter_bytes = Some(SHARE);
+    world.config.remote_filter_bytes = Some(SHARE);
     let mut site = Site::in_world(world, RetentionPolicy::Refuse, Reads::Durably);
     let office = site.add_office(Stored::Set, UNRELATED);
     let filters: Vec<String> = (0..300).map(|n| format!("x = {} AND y{n} IS NULL", 500 + n)).collect();

@@ -21,8 +21,8 @@ fn id(name: &str) -> BrokerId {
 impl Fleet {
     fn new(has_archive: bool) -> Fleet {
         let mut fleet = Fleet { world: World::new(), bookmark: Vec::new() };
-        fleet.world.config_ext.keep_alive = 60 * SECOND;
-        fleet.world.config_ext.archive = has_archive.then(ArchiveConfig::default);
+        fleet.world.config.keep_alive = 60 * SECOND;
+        fleet.world.config.archive = has_archive.then(ArchiveConfig::default);
         fleet.start_hub("a");
         fleet.start_hub("b");
         fleet
@@ -48,7 +48,7 @@ impl Fleet {
     }
 
     fn stop(&mut self, name: &str) {
-        self.world.input_ext(id(name), InputExt::Stopping);
+        self.world.input(id(name), Input::Stopping);
         self.world.brokers.remove(&id(name));
         self.world.run();
         self.world.kill(id(name));
@@ -77,7 +77,7 @@ impl Fleet {
         let received = (self.world.consumed(id(broker), client), self.world.gaps(id(broker), client).len());
         self.world.disconnect(id(broker), client);
         let inbox = self.world.inboxes.remove(&(id(broker), ClientId(client)));
-        if let Some(ReplyExt::Bookmark { ids, .. }) = inbox.and_then(|mut it| it.replies_ext.remove(&0)) {
+        if let Some(Reply::Bookmark { ids, .. }) = inbox.and_then(|mut it| it.replies.remove(&0)) {
             self.bookmark = ids;
         }
         received
@@ -105,7 +105,7 @@ impl Fleet {
     }
 
     fn retire_van(&mut self) {
-        self.world.call(id("a"), 9, CommandExt::RetireBroker { broker: id("van").to_string().into() }).unwrap();
+        self.world.call(id("a"), 9, Command::RetireBroker { broker: id("van").to_string().into() }).unwrap();
     }
 
     fn backlog_at_b(&mut self) -> (Vec<i64>, usize) {
@@ -186,7 +186,7 @@ fn a_bookmark_holds_at_the_other_hub_and_after_a_lost_disk() {
 fn a_bookmark_holds_after_the_archive_is_turned_off() {
     let mut fleet = Fleet::with_backlog();
     fleet.stop("a");
-    fleet.world.config_ext.archive = None;
+    fleet.world.config.archive = None;
     fleet.start_hub("a");
     fleet.world.attach(id("van"), id("a"));
     fleet.publish("van", 3);
@@ -218,7 +218,7 @@ fn retiring_a_leaf_is_a_gap_for_a_sleeping_reader_unless_it_has_said_goodbye() {
         }
         fleet.world.advance(SECOND);
         let broker = id("van").to_string().into();
-        fleet.world.call(id("a"), 4, CommandExt::RetireBroker { broker }).expect("it is absent");
+        fleet.world.call(id("a"), 4, Command::RetireBroker { broker }).expect("it is absent");
         fleet.start_leaf("shop", "b");
         assert_eq!(fleet.backlog(), (vec![2], gaps));
     }
@@ -232,7 +232,7 @@ fn retiring_an_undrained_leaf_is_one_gap_for_a_replay_that_resumes_across_it() {
     fleet.world.kill(id("van"));
     fleet.world.advance(SECOND);
     let broker = id("van").to_string().into();
-    fleet.world.call(id("a"), 4, CommandExt::RetireBroker { broker }).expect("it is absent");
+    fleet.world.call(id("a"), 4, Command::RetireBroker { broker }).expect("it is absent");
     assert_eq!(resume(&mut fleet), (vec![], 1));
     assert_eq!(resume(&mut fleet), (vec![], 0));
     assert_eq!(fleet.replay("a"), (vec![1, 2], 0));
@@ -241,7 +241,7 @@ fn retiring_an_undrained_leaf_is_one_gap_for_a_replay_that_resumes_across_it() {
 #[test]
 fn a_leaf_that_keeps_unwanted_events_uploads_none_for_the_archive() {
     let mut fleet = Fleet::new(true);
-    fleet.world.config_ext.keep_unwanted_local = true;
+    fleet.world.config.keep_unwanted_local = true;
     fleet.start_leaf("van", "a");
     fleet.publish("van", 1);
     assert_eq!(fleet.replay("b"), (vec![1], 0));
@@ -260,7 +260,7 @@ fn a_failover_costs_a_leaf_the_same_in_a_larger_fleet_also_after_an_upgrade() {
                 fleet.world.await_subscribe(id(&name), 1, "plain", "x > 0");
                 fleet.publish(&name, -1);
             }
-            fleet.world.config_ext.archive = Some(ArchiveConfig::default());
+            fleet.world.config.archive = Some(ArchiveConfig::default());
             for (old, new) in [("b", None), ("a", Some("b")), ("b", Some("a")), ("a", Some("b"))] {
                 fleet.world.frame_bytes.clear();
                 fleet.world.kill(id(old));
@@ -280,7 +280,7 @@ fn a_failover_costs_a_leaf_the_same_in_a_larger_fleet_also_after_an_upgrade() {
 #[test]
 fn health_warns_before_the_archive_fills_the_log() {
     let mut fleet = Fleet::new(true);
-    let config = fleet.world.config_ext.archive.as_mut().expect("it is set");
+    let config = fleet.world.config.archive.as_mut().expect("it is set");
     (config.retention_size, config.retention_age) = (10_000, 24 * HOUR);
     fleet.lose_disk("a");
     fleet.start_leaf("van", "a");

@@ -180,7 +180,7 @@ fn each_consumer_gets_its_events_in_order_or_a_gap() {
         let (starts, eviction) = ([(); TENANTS as usize].map(|()| random.below(30)), random.below(30));
         for step in 0..200 {
             if step == eviction {
-                home.world.input_ext(home.id, InputExt::RetentionDue { upto, is_over_size: true });
+                home.world.input(home.id, Input::RetentionDue { upto, is_over_size: true });
             }
             for tenant in 0..TENANTS {
                 if step == starts[tenant as usize] {
@@ -204,7 +204,7 @@ fn each_consumer_gets_its_events_in_order_or_a_gap() {
 #[test]
 fn a_long_catch_up_runs_in_slices_when_the_driver_is_idle_or_after_a_pause() {
     let mut home = Home::new();
-    home.world.input_ext(home.id, InputExt::Idle);
+    home.world.input(home.id, Input::Idle);
     for (tenant, n) in (0..150).flat_map(|n| (0..TENANTS).map(move |tenant| (tenant, n))) {
         let x = tenant as i64 * 1_000 + n;
         home.published[tenant as usize].push(x);
@@ -218,7 +218,7 @@ fn a_long_catch_up_runs_in_slices_when_the_driver_is_idle_or_after_a_pause() {
     home.world.advance(Duration::from_millis(15));
     let first = delivered(&home);
     assert!((1..=512).contains(&first) && home.world.broker(home.id).has_idle_work(), "{first}");
-    home.world.input_ext(home.id, InputExt::Idle);
+    home.world.input(home.id, Input::Idle);
     assert!((1..=512).contains(&(delivered(&home) - first)));
     home.world.advance(SECOND);
     assert!((0..TENANTS).all(|tenant| home.has_all(tenant)) && !home.world.broker(home.id).has_idle_work());

@@ -24,7 +24,7 @@ impl Site {
         let core = ["a", "b"].map(|name| world.start_with_log(name));
         world.link(core[0], core[1]);
         let leaf = world.start_leaf_with_log("leaf");
-        world.input_ext(leaf, InputExt::KeepForbiddenLocal(Some(bound())));
+        world.input(leaf, Input::KeepForbiddenLocal(Some(bound())));
         let mut site = Site { world, core, leaf };
         site.attach();
         for (broker, name) in [(core[0], "a"), (core[1], "b"), (leaf, "leaf")] {
@@ -38,7 +38,7 @@ impl Site {
     fn attach(&mut self) {
         self.world.attach(self.leaf, self.core[0]);
         let link = LinkId(self.world.status(self.core[0]).leaves[0].link);
-        self.world.input_ext(self.core[0], InputExt::LeafBound { link, bound: bound() });
+        self.world.input(self.core[0], Input::LeafBound { link, bound: bound() });
         self.world.advance(SETTLE_TIME);
     }
 

@@ -30,7 +30,7 @@ fn in_each_layout(test: impl Fn(&mut Sides)) {
         for (source, reader) in [("far", "near"), ("site", "near"), ("far", "edge"), ("site", "edge")] {
             println!("source {source}, reader {reader}, archive {has_archive}");
             let mut sides = Sides { world: World::new(), source, reader };
-            sides.world.config_ext.archive = has_archive.then(ArchiveConfig::default);
+            sides.world.config.archive = has_archive.then(ArchiveConfig::default);
             for name in ["far", "near", "site", "edge"] {
                 sides.start(name);
             }
@@ -98,7 +98,7 @@ impl Sides {
     }
 
     fn retire_far(&mut self) {
-        let retire = CommandExt::RetireBroker { broker: id("far").to_string().into() };
+        let retire = Command::RetireBroker { broker: id("far").to_string().into() };
         self.world.call(id("near"), ADMIN, retire).expect("a retirement");
         self.world.advance(SETTLE_TIME);
     }
@@ -197,7 +197,7 @@ fn a_replay_learns_that_a_source_is_complete_even_on_another_connection() {
         sides.join();
         assert_eq!(sides.completions(REPLAYER), [2]);
         sides.world.command(reader, ADMIN, replay_command(HOUR, Vec::new()));
-        assert_eq!(sides.world.call(reader, ADMIN, CommandExt::AwaitSources(vec![gap.after])), Err(Reply::Stored));
+        assert_eq!(sides.world.call(reader, ADMIN, Command::AwaitSources(vec![gap.after])), Err(Reply::Stored));
         sides.world.advance(SETTLE_TIME);
         assert_eq!(sides.completions(ADMIN), [2]);
     });
@@ -268,7 +268,7 @@ fn a_retirement_turns_a_delay_into_one_loss() {
 fn a_source_is_expected_for_the_retention_age_and_a_table_recovers_after_that() {
     for (retention_age, expected_days) in [(None, 7), (Some(DAY), 7), (Some(9 * DAY), 9)] {
         let mut sides = Sides { world: World::new(), source: "site", reader: "far" };
-        sides.world.config_ext.retention_age = retention_age;
+        sides.world.config.retention_age = retention_age;
         sides.start("far");
         sides.start("site");
         sides.subscribe();
@@ -296,7 +296,7 @@ fn the_delay_of_a_plain_subscription_is_a_loss_on_another_connection() {
         let reader = id(sides.reader);
         let [gap] = *sides.world.gaps(reader, PLAIN) else { panic!("no single gap") };
         sides.world.subscribe(reader, LATE, "plain", "x > 0");
-        assert_eq!(sides.world.call(reader, LATE, CommandExt::AwaitSources(vec![gap.after])), Err(Reply::Stored));
+        assert_eq!(sides.world.call(reader, LATE, Command::AwaitSources(vec![gap.after])), Err(Reply::Stored));
         sides.join();
         assert_eq!((sides.are_delays(LATE), sides.completions(LATE)), (vec![false], vec![]));
     });
@@ -414,7 +414,7 @@ fn the_outage_of_a_leaf_concerns_only_the_readers_that_match_the_advertisements(
 #[test]
 fn retained_maps_table_channels_and_revocations_are_no_audience() {
     let mut world = World::new();
-    world.config_ext.retained.is_kept_from_start = true;
+    world.config.retained.is_kept_from_start = true;
     let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
     world.attach(leaf, hub);
     for filter in ["enroute.ask = 't'", "enroute.table = 't'", "enroute.revocation IS NOT NULL"] {

@@ -12,7 +12,7 @@ pub(super) fn seal(world: &mut World, broker: BrokerId) -> Position {
 }
 
 pub(super) fn evict(world: &mut World, broker: BrokerId, upto: Position) {
-    world.input_ext(broker, InputExt::RetentionDue { upto, is_over_size: true });
+    world.input(broker, Input::RetentionDue { upto, is_over_size: true });
     world.advance(SETTLE_TIME);
     assert_eq!(world.disks[&broker].released, upto);
 }
@@ -33,7 +33,7 @@ fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
         options: Default::default(),
         change: FilterChange::Safe,
     };
-    _ = world.call(broker, 2, CommandExt::Durable { name: "all".into(), command });
+    _ = world.call(broker, 2, Command::Durable { name: "all".into(), command });
     world.advance(SECOND);
     let (upto, _) = world.inboxes[&(broker, ClientId(1))].durable[0];
     world.await_command(broker, 1, Command::Acknowledge { name: "all".into(), upto });
@@ -95,14 +95,14 @@ fn an_old_loss_in_a_tables_history_is_no_gap_for_other_subscriptions() {
     world.publish_in(Mode::Durable, late, 2);
     world.advance(HOUR);
     let home = world.start_with_log("home");
-    let table = |command| CommandExt::Durable { name: "table".into(), command };
-    _ = world.call(home, 2, CommandExt::State("table".into(), StateCommand::Read(0)));
+    let table = |command| Command::Durable { name: "table".into(), command };
+    _ = world.call(home, 2, Command::State("table".into(), StateCommand::Read(0)));
     let (filter, start) = (parse("x > 0"), StartPosition::Ago(2 * HOUR));
     _ = world.call(home, 2, table(DurableCommand::Create { filter, start, options: Default::default() }));
     world.subscribe_durably(home, 1);
     world.advance(SETTLE_TIME);
     world.link(home, late);
     world.advance(SETTLE_TIME);
-    let Ok(ReplyExt::Durable(info)) = world.call(home, 2, table(DurableCommand::Show)) else { panic!("no table") };
+    let Ok(Reply::Durable(info)) = world.call(home, 2, table(DurableCommand::Show)) else { panic!("no table") };
     assert_eq!((info.gaps, info.waiting, world.gaps(home, 1).len()), (1, 1, 0));
 }

@@ -37,7 +37,7 @@ impl Fleet {
     /// A network whose readers have received the durable event 1 from `van`, and did not want its next one.
     fn new(place: Place) -> Fleet {
         let mut fleet = Fleet { world: World::new(), place };
-        fleet.world.config_ext.keep_alive = 60 * SECOND;
+        fleet.world.config.keep_alive = 60 * SECOND;
         for name in ["hub", "far", "shop", "depot", "van"] {
             fleet.start(name);
         }
@@ -55,7 +55,7 @@ impl Fleet {
     }
 
     fn start(&mut self, name: &str) {
-        self.world.config_ext.name = format!("{name}-1");
+        self.world.config.name = format!("{name}-1");
         if self.is_core(name) {
             self.world.start_with_log(name)
         } else {
@@ -93,17 +93,17 @@ impl Fleet {
     }
 
     fn van_at(&mut self, broker: &str) -> FleetBroker {
-        let listed = self.world.call(id(broker), ADMIN, CommandExt::ListFleet { after: None });
-        let Ok(ReplyExt::Fleet(brokers)) = listed else { panic!("{listed:?}") };
+        let listed = self.world.call(id(broker), ADMIN, Command::ListFleet { after: None });
+        let Ok(Reply::Fleet(brokers)) = listed else { panic!("{listed:?}") };
         brokers.into_iter().find(|it| it.id == id("van").to_string()).expect("it is listed")
     }
 
     /// Returns whether the broker was drained.
     fn retire(&mut self, at: &str, broker: &str) -> Result<bool, RejectionKind> {
-        let reply = self.world.call(id(at), ADMIN, CommandExt::RetireBroker { broker: broker.into() });
+        let reply = self.world.call(id(at), ADMIN, Command::RetireBroker { broker: broker.into() });
         self.world.advance(SETTLE_TIME);
         match reply {
-            Ok(ReplyExt::Fleet(retired)) => Ok(retired[0].is_drained),
+            Ok(Reply::Fleet(retired)) => Ok(retired[0].is_drained),
             Err(Reply::Refused(refusal)) => Err(refusal.rejection().expect("a rejection").kind),
             other => panic!("{other:?}"),
         }
@@ -439,9 +439,9 @@ fn a_replay_gets_a_delayed_reliable_event_only_if_that_is_newer() {
 #[test]
 fn a_stored_table_learns_how_old_the_events_of_an_absent_site_can_be() {
     let lag = |fleet: &mut Fleet| {
-        let _ = fleet.world.call(id("far"), ADMIN, CommandExt::State("rows".into(), StateCommand::Read(0)));
-        let show = CommandExt::Durable { name: "rows".into(), command: DurableCommand::Show };
-        let Ok(ReplyExt::Durable(info)) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
+        let _ = fleet.world.call(id("far"), ADMIN, Command::State("rows".into(), StateCommand::Read(0)));
+        let show = Command::Durable { name: "rows".into(), command: DurableCommand::Show };
+        let Ok(Reply::Durable(info)) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
         info.source_lag.map(|lag| lag.as_secs() / 3_600)
     };
     for place in PLACES {

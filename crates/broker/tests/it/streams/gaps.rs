@@ -121,7 +121,7 @@ impl Site {
             self.world.start_with_log("source");
         }
         let until = Position { incarnation: self.world.brokers[&self.source].incarnation(), number: 0 };
-        self.world.input_ext(self.source, InputExt::LogGap { after, until });
+        self.world.input(self.source, Input::LogGap { after, until });
         self.connect(self.source);
     }
 }

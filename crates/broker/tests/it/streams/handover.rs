@@ -9,7 +9,7 @@ const ADMIN: u64 = 3;
 
 fn hub_and_site(has_archive: bool) -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
-    world.config_ext.archive = has_archive.then(ArchiveConfig::default);
+    world.config.archive = has_archive.then(ArchiveConfig::default);
     let hub = world.start_with_log("hub");
     let site = leaf_of(&mut world, "site", hub);
     (world, hub, site)
@@ -33,7 +33,7 @@ fn at_each_home(test: impl Fn(World, BrokerId, BrokerId)) {
 
 fn create(world: &mut World, home: BrokerId, start: StartPosition) {
     let command = DurableCommand::Create { filter: parse("x > 0"), start, options: DurableOptions::default() };
-    let reply = world.call(home, ADMIN, CommandExt::Durable { name: "all".into(), command });
+    let reply = world.call(home, ADMIN, Command::Durable { name: "all".into(), command });
     assert!(matches!(reply, Err(Reply::InForce { .. } | Reply::Partial { .. })), "{reply:?}");
     world.subscribe_durably(home, READER);
 }
@@ -46,8 +46,8 @@ fn losses(world: &World, home: BrokerId) -> Vec<BrokerId> {
 
 /// Retires a broker, and returns whether it was drained.
 fn retire(world: &mut World, hub: BrokerId, broker: BrokerId) -> bool {
-    match world.call(hub, ADMIN, CommandExt::RetireBroker { broker: broker.to_string().into() }) {
-        Ok(ReplyExt::Fleet(retired)) => retired[0].is_drained,
+    match world.call(hub, ADMIN, Command::RetireBroker { broker: broker.to_string().into() }) {
+        Ok(Reply::Fleet(retired)) => retired[0].is_drained,
         other => panic!("{other:?}"),
     }
 }
@@ -139,7 +139,7 @@ fn an_owed_source_that_is_retired_is_a_loss_unless_the_archive_has_its_events() 
         assert_eq!(losses(&world, home), []);
         retire(&mut world, hub, van);
         world.advance(SETTLE_TIME);
-        let expected = if world.config_ext.archive.is_some() { (vec![1], vec![]) } else { (vec![], vec![van]) };
+        let expected = if world.config.archive.is_some() { (vec![1], vec![]) } else { (vec![], vec![van]) };
         assert_eq!((world.consumed(home, READER), losses(&world, home)), expected);
     });
 }
@@ -153,7 +153,7 @@ fn a_stopped_source_is_not_drained_while_a_backfill_waits_for_it() {
         world.stop(van);
         create(&mut world, home, StartPosition::Start);
         world.advance(SETTLE_TIME);
-        assert_eq!(retire(&mut world, hub, van), world.config_ext.archive.is_some());
+        assert_eq!(retire(&mut world, hub, van), world.config.archive.is_some());
     });
 }
 
@@ -192,7 +192,7 @@ fn a_leaf_that_starts_offline_audits_that_time() {
 fn a_lower_leaf_retrieves_the_messages_that_its_parent_has_yet_to_upload() {
     for keeps_local in [false, true] {
         let (mut world, hub, _) = hub_and_site(false);
-        world.config_ext.keep_unwanted_local = keeps_local;
+        world.config.keep_unwanted_local = keeps_local;
         let plant = leaf_of(&mut world, "plant", hub);
         let machine = leaf_of(&mut world, "machine", plant);
         subscribe(&mut world, machine, READER, "x > 0");

@@ -22,8 +22,8 @@ struct Fleet {
 impl Fleet {
     fn new(count: usize, regions: usize) -> Fleet {
         let mut world = World::new();
-        world.config_ext.keep_alive = 60 * SECOND;
-        world.config_ext.archive = Some(ArchiveConfig::default());
+        world.config.keep_alive = 60 * SECOND;
+        world.config.archive = Some(ArchiveConfig::default());
         let names = (0..count).map(|n| format!("hub-{n}"));
         world.names.extend(names.map(|name| (BrokerId::of_peer(&name), name)));
         let hubs = Vec::from_iter(world.names.keys().copied());
@@ -40,9 +40,9 @@ impl Fleet {
     /// Starts a hub, and links it to all that run.
     fn start(&mut self, hub: usize) {
         let id = self.hubs[hub];
-        self.world.config_ext.placement.region = Some(format!("r{}", hub % self.regions).into());
+        self.world.config.placement.region = Some(format!("r{}", hub % self.regions).into());
         self.world.start_with_log(&self.world.names[&id].clone());
-        self.world.config_ext.placement.region = None;
+        self.world.config.placement.region = None;
         for &other in self.hubs.iter().filter(|other| **other != id) {
             if self.world.brokers.contains_key(&other) {
                 self.world.link(id, other);
@@ -218,7 +218,7 @@ fn a_bookmark_follows_the_hubs_that_send_no_pages() {
     fleet.world.advance(5 * SECOND);
     fleet.archived(4);
     let inbox = fleet.world.inboxes.get_mut(&(fleet.hubs[4], ClientId(REPLAYER))).expect("a replay");
-    let Some(ReplyExt::Bookmark { ids, .. }) = inbox.replies_ext.remove(&0) else { panic!("no bookmark") };
+    let Some(Reply::Bookmark { ids, .. }) = inbox.replies.remove(&0) else { panic!("no bookmark") };
     assert_eq!(ids.len(), 6);
     for hub in fleet.hubs.clone() {
         // Only its own part of the bookmark tells a hub how far the reader is.
@@ -252,7 +252,7 @@ fn two_regions_recover_on_a_narrow_link_while_publishing_continues() {
 }
 
 fn presence(world: &mut World, hub: BrokerId, leaf: BrokerId) -> Option<Presence> {
-    let Ok(ReplyExt::Fleet(brokers)) = world.call(hub, 4, CommandExt::ListFleet { after: None }) else { panic!() };
+    let Ok(Reply::Fleet(brokers)) = world.call(hub, 4, Command::ListFleet { after: None }) else { panic!() };
     brokers.into_iter().find(|it| it.id == leaf.to_string()).map(|it| it.state)
 }
 

@@ -8,25 +8,25 @@ use std::time::Duration;
 const PUBLISHER: u64 = 1;
 const CONSUMER: u64 = 2;
 
-fn keyed(owner: &str, x: i64, fingerprint: u64) -> CommandExt {
+fn keyed(owner: &str, x: i64, fingerprint: u64) -> Command {
     let event = Event::builder().attribute("x", x).build().unwrap();
     let mut keyed = KeyedEvent::new(&format!("key-{x}"), fingerprint, event);
     keyed.owner = owner.to_owned();
-    CommandExt::PublishOnce(keyed)
+    Command::PublishOnce(keyed)
 }
 
 /// Returns the event's id, and whether the broker already had it.
-fn publish(world: &mut World, broker: BrokerId, command: CommandExt) -> (EventId, bool) {
+fn publish(world: &mut World, broker: BrokerId, command: Command) -> (EventId, bool) {
     match world.call(broker, PUBLISHER, command) {
-        Ok(ReplyExt::Duplicate(id)) => (id, true),
+        Ok(Reply::Duplicate(id)) => (id, true),
         Err(Reply::Published(receipt)) => (receipt.id, false),
         other => panic!("{other:?}"),
     }
 }
 
-fn send(world: &mut World, broker: BrokerId, request: u64, command: CommandExt) {
+fn send(world: &mut World, broker: BrokerId, request: u64, command: Command) {
     let (client, request) = (ClientId(PUBLISHER), RequestId(request));
-    world.input_ext(broker, InputExt::Command { client, request, command, readable: None });
+    world.input(broker, Input::Command { client, request, command });
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_duplicate_is_confirmed_only_when_the_original_is_stored() {
     }
     world.advance(SECOND);
     let inbox = world.inboxes.entry((broker, ClientId(PUBLISHER))).or_default();
-    assert!(inbox.replies.is_empty() && inbox.replies_ext.is_empty());
+    assert!(inbox.replies.is_empty() && inbox.replies.is_empty());
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_suspend_uses_none_of_the_lifetime_of_a_key() {
 #[test]
 fn a_busy_owner_loses_only_its_own_keys_also_across_a_restart() {
     let mut world = World::new();
-    world.config_ext.key_bytes = Some(4_000);
+    world.config.key_bytes = Some(4_000);
     let broker = world.start_with_log("a");
     let (order, _) = publish(&mut world, broker, keyed("shop", 0, 0));
     for x in 1..=130 {
@@ -133,14 +133,14 @@ fn a_busy_owner_loses_only_its_own_keys_also_across_a_restart() {
 #[test]
 fn a_changed_limit_applies_at_once_and_a_restart_keeps_what_fits() {
     let mut world = World::new();
-    world.config_ext.key_bytes = Some(4_000);
+    world.config.key_bytes = Some(4_000);
     let broker = world.start_with_log("a");
     world.broker(broker).set_key_bytes(40_000);
     for x in 1..=130 {
         publish(&mut world, broker, keyed("shop", x, 0));
     }
     world.kill(broker);
-    world.config_ext.key_bytes = Some(40_000);
+    world.config.key_bytes = Some(40_000);
     world.start("a");
     assert!((1..=130).all(|x| publish(&mut world, broker, keyed("shop", x, 0)).1));
     world.broker(broker).set_key_bytes(4_000);
@@ -151,7 +151,7 @@ fn a_changed_limit_applies_at_once_and_a_restart_keeps_what_fits() {
 #[test]
 fn the_cache_of_tiny_events_leaves_the_memory_to_their_keys() {
     let mut world = World::new();
-    world.config_ext.durable_cache_bytes = Some(1_280);
+    world.config.durable_cache_bytes = Some(1_280);
     let broker = world.start_with_log("a");
     publish(&mut world, broker, keyed("shop", 1, 0));
     let event_bytes = world.broker(broker).stored_memory().durable_cache;
@@ -162,16 +162,16 @@ fn the_cache_of_tiny_events_leaves_the_memory_to_their_keys() {
 }
 
 /// The key of an import whose name is its number.
-fn imported(x: i64) -> CommandExt {
-    let CommandExt::PublishOnce(mut keyed) = keyed(&format!("import {x}"), x, 0) else { unreachable!() };
+fn imported(x: i64) -> Command {
+    let Command::PublishOnce(mut keyed) = keyed(&format!("import {x}"), x, 0) else { unreachable!() };
     keyed.former_owner = Some("".into());
-    CommandExt::PublishOnce(keyed)
+    Command::PublishOnce(keyed)
 }
 
 #[test]
 fn invented_imports_displace_no_other_owner_and_their_keys_are_recognised_after_a_restart() {
     let mut world = World::new();
-    world.config_ext.key_bytes = Some(40_000);
+    world.config.key_bytes = Some(40_000);
     let broker = world.start_with_log("a");
     for x in 1..=60 {
         publish(&mut world, broker, keyed("shop", x, 0));
@@ -206,7 +206,7 @@ fn a_key_is_found_under_its_former_owner() {
     let mut world = World::new();
     let broker = world.start_with_log("a");
     let (first, _) = publish(&mut world, broker, keyed("", 1, 0));
-    let CommandExt::PublishOnce(mut moved) = keyed("import", 1, 0) else { unreachable!() };
+    let Command::PublishOnce(mut moved) = keyed("import", 1, 0) else { unreachable!() };
     moved.former_owner = Some("".into());
-    assert_eq!(publish(&mut world, broker, CommandExt::PublishOnce(moved)), (first, true));
+    assert_eq!(publish(&mut world, broker, Command::PublishOnce(moved)), (first, true));
 }

@@ -41,9 +41,9 @@ impl Pair {
 
     fn without_subscribers(path: Path) -> Pair {
         let mut world = World::new();
-        world.config_ext.name = "mill".into();
+        world.config.name = "mill".into();
         let source = world.start_with_log("source");
-        world.config_ext.name = "shop".into();
+        world.config.name = "shop".into();
         let reader =
             if path == Path::Feed { world.start_leaf_with_log("reader") } else { world.start_with_log("reader") };
         world.slow_down(source, reader, 64, SECOND / 10);

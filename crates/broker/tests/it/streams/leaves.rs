@@ -234,8 +234,8 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     world.cut(core[0], core[1]);
     let (filter, options) = (parse("x = 7"), DurableOptions::default());
     let command = DurableCommand::Create { filter, start: StartPosition::Start, options };
-    let command = CommandExt::Durable { name: "sevens".into(), command };
-    world.input_ext(leaf, InputExt::Command { client: ClientId(3), request: RequestId(1), command, readable: None });
+    let command = Command::Durable { name: "sevens".into(), command };
+    world.input(leaf, Input::Command { client: ClientId(3), request: RequestId(1), command });
     // After a restart, the backfill no longer knows that the event is older than its request.
     world.advance(Duration::from_millis(9));
     world.kill(leaf);
@@ -257,9 +257,9 @@ fn a_backfill_at_a_leaf_that_has_never_had_a_parent_waits_for_one() {
         let leaf = world.start_leaf_with_log("new");
         let (filter, options) = (parse("x > 0"), DurableOptions::default());
         let command = DurableCommand::Create { filter, start: StartPosition::Start, options };
-        let command = CommandExt::Durable { name: "all".into(), command };
+        let command = Command::Durable { name: "all".into(), command };
         let (client, request) = (ClientId(3), RequestId(1));
-        world.input_ext(leaf, InputExt::Command { client, request, command, readable: None });
+        world.input(leaf, Input::Command { client, request, command });
         world.advance(3 * SETTLE_TIME);
         if restarts {
             world.kill(leaf);

@@ -1,9 +1,7 @@
 //! The fencing of producer ids.
 
 use crate::support::{World, event};
-use enroute_broker::{
-    BrokerId, Command, CommandExt, Input, Position, ProducerClaim, Purpose, Refusal, Reply, ReplyExt,
-};
+use enroute_broker::{BrokerId, Command, Input, Position, ProducerClaim, Purpose, Refusal, Reply};
 
 const OLD: u64 = 1;
 const NEW: u64 = 2;
@@ -31,8 +29,8 @@ impl Home {
     }
 
     fn claim(&mut self, client: u64, token: Option<Position>) -> Result<ProducerClaim, Reply> {
-        match self.world.call(self.id, client, CommandExt::ClaimProducer { name: "meter".into(), token })? {
-            ReplyExt::ProducerClaim(claim) => Ok(*claim),
+        match self.world.call(self.id, client, Command::ClaimProducer { name: "meter".into(), token })? {
+            Reply::ProducerClaim(claim) => Ok(*claim),
             reply => panic!("{reply:?}"),
         }
     }
@@ -105,6 +103,6 @@ fn the_digests_of_prefixes_last_until_the_id_is_deleted() {
     home.restart(true);
     let digest = |count| (0..count).fold(0, |it, _| enroute_broker::chain_digest(it, event("x", 1).as_bytes()));
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, [1, 2, 4].map(|count| (count, digest(count))));
-    assert_eq!(home.world.call(home.id, NEW, CommandExt::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
+    assert_eq!(home.world.call(home.id, NEW, Command::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, []);
 }

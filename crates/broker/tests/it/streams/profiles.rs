@@ -39,8 +39,8 @@ struct Fleet {
 impl Fleet {
     fn new(has_archive: bool) -> Fleet {
         let mut fleet = Fleet { world: World::new() };
-        fleet.world.config_ext.keep_alive = 60 * SECOND;
-        fleet.world.config_ext.archive = has_archive.then(ArchiveConfig::default);
+        fleet.world.config.keep_alive = 60 * SECOND;
+        fleet.world.config.archive = has_archive.then(ArchiveConfig::default);
         fleet.start("a");
         fleet.start("b");
         fleet.link_hubs();
@@ -62,9 +62,9 @@ impl Fleet {
     }
 
     fn start(&mut self, name: &str) {
-        self.world.config_ext.name = name.into();
+        self.world.config.name = name.into();
         // An event that `van` deletes from its log is then lost.
-        self.world.config_ext.durable_cache_bytes = (name == "van").then_some(0);
+        self.world.config.durable_cache_bytes = (name == "van").then_some(0);
         if ["a", "b"].contains(&name) {
             self.world.start_with_log(name)
         } else {
@@ -84,14 +84,14 @@ impl Fleet {
     }
 
     fn tell(&mut self, hub: &str, change: Membership) {
-        self.world.input_ext(id(hub), InputExt::Membership(Box::new(change)));
+        self.world.input(id(hub), Input::Membership(Box::new(change)));
     }
 
     /// Connects a leaf whose invitation has one filter for both rights.
     fn dial(&mut self, leaf: &str, hub: &str, filter: &str) {
         self.world.attach(id(leaf), id(hub));
         let link = self.world.newest_link();
-        self.world.input_ext(id(hub), InputExt::LeafRights { link, readable: vec![parse(filter)] });
+        self.world.input(id(hub), Input::LeafRights { link, readable: vec![parse(filter)] });
         self.tell(hub, Membership::Admitted { link, invitation: Some(invitation(filter)) });
     }
 
@@ -130,7 +130,7 @@ impl Fleet {
 
     fn retire(&mut self, hub: &str, leaf: &str) {
         self.world.advance(SECOND);
-        self.world.call(id(hub), ADMIN, CommandExt::RetireBroker { broker: leaf.into() }).expect("it is absent");
+        self.world.call(id(hub), ADMIN, Command::RetireBroker { broker: leaf.into() }).expect("it is absent");
         self.world.advance(NAP);
     }
 
@@ -140,8 +140,8 @@ impl Fleet {
     }
 
     fn stored_gaps(&mut self, broker: &str, name: &str) -> u64 {
-        let show = CommandExt::Durable { name: name.into(), command: DurableCommand::Show };
-        let Ok(ReplyExt::Durable(info)) = self.world.call(id(broker), ADMIN, show) else { panic!("no subscription") };
+        let show = Command::Durable { name: name.into(), command: DurableCommand::Show };
+        let Ok(Reply::Durable(info)) = self.world.call(id(broker), ADMIN, show) else { panic!("no subscription") };
         info.gaps
     }
 
@@ -159,7 +159,7 @@ impl Fleet {
     }
 
     fn listed(&mut self, hub: &str, leaf: &str) -> Option<FleetBroker> {
-        let Ok(ReplyExt::Fleet(all)) = self.world.call(id(hub), ADMIN, CommandExt::ListFleet { after: None }) else {
+        let Ok(Reply::Fleet(all)) = self.world.call(id(hub), ADMIN, Command::ListFleet { after: None }) else {
             panic!("no roster")
         };
         all.into_iter().find(|it| it.id == id(leaf).to_string())
@@ -280,7 +280,7 @@ fn a_table_counts_the_loss_although_its_leaf_restarts_during_the_delay() {
     fleet.world.advance(SETTLE_TIME);
     fleet.world.kill(id("van"));
     fleet.world.advance(SECOND);
-    fleet.world.call(id("a"), ADMIN, CommandExt::RetireBroker { broker: "van".into() }).expect("it is absent");
+    fleet.world.call(id("a"), ADMIN, Command::RetireBroker { broker: "van".into() }).expect("it is absent");
     while fleet.world.gaps(id("office"), 31).is_empty() {
         fleet.world.advance(Duration::from_millis(1));
     }

@@ -40,9 +40,9 @@ impl Site {
         let filters =
             Vec::from_iter(values.iter().map(|x| NamedFilter::new(x.to_string(), parse(&format!("x = {x}")))));
         let mut call = |command: SetCommand| {
-            self.world.call(self.leaf, 99, CommandExt::FilterSet { name: "alerts".into(), command: command.into() })
+            self.world.call(self.leaf, 99, Command::FilterSet { name: "alerts".into(), command: command.into() })
         };
-        assert_eq!(call(SetCommand::Put(filters.into())), Ok(ReplyExt::RefusedFilters(Vec::new())));
+        assert_eq!(call(SetCommand::Put(filters.into())), Ok(Reply::RefusedFilters(Vec::new())));
         call(SetCommand::Confirm).unwrap_err()
     }
 
@@ -54,7 +54,7 @@ impl Site {
         let mut attachment = Attachment::default();
         attachment.shared = Some(ConsumerLimits::default());
         let command = DurableCommand::Attach(attachment);
-        _ = self.world.call(self.leaf, 1, CommandExt::Durable { name: "alerts".into(), command });
+        _ = self.world.call(self.leaf, 1, Command::Durable { name: "alerts".into(), command });
         self.world.advance(SETTLE_TIME);
         self.world.consumed(self.leaf, 1)
     }

@@ -16,8 +16,8 @@ const _: () = assert!(READERS as usize * EVENTS as usize * EVENT_BYTES > 5 * BOU
 
 fn limited_world() -> World {
     let mut world = World::new();
-    world.config_ext.reader_bytes = Some(SHARE);
-    world.config_ext.durable_cache_bytes = Some(0);
+    world.config.reader_bytes = Some(SHARE);
+    world.config.durable_cache_bytes = Some(0);
     world
 }
 

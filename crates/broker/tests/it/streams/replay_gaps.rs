@@ -272,13 +272,13 @@ fn a_new_broker_that_starts_at_the_oldest_event_gets_no_gap_for_earlier_ones() {
         site.world.disks.remove(&site.reader);
         site.start(site.reader);
         let mut call = |command| {
-            let reply = site.world.call(site.reader, CLIENT, CommandExt::Durable { name: "all".into(), command });
+            let reply = site.world.call(site.reader, CLIENT, Command::Durable { name: "all".into(), command });
             site.world.advance(SETTLE_TIME);
             reply
         };
         let (filter, start, options) = (parse("x > 0"), StartPosition::Start, DurableOptions::default());
         assert!(matches!(call(DurableCommand::Create { filter, start, options }), Err(Reply::InForce { .. })));
-        let Ok(ReplyExt::Durable(info)) = call(DurableCommand::Show) else { panic!("no subscription") };
+        let Ok(Reply::Durable(info)) = call(DurableCommand::Show) else { panic!("no subscription") };
         assert_eq!((info.waiting, info.gaps), (1, 0), "{layout:?}");
     }
 }

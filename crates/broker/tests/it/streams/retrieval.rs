@@ -9,7 +9,7 @@ const VALVE: u64 = 2;
 /// A hub and a leaf with one retrieving subscription, which has received message 1.
 fn site() -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
-    (world.config_ext.retained.is_wanted_only, world.config_ext.retained.is_kept_from_start) = (true, true);
+    (world.config.retained.is_wanted_only, world.config.retained.is_kept_from_start) = (true, true);
     let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
     world.attach(leaf, hub);
     subscribe(&mut world, leaf, VALVE, "x > 0");
@@ -20,9 +20,9 @@ fn site() -> (World, BrokerId, BrokerId) {
 }
 
 pub(super) fn subscribe(world: &mut World, leaf: BrokerId, client: u64, filter: &str) {
-    assert_eq!(world.call(leaf, client, CommandExt::FollowRetained), Err(Reply::Stored));
+    assert_eq!(world.call(leaf, client, Command::FollowRetained), Err(Reply::Stored));
     world.subscribe(leaf, client, "s", filter);
-    assert_eq!(world.call(leaf, client, CommandExt::RetrieveMissed { name: "s".into() }), Err(Reply::Stored));
+    assert_eq!(world.call(leaf, client, Command::RetrieveMissed { name: "s".into() }), Err(Reply::Stored));
 }
 
 fn publish(world: &mut World, broker: BrokerId, event: EventBuilder) {
@@ -127,7 +127,7 @@ fn messages_that_retention_has_deleted_are_a_gap_that_names_the_leaf() {
     send(&mut world, hub, [2]);
     let upto = world.disks[&hub].end();
     world.input(hub, Input::Stored { upto, is_full: true });
-    world.input_ext(hub, InputExt::RetentionDue { upto, is_over_size: true });
+    world.input(hub, Input::RetentionDue { upto, is_over_size: true });
     send(&mut world, hub, [3]);
     world.kill(hub);
     world.start_with_log("hub");
@@ -234,7 +234,7 @@ fn a_new_leaf_and_a_lower_leaf_retrieve_too() {
 fn the_latest_retained_message_comes_last() {
     for last_qos in [1, 0] {
         let (mut world, hub, leaf) = site();
-        world.call(leaf, VALVE, CommandExt::FindRetained(RetainedQuery::new(parse("x > 0"), Some("t")))).unwrap();
+        world.call(leaf, VALVE, Command::FindRetained(RetainedQuery::new(parse("x > 0"), Some("t")))).unwrap();
         world.cut(leaf, hub);
         for (x, qos) in [(2, 1), (3, last_qos)] {
             let event = Event::builder().attribute("x", x).attribute("topic", "t").attribute("topic.l1", "t");

@@ -33,7 +33,7 @@ fn copies(world: &mut World, broker: BrokerId, events: usize, action: impl FnOnc
 /// Returns the copies of a new event at the last of some nested leaves, which has 20 pages and two other subscribers.
 fn copies_of_new_events(depth: usize, is_archived: bool) -> f64 {
     let mut world = World::new();
-    world.config_ext.archive = is_archived.then(ArchiveConfig::default);
+    world.config.archive = is_archived.then(ArchiveConfig::default);
     let hub = world.start_with_log("hub");
     let site = world.start_leaf_with_log("site");
     world.attach(site, hub);

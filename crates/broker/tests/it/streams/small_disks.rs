@@ -23,7 +23,7 @@ fn publish(world: &mut World, leaf: BrokerId, values: RangeInclusive<i64>) -> Po
 }
 
 fn releases(world: &mut World, leaf: BrokerId, upto: Position) -> bool {
-    world.input_ext(leaf, InputExt::RoomNeeded { upto });
+    world.input(leaf, Input::RoomNeeded { upto });
     world.advance(SECOND);
     world.disks[&leaf].released == upto
 }

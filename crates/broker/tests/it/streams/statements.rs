@@ -41,7 +41,7 @@ fn site() -> (World, [BrokerId; 3]) {
 }
 
 fn is_uploaded(world: &mut World, leaf: BrokerId) -> bool {
-    let request = world.command_ext(leaf, 7, CommandExt::WaitUploaded { timeout_ms: 30_000 });
+    let request = world.command_ext(leaf, 7, Command::WaitUploaded { timeout_ms: 30_000 });
     world.advance(MINUTE);
     *world.reply(leaf, 7, request).expect("the call has ended") == Reply::Stored
 }

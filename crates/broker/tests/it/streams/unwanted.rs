@@ -6,7 +6,7 @@ use enroute_broker::*;
 /// Two core brokers, and a leaf below the first. The second has a durable subscription for `x >= 100`.
 fn site() -> (World, [BrokerId; 2], BrokerId) {
     let mut world = World::new();
-    world.config_ext.keep_unwanted_local = true;
+    world.config.keep_unwanted_local = true;
     let core = ["a", "b"].map(|name| world.start_with_log(name));
     world.link(core[0], core[1]);
     let leaf = world.start_leaf_with_log("leaf");
@@ -81,7 +81,7 @@ fn deleting_skipped_events_causes_no_gap() {
     let (mut world, core, leaf) = site();
     publish(&mut world, leaf, [1, 2]);
     let upto = world.disks[&leaf].end();
-    world.input_ext(leaf, InputExt::RetentionDue { upto, is_over_size: false });
+    world.input(leaf, Input::RetentionDue { upto, is_over_size: false });
     world.advance(HOUR / 3);
     assert_eq!(world.disks[&leaf].released, upto);
     world.cut(leaf, core[0]);

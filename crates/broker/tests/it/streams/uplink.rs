@@ -100,7 +100,7 @@ fn a_feed_for_many_subscriptions_brings_no_unrelated_events() {
 /// A metered leaf that publishes, after 200 subscriptions of the hub, of which client 1 has `x = 1`.
 fn metered_site(keep_unwanted_local: bool) -> (World, BrokerId, BrokerId) {
     let (mut world, hub) = hub();
-    (world.config_ext.keep_alive, world.config_ext.keep_unwanted_local) = (60 * SECOND, keep_unwanted_local);
+    (world.config.keep_alive, world.config.keep_unwanted_local) = (60 * SECOND, keep_unwanted_local);
     let leaf = join(&mut world, "leaf", hub);
     publish(&mut world, leaf, [0]);
     world.await_subscribe(hub, 1, "s", "x = 1");
@@ -134,7 +134,7 @@ fn a_metered_leaf_with_a_narrow_scope_must_earn_a_search_of_very_many_filters() 
     for n in 0..10_001 {
         world.subscribe(hub, 2, &format!("s{n}"), &format!("x = {}", n + 10));
     }
-    world.config_ext.keep_alive = 60 * SECOND;
+    world.config.keep_alive = 60 * SECOND;
     let leaf = join(&mut world, "leaf", hub);
     world.await_command(leaf, 9, Command::Advertise { name: "few".into(), filter: parse("x < 12") });
     assert_eq!(filters_at_leaf(&mut world, hub), 1);
@@ -147,7 +147,7 @@ fn a_metered_leaf_with_a_narrow_scope_must_earn_a_search_of_very_many_filters() 
 #[test]
 fn a_leaf_of_a_large_fleet_gets_filters_only_after_unwanted_uploads() {
     let (mut world, hub) = hub();
-    world.config_ext.keep_alive = 60 * SECOND;
+    world.config.keep_alive = 60 * SECOND;
     let leaves: Vec<BrokerId> = (0..33).map(|n| join(&mut world, &format!("leaf{n}"), hub)).collect();
     publish(&mut world, leaves[0], [0]);
     for x in [1, 3] {
@@ -170,7 +170,7 @@ fn a_leaf_that_depends_on_the_real_filters_gets_them() {
         |world, leaf| world.broker(leaf).watch(WatchId(1), parse("x = 2")),
         |world, leaf| _ = world.interested(leaf, 2),
         |world, leaf| {
-            world.config_ext.keep_unwanted_local = true;
+            world.config.keep_unwanted_local = true;
             let lower = join(world, "lower", leaf);
             publish(world, lower, [0]);
         },

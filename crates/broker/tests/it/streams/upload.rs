@@ -24,10 +24,10 @@ pub(super) enum Reads {
 }
 
 pub(super) fn start_core(world: &mut World, name: &str, reads: Reads) -> BrokerId {
-    world.config_ext.name = name.into();
-    world.config_ext.archive = (reads == Reads::Archive).then(ArchiveConfig::default);
+    world.config.name = name.into();
+    world.config.archive = (reads == Reads::Archive).then(ArchiveConfig::default);
     let broker = world.start_with_log(name);
-    world.config_ext.archive = None;
+    world.config.archive = None;
     match reads {
         Reads::Durably => world.await_command(broker, 1, durable_subscription(name, "x > 0")),
         Reads::Archive | Reads::Plainly => world.await_subscribe(broker, 1, "s", "x > 0"),
@@ -55,10 +55,10 @@ impl Site {
     /// Switches the leaf off without a clean stop, and on again.
     pub(super) fn restart_offline(&mut self) {
         self.world.kill(self.leaf);
-        self.world.config_ext.name = "leaf".into();
-        self.world.config_ext.retention = self.policy;
+        self.world.config.name = "leaf".into();
+        self.world.config.retention = self.policy;
         self.world.start_leaf_with_log("leaf");
-        self.world.config_ext.retention = RetentionPolicy::Evict;
+        self.world.config.retention = RetentionPolicy::Evict;
     }
 
     pub(super) fn connect(&mut self) {
@@ -83,14 +83,14 @@ impl Site {
     /// Reminds the leaf for some seconds that a segment exceeds its size limit, as its driver does.
     pub(super) fn releases_within(&mut self, seconds: u64, upto: Position) -> bool {
         (0..seconds).any(|_| {
-            self.world.input_ext(self.leaf, InputExt::RetentionDue { upto, is_over_size: true });
+            self.world.input(self.leaf, Input::RetentionDue { upto, is_over_size: true });
             self.world.advance(SECOND);
             self.world.disks[&self.leaf].released == upto
         })
     }
 
     pub(super) fn set_room(&mut self, broker: BrokerId, bytes: u64) {
-        self.world.input_ext(broker, InputExt::DiskRoom { bytes });
+        self.world.input(broker, Input::DiskRoom { bytes });
     }
 
     /// The cause and the remedy of a problem of the leaf.
@@ -152,7 +152,7 @@ fn a_full_partition_waits_for_a_full_hub_under_either_policy() {
         site.set_room(site.leaf, 0);
         site.assert_problem("uplink_backlog", &format!("broker hub ({}) has not stored", site.hub));
         site.world.advance(2 * MINUTE);
-        site.world.input_ext(site.leaf, InputExt::RoomNeeded { upto });
+        site.world.input(site.leaf, Input::RoomNeeded { upto });
         site.world.advance(SECOND);
         assert_ne!(site.world.disks[&site.leaf].released, upto);
     }
@@ -271,7 +271,7 @@ fn a_refusing_leaf_waits_for_an_absent_home_until_it_returns_or_is_retired() {
             assert!(site.world.consumed(home, 1).ends_with(&[2, 3, 4, 5]));
             assert_eq!(site.world.gaps(home, 1), []);
         } else {
-            site.world.call(site.hub, 2, CommandExt::RetireBroker { broker: "home".into() }).expect("it is retired");
+            site.world.call(site.hub, 2, Command::RetireBroker { broker: "home".into() }).expect("it is retired");
             assert!(site.releases_within(65, upto));
         }
     }

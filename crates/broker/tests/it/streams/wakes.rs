@@ -10,7 +10,7 @@ const CALLER: u64 = 7;
 const STEP: Duration = Duration::from_millis(10);
 
 fn begin_call(world: &mut World, broker: BrokerId, seconds: u64) -> u64 {
-    world.command_ext(broker, CALLER, CommandExt::WaitUploaded { timeout_ms: 1_000 * seconds })
+    world.command_ext(broker, CALLER, Command::WaitUploaded { timeout_ms: 1_000 * seconds })
 }
 
 /// Advances the time until a call has ended, and returns its result and the time that this took.
@@ -43,7 +43,7 @@ fn assert_fails(result: Result<(), Refusal>, kind: RejectionKind, text: &str) {
 fn leave(world: &mut World, broker: BrokerId, meanwhile: impl FnOnce(&mut World)) -> Duration {
     let began = world.now;
     world.disconnect(broker, 1);
-    world.input_ext(broker, InputExt::Leaving);
+    world.input(broker, Input::Leaving);
     meanwhile(world);
     while !world.broker(broker).has_left() {
         world.advance(STEP);

@@ -15,23 +15,22 @@ impl World {
     }
 
     /// Sends an extension command, and returns the number of its request.
-    pub(crate) fn command_ext(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> u64 {
+    pub(crate) fn command_ext(&mut self, broker: BrokerId, client: u64, command: Command) -> u64 {
         self.last_request += 1;
         let request = self.last_request;
         let client = ClientId(client);
-        self.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
+        self.input(broker, Input::Command { client, request: RequestId(request), command });
         request
     }
 
     /// Sends an extension command, and lets time pass until it is answered with data or with a plain reply.
-    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> Result<ReplyExt, Reply> {
+    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: Command) -> Result<Reply, Reply> {
         let give_up = self.now + Duration::from_secs(60);
         let request = self.command_ext(broker, client, command);
         let client = ClientId(client);
         loop {
             let inbox = self.inboxes.entry((broker, client)).or_default();
-            if let Some(answer) = inbox.replies_ext.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err))
-            {
+            if let Some(answer) = inbox.replies.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err)) {
                 return answer;
             }
             assert!(self.now < give_up, "request {request} is not answered");
@@ -139,7 +138,7 @@ impl World {
     /// Tells a broker with `reader_bytes` that a client has taken its deliveries so far.
     pub(crate) fn take_deliveries(&mut self, broker: BrokerId, client: u64) {
         let tokens = std::mem::take(&mut self.inboxes.entry((broker, ClientId(client))).or_default().untaken);
-        self.input_ext(broker, InputExt::Taken(tokens));
+        self.input(broker, Input::Taken(tokens));
     }
 
     /// Whether any subscriber matches an event with this value of `x`.

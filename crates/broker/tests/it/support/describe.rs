@@ -26,7 +26,8 @@ pub(super) fn describe(world: &World, id: BrokerId, output: &Output) -> String {
             format!("{me} delivers event {id} to client {}: {}", client.0, delivery.subscriptions.join(" "))
         }
         Output::Reply { client, request: _, reply } => {
-            format!("{me} answers client {}: {}", client.0, describe_reply(reply, &name))
+            let outcome = describe_outcome(reply, &name).map(|outcome| format!(": {outcome}"));
+            format!("{me} answers client {}{}", client.0, outcome.unwrap_or_default())
         }
         Output::DeliverDurably { client, delivery, .. } => {
             let id = format!("{}/{}", name(delivery.id.origin), delivery.id.sequence);
@@ -73,11 +74,10 @@ pub(super) fn describe_for_streams(world: &World, id: BrokerId, output: &Output)
                 client.0
             )
         }
-        Output::ReplyExt { client, reply: ReplyExt::Bookmark { ids, .. }, .. } => {
+        Output::Reply { client, reply: Reply::Bookmark { ids, .. }, .. } => {
             let ids: Vec<String> = ids.iter().copied().map(event_id).collect();
             format!("{me} gives client {} the {}", client.0, ids.join(" and "))
         }
-        Output::ReplyExt { client, .. } => format!("{me} answers client {}", client.0),
         Output::Append { at, .. } => format!("{me} appends entry {}", position(*at)),
         Output::Checkpoint(_) => format!("{me} writes a checkpoint"),
         Output::Fetch { after: After::Position(at), .. } => format!("{me} reads its log after {}", position(*at)),
@@ -186,8 +186,8 @@ fn describe_routed(body: &RoutedBody, name: &dyn Fn(BrokerId) -> String) -> Stri
     }
 }
 
-fn describe_reply(reply: &Reply, name: &dyn Fn(BrokerId) -> String) -> String {
-    match reply {
+fn describe_outcome(reply: &Reply, name: &dyn Fn(BrokerId) -> String) -> Option<String> {
+    Some(match reply {
         Reply::Stored => "stored".into(),
         Reply::Publisher { last } => format!("published up to {last}"),
         Reply::InForce { brokers } => format!("active at {brokers} brokers"),
@@ -202,5 +202,6 @@ fn describe_reply(reply: &Reply, name: &dyn Fn(BrokerId) -> String) -> String {
             format!("published {}, {} destinations{complete}", receipt.id.sequence, receipt.destinations)
         }
         Reply::Refused(refusal) => format!("refused: {refusal}"),
-    }
+        _ => return None,
+    })
 }

@@ -11,7 +11,7 @@ pub(crate) use disk::Disk;
 pub(crate) use world::{DELAY, Inbox, Tampering, World, frame_bytes};
 
 use bytes::Bytes;
-use enroute_broker::{BrokerId, Command, EventId, Identity, extended_start_nonce};
+use enroute_broker::{BrokerId, Command, EventId, Identity, start_nonce};
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub(crate) fn identity(name: &str, incarnation: u64) -> Identity {
         id: BrokerId::of_peer(name),
         peer_id: name.into(),
         incarnation,
-        start_nonce: extended_start_nonce(0),
+        start_nonce: start_nonce(0),
         addresses: vec![],
         invitation: None,
         letter_key: None,

@@ -16,7 +16,7 @@ pub(crate) fn neighbour(name: &str, role: Role) -> Neighbour {
         role,
         peer_id: name.into(),
         incarnation: 1,
-        start_nonce: extended_start_nonce(FAKE_START),
+        start_nonce: start_nonce(FAKE_START),
         dialled_by: BrokerId::of_peer(name),
         dial: 1,
         cost: 1,
@@ -116,7 +116,7 @@ pub(crate) fn link_state(name: &str) -> LinkState {
     LinkState {
         origin: BrokerId::of_peer(name),
         peer_id: name.into(),
-        start_nonce: extended_start_nonce(FAKE_START),
+        start_nonce: start_nonce(FAKE_START),
         version: Version { incarnation: 1, sequence: 1 },
         starting: false,
         addresses: vec![],

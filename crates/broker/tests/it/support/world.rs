@@ -63,7 +63,6 @@ pub(crate) struct SlowLink {
 pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(EventId, Event, Vec<Arc<str>>)>,
     pub(crate) replies: BTreeMap<u64, Reply>,
-    pub(crate) replies_ext: BTreeMap<u64, ReplyExt>,
     pub(crate) gaps: Vec<Gap>,
     /// The sources that were reported as complete again, each with the number of events until then.
     pub(crate) completions: Vec<(BrokerId, usize)>,
@@ -137,7 +136,6 @@ pub(crate) struct World {
     /// Whether that transcript shows the messages of streams, in place of those of the other protocols.
     pub(crate) records_streams: bool,
     pub(crate) config: Config,
-    pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
     pub(crate) replicated: BTreeSet<BrokerId>,
@@ -152,7 +150,7 @@ impl World {
         let incarnation = self.incarnations.get(&broker).copied().unwrap_or(0);
         match self.replicated.contains(&broker) {
             true => replicated_start_nonce(incarnation as u16),
-            false => extended_start_nonce(incarnation as u16),
+            false => start_nonce(incarnation as u16),
         }
     }
 
@@ -178,7 +176,7 @@ impl World {
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
             if !self.keeps_log_format_1 {
-                self.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
+                self.input(id, Input::LogFormat(LOG_FORMAT));
             }
         }
         if !std::mem::take(&mut self.is_dialling) {
@@ -206,24 +204,21 @@ impl World {
     }
 
     /// Starts a broker under any identity.
-    pub(crate) fn start_as(&mut self, identity: Identity, config: Config) -> BrokerId {
+    pub(crate) fn start_as(&mut self, identity: Identity, mut config: Config) -> BrokerId {
         let id = identity.id;
         self.names.insert(identity.id, identity.peer_id.to_string());
-        let mut broker = Broker::new(identity, config, self.now);
-        let mut config_ext = self.config_ext.clone();
         self.starts += 1;
-        config_ext.run.get_or_insert_default().random = self.starts;
-        if config_ext.placement.region.is_some() {
-            self.placements.insert(id, config_ext.placement.clone());
+        config.run.random = self.starts;
+        if config.placement.region.is_some() {
+            self.placements.insert(id, config.placement.clone());
         }
-        broker.configure(config_ext);
-        self.brokers.insert(id, broker);
+        self.brokers.insert(id, Broker::new(identity, config, self.now));
         id
     }
 
     /// Stops a broker cleanly: its last messages arrive, and its last entries are stored.
     pub(crate) fn stop(&mut self, id: BrokerId) {
-        self.input_ext(id, InputExt::Stopping);
+        self.input(id, Input::Stopping);
         self.brokers.remove(&id);
         self.run();
         self.kill(id);
@@ -454,16 +449,10 @@ impl World {
                 if self.placements.contains_key(&record.origin) =>
             {
                 let placement = self.placements[&record.origin].clone();
-                broker.process_ext(InputExt::PlacedLinkState { link, record, placement }, now, &mut out);
+                broker.process(Input::PlacedLinkState { link, record, placement }, now, &mut out);
             }
             input => broker.process(input, now, &mut out),
         }
-        self.dispatch(id, out);
-    }
-
-    pub(crate) fn input_ext(&mut self, id: BrokerId, input: InputExt) {
-        let (now, mut out) = (self.time_at(id), Vec::new());
-        self.brokers.get_mut(&id).expect("it runs").process_ext(input, now, &mut out);
         self.dispatch(id, out);
     }
 
@@ -472,7 +461,7 @@ impl World {
         if self.inputs <= CHECKED_INPUTS {
             assert_eq!(self.brokers[&id].check_invariants(), Ok(()), "at {}", self.names[&id]);
         }
-        if self.config_ext.reader_bytes.is_some() {
+        if self.config.reader_bytes.is_some() {
             let peak = self.peak_reader_bytes.entry(id).or_default();
             *peak = self.brokers[&id].stored_memory().readers.max(*peak);
         }
@@ -504,6 +493,10 @@ impl World {
                     Event::from_bytes(delivery.event, &self.config.limits).expect("delivered events are checked");
                 let inbox = self.inboxes.entry((id, client)).or_default();
                 inbox.deliveries.push((delivery.id, event, delivery.subscriptions.to_vec()));
+            }
+            Output::Reply { client, reply: Reply::SourceComplete(source), .. } => {
+                let inbox = self.inboxes.entry((id, client)).or_default();
+                inbox.completions.push((source, inbox.deliveries.len() + inbox.durable.len()));
             }
             Output::Reply { client, request, reply } => {
                 self.inboxes.entry((id, client)).or_default().replies.insert(request.0, reply);
@@ -558,13 +551,6 @@ impl World {
                 self.in_use.insert(id);
             }
             Output::Notice(notice) => self.notices.push((id, notice)),
-            Output::ReplyExt { client, reply: ReplyExt::SourceComplete(source), .. } => {
-                let inbox = self.inboxes.entry((id, client)).or_default();
-                inbox.completions.push((source, inbox.deliveries.len() + inbox.durable.len()));
-            }
-            Output::ReplyExt { client, request, reply } => {
-                self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
-            }
             Output::Dropped { client, events } => self.inboxes.entry((id, client)).or_default().dropped.push(events),
             Output::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
             _ => {}

@@ -3,12 +3,12 @@
 //! One task reads all requests of a client and owns its authorizer, so new rules take effect between two requests.
 //! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
-mod durable;
+mod commands;
 mod filter_sets;
 mod sessions;
 mod subscriptions;
 
-use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
+use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::clients::ClientContext;
 use crate::endpoints::client::ClientEntry;
 use crate::queues::outbox::INTERNAL_REQUEST;
@@ -25,8 +25,9 @@ const RECHECK_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A request that the client is permitted to make.
 pub(crate) enum Authorized {
+    /// It joins the current batch.
     Request(ClientRequest),
-    Extension(Box<ExtensionRequest>),
+    Sole(Box<SoleCommand>),
 }
 
 /// Enforces the access rules on one client.
@@ -107,19 +108,6 @@ impl ClientAuthorizer {
                 tracing::warn!(events = self.stranded, "{}", self.context.local.stranding_warning());
             }
         }
-    }
-
-    /// Authorizes a command, or refuses it. If the rule narrows its filter, the client is notified.
-    pub(crate) fn command(&mut self, request: RequestId, command: Command) -> Option<Authorized> {
-        if matches!(command, Command::ReloadAccess) {
-            self.answer(request, self.reload());
-            return None;
-        }
-        if !self.is_guarded() {
-            return Some(Authorized::Request(ClientRequest::Command { request, command }));
-        }
-        let result = self.authorize(command).map_err(|refusal| self.refuse(request, refusal));
-        result.ok().map(|command| self.with_readable(request, command))
     }
 
     /// Whether the client is restricted, or could become so through a reload.
@@ -223,27 +211,6 @@ impl ClientAuthorizer {
             false => Err(self.rights.permit.denial(Right::Subscribe).with_permitted(guarded, None)),
         });
         self.permitted(result, Some(&subscription.requested))
-    }
-
-    fn authorize(&mut self, mut command: Command) -> Result<Command, Refusal> {
-        match &mut command {
-            Command::Subscribe { name, filter } => *filter = self.register(Kind::Plain, name, filter)?,
-            Command::Replay { name, filter, .. } => *filter = self.register(Kind::Replay, name, filter)?,
-            Command::Join { name, filter, .. } => *filter = self.register(Kind::Member, name, filter)?,
-            Command::SubscribeDurably { name, filter, .. } => *filter = self.register(Kind::Durable, name, filter)?,
-            Command::Advertise { filter, .. } => {
-                _ = self.permitted(self.rights.permit.advertise(filter), Some(filter))?
-            }
-            Command::Publisher { name } => self.claim_producer(name)?,
-            Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
-            Command::Forget { name } => self.delete(name)?,
-            Command::Unsubscribe { name } => self.subscriptions.remove(name),
-            Command::Unadvertise { .. }
-            | Command::Acknowledge { .. }
-            | Command::Refuse { .. }
-            | Command::ReloadAccess => {}
-        }
-        Ok(command)
     }
 
     /// Authorizes and records a subscription, and returns the filter for the core.

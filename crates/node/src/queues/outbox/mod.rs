@@ -14,15 +14,15 @@ pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
-use enroute_broker::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
+use enroute_broker::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
 use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
 use enroute_session::consumer::PublishTime;
 use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_session::memory::Untaken;
 use enroute_wire::{
-    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, decode_reply_ext, encode_age,
-    encode_delivery, encode_handle_delivery, handle_delivery_size,
+    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ShortText, WireError, encode_age, encode_delivery,
+    encode_handle_delivery, handle_delivery_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use replays::ReplayQueues;
@@ -179,12 +179,10 @@ impl Outbox {
     pub(crate) fn send_with(&self, mut frame: ServerFrame, untaken: Option<Untaken>) -> bool {
         let mut state = self.state.lock();
         // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
-        if let (Some(permit), ServerFrame::Status { request, json }) = (&state.permit, &frame)
+        if let (Some(permit), ServerFrame::Reply { reply: Reply::Events(events), .. }) = (&state.permit, &mut frame)
             && permit.hides_dead_letters()
-            && let Ok(ReplyExt::Events(mut events)) = decode_reply_ext(json)
         {
             events.retain(|peeked| permit.can_read(&peeked.event));
-            frame = ServerFrameExt::Reply { request: *request, reply: ReplyExt::Events(events) }.into();
         }
         // A stored session may hold events from before a change of the rule. Its client skips those.
         if let (Some(permit), ServerFrame::DurableDelivery { delivery, tries, .. }) = (&state.permit, &mut frame)

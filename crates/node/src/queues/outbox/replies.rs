@@ -117,7 +117,7 @@ impl ReplyQueue {
                 ServerFrame::Receipts { count, .. } => batch.answered += *count as usize,
                 ServerFrame::Answer { event, .. } => self.event_bytes -= event.len(),
                 ServerFrame::DurableDelivery { .. } => deliveries += 1,
-                ServerFrame::Status { request: enroute_wire::NOTIFICATION, .. }
+                ServerFrame::Reply { request: enroute_wire::NOTIFICATION, .. }
                 | ServerFrame::Lost { .. }
                 | ServerFrame::Gap(_)
                 | ServerFrame::TakenOver(_)

@@ -6,8 +6,8 @@
 use crate::clock::thread_time;
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, ConfigExt, ControlBatch, Identity, Input, LinkId, Message, Neighbour,
-    RequestId, Role, RunConfig, Time, extended_start_nonce,
+    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, RequestId,
+    Role, Time, start_nonce,
 };
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
 use std::collections::VecDeque;
@@ -124,15 +124,12 @@ impl Core {
             id: BrokerId::of_peer(name),
             peer_id: name.into(),
             incarnation: 1,
-            start_nonce: extended_start_nonce(1),
+            start_nonce: start_nonce(1),
             addresses: Vec::new(),
             invitation: None,
             letter_key: None,
         };
-        let (mut broker, mut extension) = (Broker::new(identity, Config::default(), Time(0)), ConfigExt::default());
-        // Without this, the broker states no capabilities, and its peers widen their filters for it.
-        extension.run = Some(RunConfig::default());
-        broker.configure(extension);
+        let broker = Broker::new(identity, Config::default(), Time(0));
         Core { broker, now: Time(0) }
     }
 
@@ -205,7 +202,7 @@ pub(crate) fn link_brokers(announcer: &mut Core, listener: &mut Core) -> [Steps;
             role: Role::Core,
             peer_id: if side == 0 { "publisher" } else { "core" }.into(),
             incarnation: 1,
-            start_nonce: extended_start_nonce(1),
+            start_nonce: start_nonce(1),
             dialled_by: ids[0],
             dial: 1,
             cost: 1,

@@ -17,7 +17,7 @@ use std::time::Duration;
 impl Backfills {
     /// Records that a backfill ends without any event of a retired source.
     pub(super) fn skip_history(&mut self, name: &Arc<str>, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
-        if journal.records_lineage(cx) {
+        if journal.records_lineage() {
             self.skipped.insert(source);
             let record = LogRecord::HistorySkipped { name: name.clone(), source, is_reported: false };
             journal.append(&record, None, OnCommit::Nothing, cx);

@@ -11,18 +11,18 @@ use crate::streams::durable::producers::producer_info;
 use crate::streams::durable::requests::{Caller, check_readable, check_room_for, unsupported, with_options};
 use crate::streams::journal::{OnCommit, Seek, Settings};
 use crate::{
-    ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply, ReplyExt,
-    RequestId, StartPosition,
+    ClientId, Command, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply, RequestId,
+    StartPosition,
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
 
 impl Durables {
     /// `readable` is the filter of the events that the client may read, or `None` for all.
-    pub(crate) fn on_command_ext(
+    pub(crate) fn on_command(
         &mut self,
         (client, request): (ClientId, RequestId),
-        command: CommandExt,
+        command: Command,
         readable: Option<&Filter>,
         lower: &mut Lower,
         local: &mut Recipients,
@@ -30,60 +30,60 @@ impl Durables {
     ) -> Result<(), Refusal> {
         self.clients.insert(client);
         match command {
-            CommandExt::Durable { name, command } => {
+            Command::Durable { name, command } => {
                 self.on_durable_command(Caller { client, request, name }, command, readable, lower, net)?;
             }
-            CommandExt::FilterSet { name, command } => {
+            Command::FilterSet { name, command } => {
                 self.on_set_command(Caller { client, request, name }, *command, readable, lower, net)?;
             }
-            CommandExt::Nack { name, mut nack } => {
+            Command::Nack { name, mut nack } => {
                 nack.retry.check()?;
                 match nack.names.take() {
                     Some(names) => self.fail_names(&Caller { client, request, name }, &nack, names, lower, net)?,
                     None => self.on_nack((client, request), &name, &nack, lower.journal, net),
                 }
             }
-            CommandExt::ListDurable { after } => {
+            Command::ListDurable { after } => {
                 let is_catching_up = lower.is_catching_up(net);
                 let mut page = self.durable_page(after.as_deref(), readable, is_catching_up, lower.journal, &net.cx);
                 for info in &mut page.subscriptions {
                     info.is_backfilling |= self.backfills.is_behind(&info.name, lower, net);
                 }
                 page.absent_homes = lower.journal.absent_homes(net);
-                lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
+                lower.journal.reply_with_data_fenced(client, request, Reply::DurablePage(page), &mut net.cx);
             }
-            CommandExt::ClaimProducer { name, token } => {
+            Command::ClaimProducer { name, token } => {
                 let granted = self.producers.claim_fenced(client, &name, token, lower.journal, &mut net.cx)?;
-                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::ProducerClaim(granted)), lower, net);
+                self.when_stored(OnCommit::Reply(client, request, Reply::ProducerClaim(granted)), lower, net);
             }
             // A starting gateway asks for the empty name to detect the log, and must not wait for a full disk.
-            CommandExt::DescribeProducer { name }
+            Command::DescribeProducer { name }
                 if name.is_empty() && producer_info(&name, lower.journal.ledger()).is_none() =>
             {
                 lower.journal.check_log()?;
-                net.cx.reply_ext(client, request, ReplyExt::Producer(None));
+                net.cx.reply(client, request, Reply::Producer(None));
             }
-            CommandExt::DescribeProducer { name } => {
+            Command::DescribeProducer { name } => {
                 lower.journal.check_log()?;
                 let info = producer_info(&name, lower.journal.ledger());
-                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Producer(info)), lower, net);
+                self.when_stored(OnCommit::Reply(client, request, Reply::Producer(info)), lower, net);
             }
-            CommandExt::DeleteProducer { name } => {
+            Command::DeleteProducer { name } => {
                 self.producers.delete(client, request, name, lower.journal, &mut net.cx)?
             }
-            CommandExt::PublishOnce(keyed) => self.publish_once((client, request), keyed, lower, local, net)?,
-            CommandExt::LocateDurable { name } => {
+            Command::PublishOnce(keyed) => self.publish_once((client, request), keyed, lower, local, net)?,
+            Command::LocateDurable { name } => {
                 self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
             }
-            CommandExt::State(name, command) => {
+            Command::State(name, command) => {
                 let caller = Caller { client, request, name };
                 self.tables.on_state_command(caller, command, self.sessions.bytes(), lower.journal, &mut net.cx)?
             }
-            CommandExt::Age => {
+            Command::Age => {
                 let age = lower.journal.session_clock(&net.cx).as_millis() as u64;
-                net.cx.reply_ext(client, request, ReplyExt::Age(age, lower.has_earlier_runs()));
+                net.cx.reply(client, request, Reply::Age(age, lower.has_earlier_runs()));
             }
-            CommandExt::AllowSequenceGaps => {
+            Command::AllowSequenceGaps => {
                 self.producers.allow_sequence_gaps(client);
                 net.cx.reply(client, request, Reply::Stored);
             }
@@ -128,7 +128,7 @@ impl Durables {
                 if self.tables.is_table(client) {
                     info.source_lag = lower.readers.source_lag(lower.sources, lower.journal, net);
                 }
-                lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
+                lower.journal.reply_with_data_fenced(client, request, Reply::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {
                 let subscription = lower.journal.check_durable(&name)?;
@@ -150,7 +150,7 @@ impl Durables {
                 let waiting = subscription.waiting;
                 net.cx.counters_ext.discarded += waiting;
                 self.define(&name, &filter, settings, Some(Seek::End), lower, net);
-                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Count(waiting)), lower, net);
+                self.when_stored(OnCommit::Reply(client, request, Reply::Count(waiting)), lower, net);
             }
             DurableCommand::Delete => self.on_delete_durable(client, request, &name, lower, net),
             DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, lower, net)?,

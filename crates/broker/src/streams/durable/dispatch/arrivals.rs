@@ -48,7 +48,7 @@ impl Durables {
         cx: &mut Context,
     ) -> usize {
         let is_durable = stream == Some(Stream::Durable);
-        let mut sessions = self.sessions.audience(event, is_durable, latest, journal, cx);
+        let mut sessions = self.sessions.audience(event, is_durable, latest, journal);
         self.sessions.exclude_heirs(id, &mut sessions, cx.now);
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };
         self.sessions.pass(&sessions.passing, None, &body, journal, cx);
@@ -129,8 +129,8 @@ impl Durables {
     }
 
     /// The stored sessions that would get a best-effort event.
-    pub(crate) fn trace_sessions(&mut self, event: &Event, journal: &Journal, cx: &Context) -> Vec<SubscriptionTrace> {
-        let audience = self.sessions.audience(event, false, ANY_TIME, journal, cx);
+    pub(crate) fn trace_sessions(&mut self, event: &Event, journal: &Journal) -> Vec<SubscriptionTrace> {
+        let audience = self.sessions.audience(event, false, ANY_TIME, journal);
         let names = audience.queued.iter().chain(&audience.passing).take(MAX_TRACED_SESSIONS);
         let verdict = Verdict { wants: true, ..Verdict::default() };
         names.map(|name| SubscriptionTrace { client: 0, name: name.to_string(), verdict: verdict.clone() }).collect()

@@ -174,7 +174,6 @@ impl Durables {
                 net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx)
             }
             OnCommit::Reply(client, request, reply) => net.cx.reply(client, request, reply),
-            OnCommit::ReplyExt(client, request, reply) => net.cx.reply_ext(client, request, reply),
             OnCommit::Scan => {
                 if let Some(scan) = self.scans.take_queued() {
                     self.continue_scan(scan, lower, net);

@@ -11,7 +11,7 @@ use crate::streams::durable::migrate::old_import_keys;
 use crate::streams::durable::producers::Sequence;
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{KeyRecord, LogRecord, OnCommit};
-use crate::{ClientId, EventId, KeyedEvent, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
+use crate::{ClientId, EventId, KeyedEvent, Receipt, Refusal, RejectionKind, Reply, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
 
@@ -114,7 +114,7 @@ impl Durables {
         let key = if former.is_some() { named.under_import_owner() } else { named };
         for candidate in [key].into_iter().chain(old_import_keys(named, former)) {
             let Some(at) = lower.journal.find_key(&candidate, &mut net.cx)? else { continue };
-            self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
+            self.when_stored(OnCommit::Reply(client, request, Reply::Duplicate(net.cx.own_id(at))), lower, net);
             return Ok(());
         }
         if event.as_bytes().len() > max_event_bytes() {

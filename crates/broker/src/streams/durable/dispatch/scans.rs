@@ -12,7 +12,7 @@ use crate::streams::durable::scan::{Outcome, Scan};
 use crate::streams::durable::stores::stores;
 use crate::streams::durable::sweep::Sweep;
 use crate::streams::journal::{Entry, Journal, OnCommit, READ_BYTES, ReadOwner, ReadResult};
-use crate::{After, Refusal, ReplyExt, StartPosition};
+use crate::{After, Refusal, Reply, StartPosition};
 use std::sync::Arc;
 
 /// The size of a read for retention, which has to keep up with the publishers.
@@ -143,9 +143,7 @@ impl Durables {
             ScanTask::Redeliver(redeliver) => {
                 let Caller { client, request, .. } = *redeliver.caller();
                 match redeliver.finish(outcome) {
-                    Ok(events) => {
-                        self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Count(events)), lower, net)
-                    }
+                    Ok(events) => self.when_stored(OnCommit::Reply(client, request, Reply::Count(events)), lower, net),
                     Err(refusal) => net.cx.refuse(client, request, refusal),
                 }
             }

@@ -8,7 +8,7 @@ use crate::streams::durable::requests::{Caller, check_readable, unsupported, wit
 use crate::streams::durable::sets::{Edited, check_batch, check_existing};
 use crate::streams::durable::stores::stores;
 use crate::streams::journal::{Journal, OnCommit};
-use crate::{DurableOptions, Nack, NameHash, Refusal, RejectionKind, Reply, ReplyExt, Retry, SetCommand};
+use crate::{DurableOptions, Nack, NameHash, Refusal, RejectionKind, Reply, Retry, SetCommand};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -53,27 +53,27 @@ impl Durables {
                 if !added.is_empty() {
                     self.update_feed(&added, lower, net);
                 }
-                ReplyExt::RefusedFilters(refused)
+                Reply::RefusedFilters(refused)
             }
             SetCommand::Remove { name } => {
                 let is_removed = self.sets.remove_filter(set, name, lower.journal, net);
                 if is_removed {
                     self.update_feed(&[], lower, net);
                 }
-                ReplyExt::Count(is_removed.into())
+                Reply::Count(is_removed.into())
             }
             SetCommand::List { limit: 0, .. } => {
                 return Err(RejectionKind::InvalidArgument.refusal("the limit of a page must be at least 1"));
             }
             SetCommand::List { prefix, after, limit } => {
-                ReplyExt::FilterPage(self.sets.list(&set, &prefix, after.as_deref(), limit as usize))
+                Reply::FilterPage(self.sets.list(&set, &prefix, after.as_deref(), limit as usize))
             }
             SetCommand::Match { event: Some(event), after } => self.sets.dry_run(&set, &event, after.as_ref()),
             _ => return Err(unsupported()),
         };
         match is_edit {
-            true => self.when_stored(OnCommit::ReplyExt(client, request, reply), lower, net),
-            false => lower.journal.reply_ext_fenced(client, request, reply, &mut net.cx),
+            true => self.when_stored(OnCommit::Reply(client, request, reply), lower, net),
+            false => lower.journal.reply_with_data_fenced(client, request, reply, &mut net.cx),
         }
         Ok(())
     }

@@ -195,15 +195,8 @@ fn may_queue(event: &Event, is_durable: bool, is_format_1: bool) -> bool {
 /// Filling queues.
 impl SessionStore {
     /// The sessions that want an event which was published no later than `latest`.
-    pub(crate) fn audience(
-        &mut self,
-        event: &Event,
-        is_durable: bool,
-        latest: Time,
-        journal: &Journal,
-        cx: &Context,
-    ) -> Audience {
-        let is_format_1 = journal.is_logging() && !journal.records_lineage(cx);
+    pub(crate) fn audience(&mut self, event: &Event, is_durable: bool, latest: Time, journal: &Journal) -> Audience {
+        let is_format_1 = journal.is_logging() && !journal.records_lineage();
         self.find_audience(event, || may_queue(event, is_durable, is_format_1), latest, journal)
     }
 
@@ -312,7 +305,7 @@ impl SessionStore {
             queues.ready.insert(name.clone());
         }
         memory.release(body);
-        let limit = cx.config_ext.passing_bytes.unwrap_or(MAX_TOTAL_PASSING_BYTES);
+        let limit = cx.config.passing_bytes.unwrap_or(MAX_TOTAL_PASSING_BYTES);
         dropped += memory.enforce(limit, queues.readers.values_mut().map(|reader| &mut reader.passing));
         cx.counters.lost_overflow += dropped;
     }
@@ -348,7 +341,7 @@ impl SessionStore {
 
     /// Offers the sessions a durable event of this broker that has just been appended.
     pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        let mut audience = self.audience(event, true, ANY_TIME, journal, cx);
+        let mut audience = self.audience(event, true, ANY_TIME, journal);
         self.exclude_heirs(cx.own_id(at), &mut audience, cx.now);
         let Audience { queued, passing, .. } = audience;
         if !queued.is_empty() || !passing.is_empty() {

@@ -20,7 +20,7 @@ pub(crate) struct SetClock {
 
 impl SetClock {
     pub(crate) fn read(cx: &Context) -> SetClock {
-        let (id, start) = cx.config_ext.boot_clock.unwrap_or((TRANSIENT, Duration::ZERO));
+        let (id, start) = cx.config.boot_clock.unwrap_or((TRANSIENT, Duration::ZERO));
         SetClock { id, now: cx.now + start }
     }
 

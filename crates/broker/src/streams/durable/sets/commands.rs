@@ -10,7 +10,7 @@ use crate::streams::durable::lower::Lower;
 use crate::streams::durable::memory::{check_memory, checkpoint_room};
 use crate::streams::durable::requests::{check_room_for, with_options};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, Subscription, row_size};
-use crate::{DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, ReplyExt};
+use crate::{DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, Reply};
 use enroute_covering::{filter_covers, filter_overlaps};
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -159,7 +159,7 @@ impl FilterSets {
     }
 
     /// Sorts only the names of one page, so that all pages together sort each name about once.
-    pub(crate) fn dry_run(&mut self, set: &str, event: &Event, after: Option<&Arc<str>>) -> ReplyExt {
+    pub(crate) fn dry_run(&mut self, set: &str, event: &Event, after: Option<&Arc<str>>) -> Reply {
         let mut rest: Vec<_> = self.matching_names(set, event).filter(|name| Some(*name) > after).collect();
         let pages = rest.iter().map(|name| name.len()).sum::<usize>().div_ceil(MAX_PAGE_BYTES);
         let count = rest.len().div_ceil(pages.max(1));
@@ -169,7 +169,7 @@ impl FilterSets {
         let mut names: Vec<_> = rest[..count].iter().copied().cloned().collect();
         names.sort_unstable();
         names.truncate(fitting(&names, MAX_PAGE_BYTES));
-        ReplyExt::Matched { has_more: names.len() < rest.len(), names }
+        Reply::Matched { has_more: names.len() < rest.len(), names }
     }
 }
 
@@ -207,10 +207,9 @@ struct Room {
 impl Room {
     fn new(session_bytes: usize, max_filters: Option<usize>, journal: &Journal, cx: &Context) -> Room {
         let bytes = journal.ledger().set_bytes;
-        let share = CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config_ext.retained.max_bytes);
+        let share = CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config.retained.max_bytes);
         // A sealed segment and the next checkpoint take three times the size of the sets, and must not be due at once.
-        let log_share =
-            cx.config_ext.retention_size.map_or(MAX_BYTES, |bytes| (bytes / 4).min(MAX_BYTES as u64) as usize);
+        let log_share = cx.config.retention_size.map_or(MAX_BYTES, |bytes| (bytes / 4).min(MAX_BYTES as u64) as usize);
         Room {
             clock: SetClock::read(cx),
             bytes,

@@ -15,12 +15,6 @@ pub(crate) fn retained_filter() -> &'static Filter {
     &FILTER
 }
 
-/// The same filter in release 0.1.2.
-pub(crate) fn old_retained_filter() -> &'static Filter {
-    static FILTER: LazyLock<Filter> = LazyLock::new(|| parse(&format!("{MQTT_RETAIN} = TRUE")));
-    &FILTER
-}
-
 fn parse(text: &str) -> Filter {
     Filter::parse(text).expect("the filter is a constant")
 }

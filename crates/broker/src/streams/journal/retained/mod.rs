@@ -11,7 +11,6 @@ mod tombstones;
 
 pub(crate) use map::{ExpiryKey, RetainedMap, RetainedRecord, SourcePositions, fingerprint};
 pub(crate) use message::{
-    expiry, hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time,
-    without_payload,
+    expiry, hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time, without_payload,
 };
 pub(crate) use notes::{Checked, Dependent, Note, ParentMap};

@@ -7,7 +7,7 @@ use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Replay, Replays, Target};
 use crate::streams::shared::event_id;
-use crate::{BrokerId, Position, ReplyExt, RequestId};
+use crate::{BrokerId, Position, Reply, RequestId};
 use std::time::Duration;
 
 /// While the archive grows, an idle reader gets its bookmark this often.
@@ -104,7 +104,7 @@ impl Replays {
         };
         if let Some(client) = target.client() {
             if !(ids.is_empty() && covered.is_empty()) {
-                net.cx.reply_ext(client, RequestId(0), ReplyExt::Bookmark { name: key.1.clone(), ids, covered });
+                net.cx.reply(client, RequestId(0), Reply::Bookmark { name: key.1.clone(), ids, covered });
             }
         } else {
             let dispensable: Vec<_> =

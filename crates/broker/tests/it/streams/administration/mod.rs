@@ -39,7 +39,7 @@ fn options(change: impl FnOnce(&mut DurableOptions)) -> DurableOptions {
 impl Home {
     fn with_policy(retention: RetentionPolicy) -> Home {
         let mut world = World::new();
-        world.config_ext.retention = retention;
+        world.config.retention = retention;
         let id = world.start_with_log("home");
         Home { world, id }
     }
@@ -62,13 +62,13 @@ impl Home {
         self.world.advance(SOON);
     }
 
-    fn call_as(&mut self, client: u64, command: DurableCommand) -> Result<ReplyExt, Reply> {
-        let answer = self.world.call(self.id, client, CommandExt::Durable { name: "orders".into(), command });
+    fn call_as(&mut self, client: u64, command: DurableCommand) -> Result<Reply, Reply> {
+        let answer = self.world.call(self.id, client, Command::Durable { name: "orders".into(), command });
         self.world.advance(SOON);
         answer
     }
 
-    fn call(&mut self, command: DurableCommand) -> Result<ReplyExt, Reply> {
+    fn call(&mut self, command: DurableCommand) -> Result<Reply, Reply> {
         self.call_as(ADMIN, command)
     }
 
@@ -106,14 +106,12 @@ impl Home {
     }
 
     fn show(&mut self) -> DurableInfo {
-        let Ok(ReplyExt::Durable(info)) = self.call(DurableCommand::Show) else { panic!("no subscription") };
+        let Ok(Reply::Durable(info)) = self.call(DurableCommand::Show) else { panic!("no subscription") };
         *info
     }
 
     fn peek(&mut self) -> Vec<i64> {
-        let Ok(ReplyExt::Events(events)) = self.call(DurableCommand::Peek { limit: 1_000 }) else {
-            panic!("no events")
-        };
+        let Ok(Reply::Events(events)) = self.call(DurableCommand::Peek { limit: 1_000 }) else { panic!("no events") };
         events.iter().map(|peeked| number_in(&peeked.event)).collect()
     }
 
@@ -170,7 +168,7 @@ impl Home {
 
     /// Reports that the log up to a position exceeds the size limit, and returns whether the broker releases it.
     fn retain(&mut self, upto: Position) -> bool {
-        self.world.input_ext(self.id, InputExt::RetentionDue { upto, is_over_size: true });
+        self.world.input(self.id, Input::RetentionDue { upto, is_over_size: true });
         self.world.advance(SOON);
         self.world.disks[&self.id].released == upto
     }
@@ -249,7 +247,7 @@ fn seek_and_purge_move_the_cursor_and_survive_a_restart() {
     let ids = home.publish(1..=3);
     home.world.advance(100 * SECOND);
     home.publish(4..=5);
-    assert_eq!(home.call(DurableCommand::Purge), Ok(ReplyExt::Count(5)));
+    assert_eq!(home.call(DurableCommand::Purge), Ok(Reply::Count(5)));
     for (to, backlog) in [
         (StartPosition::Event(ids[1]), vec![2, 3, 4, 5]),
         (StartPosition::Ago(60 * SECOND), vec![4, 5]),
@@ -297,9 +295,8 @@ fn a_seek_to_an_event_that_only_another_subscription_has_fetched_skips_no_later_
     home.world.advance(3 * SECOND);
     let (start, options) = (StartPosition::Start, DurableOptions::default());
     let command = DurableCommand::Create { filter: parse("n = 1"), start, options };
-    let command = CommandExt::Durable { name: "audit".into(), command };
-    home.world
-        .input_ext(home.id, InputExt::Command { client: ClientId(1), request: RequestId(1), command, readable: None });
+    let command = Command::Durable { name: "audit".into(), command };
+    home.world.input(home.id, Input::Command { client: ClientId(1), request: RequestId(1), command });
     home.world.advance(3 * SECOND);
     home.seek(StartPosition::Event(ids[0]));
     assert_eq!(home.peek(), [2, 3]);
@@ -313,9 +310,8 @@ fn a_backfill_resumes_after_a_crash() {
     home.world.advance(3 * SECOND);
     let (start, options) = (StartPosition::Start, DurableOptions::default());
     let command = DurableCommand::Create { filter: parse("n > 0"), start, options };
-    let command = CommandExt::Durable { name: "orders".into(), command };
-    home.world
-        .input_ext(home.id, InputExt::Command { client: ClientId(1), request: RequestId(1), command, readable: None });
+    let command = Command::Durable { name: "orders".into(), command };
+    home.world.input(home.id, Input::Command { client: ClientId(1), request: RequestId(1), command });
     home.world.advance(Duration::from_millis(9));
     home.restart();
     home.world.link(other, home.id);
@@ -408,7 +404,7 @@ fn two_full_brokers_that_keep_events_for_each_other_drain() {
     home.publish([-1]);
     home.publish_at(other, [order(1)]);
     let (upto, other_upto) = (home.end(), home.world.disks[&other].end());
-    home.world.input_ext(other, InputExt::RetentionDue { upto: other_upto, is_over_size: true });
+    home.world.input(other, Input::RetentionDue { upto: other_upto, is_over_size: true });
     assert!(!home.retain(upto));
     home.world.link(other, home.id);
     home.world.advance(20 * SECOND);
@@ -421,7 +417,7 @@ fn a_gap_goes_to_each_new_member_until_a_later_event_is_acknowledged() {
     home.create("n > 0");
     let after = home.end();
     home.restart();
-    home.world.input_ext(home.id, InputExt::LogGap { after, until: Position { incarnation: 2, number: 0 } });
+    home.world.input(home.id, Input::LogGap { after, until: Position { incarnation: 2, number: 0 } });
     home.world.advance(SOON);
     home.share(1, 8, None);
     home.detach(1);
@@ -478,7 +474,7 @@ fn a_lost_range_of_the_log_is_reported_once() {
     let after = home.end();
     for _ in 0..2 {
         home.restart();
-        home.world.input_ext(home.id, InputExt::LogGap { after, until: Position { incarnation: 2, number: 0 } });
+        home.world.input(home.id, Input::LogGap { after, until: Position { incarnation: 2, number: 0 } });
         home.world.advance(SOON);
     }
     home.attach(1);
@@ -565,7 +561,7 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
     assert_eq!((home.received(1), info.waiting, info.dead_letters), (vec![1, 1], 0, 1));
     home.restart();
     for count in [1, 0] {
-        assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(count)));
+        assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(count)));
         home.restart();
         assert_eq!((home.peek(), home.show().waiting, home.show().dead_letters), (vec![1], 1, 0));
     }
@@ -591,7 +587,7 @@ fn a_redelivery_includes_the_dead_letters_that_wait_for_the_disk() {
     while home.world.status(home.id).counters.given_up == 0 {
         home.world.advance(Duration::from_micros(100));
     }
-    assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(1)));
+    assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
     assert_eq!(home.received(1), [1, 1]);
 }
 
@@ -614,16 +610,16 @@ fn the_probe_of_a_starting_gateway_does_not_wait_for_a_full_disk() {
     home.create("n > 0");
     home.world.disks.get_mut(&home.id).unwrap().is_full = true;
     home.restart();
-    let answer = home.world.call(home.id, ADMIN, CommandExt::DescribeProducer { name: "".into() });
-    assert_eq!(answer, Ok(ReplyExt::Producer(None)));
+    let answer = home.world.call(home.id, ADMIN, Command::DescribeProducer { name: "".into() });
+    assert_eq!(answer, Ok(Reply::Producer(None)));
 }
 
 #[test]
 fn a_producer_leaves_no_hole_unless_it_asks_to() {
     let mut home = Home::new();
     let describe = |home: &mut Home| {
-        let answer = home.world.call(home.id, ADMIN, CommandExt::DescribeProducer { name: "meter".into() });
-        let Ok(ReplyExt::Producer(info)) = answer else { panic!("{answer:?}") };
+        let answer = home.world.call(home.id, ADMIN, Command::DescribeProducer { name: "meter".into() });
+        let Ok(Reply::Producer(info)) = answer else { panic!("{answer:?}") };
         info.map(|info| (info.last, info.digest))
     };
     home.world.command(home.id, PRODUCER, Command::Publisher { name: "meter".into() });
@@ -633,12 +629,9 @@ fn a_producer_leaves_no_hole_unless_it_asks_to() {
     let digest = (1..=2).fold(0, |digest, n| chain_digest(digest, order(n).build().unwrap().as_bytes()));
     assert_eq!(describe(&mut home), Some((2, Some(digest))));
     home.world.command(home.id, PRODUCER, Command::Publisher { name: "meter".into() });
-    assert_eq!(home.world.call(home.id, PRODUCER, CommandExt::AllowSequenceGaps), Err(Reply::Stored));
+    assert_eq!(home.world.call(home.id, PRODUCER, Command::AllowSequenceGaps), Err(Reply::Stored));
     assert_eq!((produce(&mut home, 9), describe(&mut home)), (None, Some((9, None))));
-    assert_eq!(
-        home.world.call(home.id, ADMIN, CommandExt::DeleteProducer { name: "meter".into() }),
-        Err(Reply::Stored)
-    );
+    assert_eq!(home.world.call(home.id, ADMIN, Command::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
     home.restart();
     assert_eq!(describe(&mut home), None);
 }
@@ -682,8 +675,8 @@ fn the_list_has_all_subscriptions_in_pages() {
             Command::SubscribeDurably { name: format!("s{n:04}").into(), filter: parse("n > 0"), shared: None };
         home.world.command(home.id, 1, command);
     }
-    let mut list = |after| match home.world.call(home.id, ADMIN, CommandExt::ListDurable { after }) {
-        Ok(ReplyExt::DurablePage(page)) => page,
+    let mut list = |after| match home.world.call(home.id, ADMIN, Command::ListDurable { after }) {
+        Ok(Reply::DurablePage(page)) => page,
         other => panic!("{other:?}"),
     };
     let first = list(None);

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_nearly_full_disk_refuses_events_but_not_acknowledgements() {
     let mut home = Home::new();
-    let room = |home: &mut Home, bytes| home.world.input_ext(home.id, InputExt::DiskRoom { bytes });
+    let room = |home: &mut Home, bytes| home.world.input(home.id, Input::DiskRoom { bytes });
     let publish = |home: &mut Home, event| rejection(&home.publish_as(home.id, Purpose::Event(Mode::Durable), event));
     home.create("n > 0");
     room(&mut home, 1_000);
@@ -28,12 +28,12 @@ fn a_nearly_full_disk_leaves_durable_events_at_their_source() {
     let other = home.neighbour();
     home.create("n > 0");
     home.attach(1);
-    home.world.input_ext(home.id, InputExt::DiskRoom { bytes: 0 });
+    home.world.input(home.id, Input::DiskRoom { bytes: 0 });
     home.world.advance(SECOND);
     home.publish_as(other, Purpose::Event(Mode::Durable), order(1));
     home.world.advance(10 * SECOND);
     assert!(home.received(1).is_empty());
-    home.world.input_ext(home.id, InputExt::DiskRoom { bytes: 1 << 20 });
+    home.world.input(home.id, Input::DiskRoom { bytes: 1 << 20 });
     home.world.advance(10 * SECOND);
     assert_eq!((home.received(1), home.gaps(1)), (vec![1], 0));
 }
@@ -41,13 +41,13 @@ fn a_nearly_full_disk_leaves_durable_events_at_their_source() {
 #[test]
 fn health_warns_while_stored_rows_crowd_the_log() {
     let mut home = Home::new();
-    home.world.config_ext.retention_size = Some(4_000);
+    home.world.config.retention_size = Some(4_000);
     home.restart();
     home.create("n > 0");
     for (number, bytes, problems) in [(1, 1_001, &["tables_shorten_retention"][..]), (2, 1_000, &[])] {
         let block = StateBytes(vec![0; bytes].into());
         for command in [StateCommand::Write(0, block), StateCommand::Commit(number, number)] {
-            let _ = home.world.call(home.id, ADMIN, CommandExt::State("orders".into(), command));
+            let _ = home.world.call(home.id, ADMIN, Command::State("orders".into(), command));
         }
         assert_eq!(home.problems(), problems);
     }

@@ -7,8 +7,8 @@ impl Home {
     /// A set with three messages in a first segment, whose end is returned too.
     fn with_backlog(policy: RetentionPolicy, retention_size: u64) -> (Home, Position) {
         let mut world = World::new();
-        (world.config_ext.retention, world.config_ext.retention_size) = (policy, Some(retention_size));
-        world.config_ext.retention_age = Some(3_600 * SECOND);
+        (world.config.retention, world.config.retention_size) = (policy, Some(retention_size));
+        world.config.retention_age = Some(3_600 * SECOND);
         let mut home = Home { id: world.start_with_log("home"), world };
         home.put(&["a", "b"], "x > 0");
         for x in 1..=3 {
@@ -25,7 +25,7 @@ impl Home {
 
     /// Returns whether the broker releases a segment that is due.
     fn releases(&mut self, upto: Position) -> bool {
-        self.world.input_ext(self.id, InputExt::RetentionDue { upto, is_over_size: true });
+        self.world.input(self.id, Input::RetentionDue { upto, is_over_size: true });
         self.world.advance(SETTLE_TIME);
         self.world.disks[&self.id].released == upto
     }
@@ -50,7 +50,7 @@ fn messages_keep_their_order_and_their_positions() {
         home.publish(5);
         home.restart(0);
         let peeked = home.manage(EDITOR, DurableCommand::Peek { limit: 9 });
-        assert!(matches!(&peeked, Ok(ReplyExt::Events(it)) if it.len() == 4 && it[1].matched.len() == 1), "{peeked:?}");
+        assert!(matches!(&peeked, Ok(Reply::Events(it)) if it.len() == 4 && it[1].matched.len() == 1), "{peeked:?}");
         assert_eq!(home.consume(2), ["1 a b", "3 b", "4 a b", "5 a b"]);
         assert_eq!((home.show().waiting, home.show().gaps, home.world.gaps(home.id, 2).len()), (4, 0, 0));
     }

@@ -29,17 +29,17 @@ impl Home {
         self.world.advance(SECOND);
     }
 
-    fn call(&mut self, command: SetCommand) -> Result<ReplyExt, Reply> {
-        self.world.call(self.id, EDITOR, CommandExt::FilterSet { name: "alerts".into(), command: command.into() })
+    fn call(&mut self, command: SetCommand) -> Result<Reply, Reply> {
+        self.world.call(self.id, EDITOR, Command::FilterSet { name: "alerts".into(), command: command.into() })
     }
 
-    fn manage(&mut self, client: u64, command: DurableCommand) -> Result<ReplyExt, Reply> {
-        self.world.call(self.id, client, CommandExt::Durable { name: "alerts".into(), command })
+    fn manage(&mut self, client: u64, command: DurableCommand) -> Result<Reply, Reply> {
+        self.world.call(self.id, client, Command::Durable { name: "alerts".into(), command })
     }
 
     fn put(&mut self, names: &[impl AsRef<str>], filter: &str) {
         let filters: Vec<_> = names.iter().map(|name| NamedFilter::new(name.as_ref(), parse(filter))).collect();
-        assert_eq!(self.call(SetCommand::Put(filters.into())), Ok(ReplyExt::RefusedFilters(Vec::new())));
+        assert_eq!(self.call(SetCommand::Put(filters.into())), Ok(Reply::RefusedFilters(Vec::new())));
         self.world.advance(SECOND);
     }
 
@@ -68,7 +68,7 @@ impl Home {
     fn fail(&mut self, client: u64, at: Position, names: &[&str]) -> Reply {
         let names = names.iter().copied().map(NameHash::of).collect();
         let command = SetCommand::Fail { at, names, reason: "no address".into() }.into();
-        self.world.call(self.id, client, CommandExt::FilterSet { name: "alerts".into(), command }).unwrap_err()
+        self.world.call(self.id, client, Command::FilterSet { name: "alerts".into(), command }).unwrap_err()
     }
 
     /// All messages that a worker has received.
@@ -79,12 +79,12 @@ impl Home {
     }
 
     fn show(&mut self) -> DurableInfo {
-        let Ok(ReplyExt::Durable(info)) = self.manage(EDITOR, DurableCommand::Show) else { panic!("no set") };
+        let Ok(Reply::Durable(info)) = self.manage(EDITOR, DurableCommand::Show) else { panic!("no set") };
         *info
     }
 }
 
-fn rejection(answer: Result<ReplyExt, Reply>) -> RejectionKind {
+fn rejection(answer: Result<Reply, Reply>) -> RejectionKind {
     let Err(Reply::Refused(refusal)) = answer else { panic!("{answer:?}") };
     refusal.rejection().unwrap().kind
 }
@@ -98,7 +98,7 @@ fn an_edit_applies_from_its_position_also_after_a_checkpoint_and_a_restart() {
     seal(&mut home.world, home.id);
     home.put(&["a", "c"], "x < 0");
     home.publish(2);
-    assert_eq!(home.call(SetCommand::Remove { name: "c".into() }), Ok(ReplyExt::Count(1)));
+    assert_eq!(home.call(SetCommand::Remove { name: "c".into() }), Ok(Reply::Count(1)));
     home.publish(0);
     home.put(&["late"], "x = 0");
     home.restart(0);
@@ -136,7 +136,7 @@ fn a_dead_letter_returns_with_its_names() {
     home.put(&["a"], "x < 0");
     home.restart(0);
     assert_eq!((home.show().dead_letters, home.show().waiting), (1, 0));
-    assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(1)));
+    assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
     home.restart(0);
     assert_eq!((home.consume(3), home.show().dead_letters), (vec!["1 a".to_owned()], 0));
 }
@@ -203,7 +203,7 @@ fn a_list_is_paged_within_its_prefix() {
     home.put(&["a", "b/1", "b/2", "b/3", "c"], "x > 0");
     for (after, names, next) in [("", &["b/1", "b/2"][..], Some("b/2")), ("b/2", &["b/3"], None)] {
         let list = SetCommand::List { prefix: "b/".into(), after: Some(after.into()), limit: 2 };
-        let Ok(ReplyExt::FilterPage(page)) = home.call(list) else { panic!("no page") };
+        let Ok(Reply::FilterPage(page)) = home.call(list) else { panic!("no page") };
         assert_eq!(page.filters.iter().map(|it| &*it.name).collect::<Vec<_>>(), names);
         assert_eq!(page.next.as_deref(), next);
     }
@@ -251,18 +251,18 @@ fn narrowing_a_set_discards_only_the_messages_outside_it() {
 #[test]
 fn the_size_of_the_log_limits_the_sets() {
     let mut home = Home::new();
-    home.world.config_ext.retention_size = Some(1_000);
+    home.world.config.retention_size = Some(1_000);
     home.restart(0);
     let filters = ["a".repeat(150), "b".repeat(150), "c".into()].map(|name| NamedFilter::new(name, parse("x = 1")));
     let answer = home.call(SetCommand::Put(filters.to_vec().into()));
-    assert!(matches!(&answer, Ok(ReplyExt::RefusedFilters(it)) if it[0].name == filters[1].name), "{answer:?}");
+    assert!(matches!(&answer, Ok(Reply::RefusedFilters(it)) if it[0].name == filters[1].name), "{answer:?}");
     assert_eq!(home.show().filters, Some(2));
 }
 
 /// A home that was cut off while event 1 was published, the filter "new" was put, and any further events followed.
 fn with_delayed_events(events: i64) -> (Home, BrokerId) {
     let mut world = World::new();
-    world.config_ext.boot_clock = Some((1, 1_000 * SECOND));
+    world.config.boot_clock = Some((1, 1_000 * SECOND));
     let source = world.start_with_log("source");
     let mut home = Home { id: world.start_with_log("home"), world };
     home.world.link(home.id, source);
@@ -309,7 +309,7 @@ fn recovery_gives_a_delayed_event_no_newer_filter() {
 #[test]
 fn a_reboot_loses_no_match() {
     let (mut home, source) = with_delayed_events(2);
-    home.world.config_ext.boot_clock = Some((2, 997 * SECOND));
+    home.world.config.boot_clock = Some((2, 997 * SECOND));
     home.restart(0);
     home.world.link(home.id, source);
     assert_eq!(home.consume(1).last().unwrap(), "2 new old");

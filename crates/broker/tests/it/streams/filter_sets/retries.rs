@@ -24,8 +24,8 @@ fn with_message(is_set: bool) -> (Home, Position) {
     (home, at)
 }
 
-fn send(home: &mut Home, client: u64, nack: Nack) -> Result<ReplyExt, Reply> {
-    home.world.call(home.id, client, CommandExt::Nack { name: "alerts".into(), nack })
+fn send(home: &mut Home, client: u64, nack: Nack) -> Result<Reply, Reply> {
+    home.world.call(home.id, client, Command::Nack { name: "alerts".into(), nack })
 }
 
 fn nack(home: &mut Home, client: u64, at: Position, retry: Retry) {
@@ -60,7 +60,7 @@ fn giving_up_makes_a_dead_letter_and_frees_the_key() {
         home.ack(1, 1);
         home.restart(0);
         assert_eq!(home.show().waiting, 0);
-        assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(1)));
+        assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
         assert_eq!(home.consume(2).len(), 1);
     }
 }

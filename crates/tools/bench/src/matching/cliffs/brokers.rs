@@ -5,8 +5,8 @@ use crate::Failure;
 use crate::steps::{Core, link_brokers};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, DurableCommand, Input, InputExt, LOG_FORMAT, Mode, NamedFilter, Purpose,
-    Recovered, RequestId, SetCommand,
+    Attachment, ClientId, Command, DurableCommand, Input, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId,
+    SetCommand,
 };
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -48,15 +48,15 @@ impl Subject {
     pub(super) fn with_set(filters: &[Filter]) -> Subject {
         let mut new = Subject { core: Core::starting("core"), measure: Measure::Set };
         new.handle(Input::Recovered(Recovered::default()));
-        new.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+        new.handle(Input::LogFormat(LOG_FORMAT));
         new.handle(Input::PeersTried);
         let named =
             Vec::from_iter(filters.iter().enumerate().map(|(at, it)| NamedFilter::new(at.to_string(), it.clone())));
         let puts = named.chunks(10).map(|some| SetCommand::Put(some.to_vec().into()));
-        let attach = CommandExt::Durable { name: SET.into(), command: DurableCommand::Attach(Attachment::default()) };
-        let commands = puts.map(|put| CommandExt::FilterSet { name: SET.into(), command: put.into() }).chain([attach]);
+        let attach = Command::Durable { name: SET.into(), command: DurableCommand::Attach(Attachment::default()) };
+        let commands = puts.map(|put| Command::FilterSet { name: SET.into(), command: put.into() }).chain([attach]);
         for (number, command) in (1..).zip(commands) {
-            new.handle_ext(InputExt::Command { client: CONSUMER, request: RequestId(number), command, readable: None });
+            new.handle(Input::Command { client: CONSUMER, request: RequestId(number), command });
         }
         let settled = new.core.now + Duration::from_secs(10);
         while let Some(now) = new.core.broker.wake_at().filter(|now| *now < settled) {
@@ -64,12 +64,6 @@ impl Subject {
             new.handle(Input::Timer);
         }
         new
-    }
-
-    fn handle_ext(&mut self, input: InputExt) {
-        let mut outputs = Vec::new();
-        self.core.broker.process_ext(input, self.core.now, &mut outputs);
-        self.answer(outputs);
     }
 
     fn handle(&mut self, input: Input) -> Outcome {

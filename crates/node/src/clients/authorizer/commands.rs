@@ -1,34 +1,37 @@
-//! Authorization of commands on durable subscriptions and producer ids.
+//! Authorization of commands.
 //!
 //! Only the core knows the filter of an existing durable subscription. Each request therefore carries the events that
 //! the client may read, and the core refuses it if they do not cover that filter.
 
 use super::{Authorized, ClientAuthorizer};
-use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
+use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::clients::authorizer::subscriptions::Kind;
 use crate::security::access::Principal;
-use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Purpose, Refusal, ReplyExt, RequestId, Right};
+use enroute_broker::{Attachment, Command, DurableCommand, Purpose, Refusal, Reply, RequestId, Right};
 use enroute_filter::Filter;
-use enroute_wire::ServerFrameExt;
 use std::sync::Arc;
 
 /// Revocations in one reply.
 const REVOCATIONS_PER_PAGE: usize = 200;
 
 impl ClientAuthorizer {
-    /// Authorizes an extension command, or refuses it.
-    pub(crate) fn command_ext(&mut self, request: RequestId, mut command: CommandExt) -> Option<Authorized> {
-        if let CommandExt::Session { command, .. } = &mut command
+    /// Authorizes a command, or refuses it. If the rule narrows its filter, the client is notified.
+    pub(crate) fn command(&mut self, request: RequestId, mut command: Command) -> Option<Authorized> {
+        if matches!(command, Command::ReloadAccess) {
+            self.answer(request, self.reload());
+            return None;
+        }
+        if let Command::Session { command, .. } = &mut command
             && !self.may_publish_in_session(request, command)
         {
             return None;
         }
-        if matches!(command, CommandExt::State(..)) && self.rights.principal != Principal::Own {
+        if matches!(command, Command::State(..)) && self.rights.principal != Principal::Own {
             let message = "only the tables of a broker's configuration can be stored";
             self.refuse(request, enroute_broker::RejectionKind::NotOwner.refusal(message));
             return None;
         }
-        if let CommandExt::PublishOnce(keyed) = &mut command {
+        if let Command::PublishOnce(keyed) = &mut command {
             if keyed.event.as_ref().is_some_and(|event| !self.may_publish(request, Purpose::default(), event)) {
                 return None;
             }
@@ -39,23 +42,28 @@ impl ClientAuthorizer {
                 keyed.former_owner = Some(Default::default());
             }
         }
-        let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
+        let result = if self.is_guarded() { self.authorize(&mut command) } else { Ok(None) };
         let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
-        if let CommandExt::ListRevocations { after } = &command {
+        if let Command::ListRevocations { after } = &command {
             let after = after.as_deref().and_then(|after| after.parse().ok());
-            let reply = ReplyExt::Revocations(self.context.admission.list_revocations(after, REVOCATIONS_PER_PAGE));
-            self.send(ServerFrameExt::Reply { request, reply }.into());
+            let reply = Reply::Revocations(self.context.admission.list_revocations(after, REVOCATIONS_PER_PAGE));
+            self.answer(request, reply);
             return None;
         }
-        Some(self.extension(request, command, readable))
+        Some(self.for_core(request, command, readable))
     }
 
-    fn extension(&self, request: RequestId, command: CommandExt, readable: Option<Filter>) -> Authorized {
+    fn for_core(&self, request: RequestId, command: Command, readable: Option<Filter>) -> Authorized {
+        let (command, readable) =
+            if self.is_guarded() { self.with_readable(command, readable) } else { (command, readable) };
+        if shares_batch(&command) {
+            return Authorized::Request(ClientRequest::Command { request, command });
+        }
         let unless_set = match &command {
-            CommandExt::Durable { name, .. } if self.is_barred_from_set(name) => Some(name.clone()),
+            Command::Durable { name, .. } if self.is_barred_from_set(name) => Some(name.clone()),
             _ => None,
         };
-        Authorized::Extension(Box::new(ExtensionRequest { request, command, readable, unless_set }))
+        Authorized::Sole(Box::new(SoleCommand { request, command, readable, unless_set }))
     }
 
     pub(super) fn is_barred_from_set(&self, name: &str) -> bool {
@@ -71,43 +79,50 @@ impl ClientAuthorizer {
         }
     }
 
-    /// Converts a restricted client's command on a durable subscription to its extension, which has room for the
+    /// Converts the short forms of a restricted client's commands to [`Command::Durable`], for which the core checks the
     /// events that the client may read.
-    pub(super) fn with_readable(&self, request: RequestId, command: Command) -> Authorized {
-        let converted = match &command {
-            Command::SubscribeDurably { name, filter, shared } => self.readable_with_filter(name).map(|readable| {
+    fn with_readable(&self, command: Command, readable: Option<Filter>) -> (Command, Option<Filter>) {
+        match command {
+            Command::SubscribeDurably { name, filter, shared }
+                if let Some(readable) = self.readable_with_filter(&name) =>
+            {
                 let mut attachment = Attachment::default();
-                attachment.filter = Some(filter.clone());
-                attachment.shared = shared.clone();
-                (name.clone(), DurableCommand::Attach(attachment), Some(readable))
-            }),
-            Command::Forget { name } => {
-                let readable = self.readable_to_manage(name);
-                let needs_check = readable.is_some() || self.is_barred_from_set(name);
-                needs_check.then(|| (name.clone(), DurableCommand::Delete, readable))
+                attachment.filter = Some(filter);
+                attachment.shared = shared;
+                (Command::Durable { name, command: DurableCommand::Attach(attachment) }, Some(readable))
             }
-            _ => None,
-        };
-        match converted {
-            Some((name, command, readable)) => self.extension(request, CommandExt::Durable { name, command }, readable),
-            None => Authorized::Request(ClientRequest::Command { request, command }),
+            Command::Forget { name } if self.readable_to_manage(&name).is_some() || self.is_barred_from_set(&name) => {
+                let readable = self.readable_to_manage(&name);
+                (Command::Durable { name, command: DurableCommand::Delete }, readable)
+            }
+            command => (command, readable),
         }
     }
 
     /// Returns the events that the client may read, as far as the core must check them.
-    fn authorize_ext(&mut self, command: &mut CommandExt) -> Result<Option<Filter>, Refusal> {
+    fn authorize(&mut self, command: &mut Command) -> Result<Option<Filter>, Refusal> {
         match command {
-            CommandExt::Durable { name, command } => return self.authorize_durable(name, command),
-            CommandExt::FilterSet { name, command } => return self.authorize_set(name, command),
-            CommandExt::ClaimProducer { name, .. } => self.claim_producer(name)?,
-            CommandExt::DescribeProducer { name } => {
+            Command::Subscribe { name, filter } => *filter = self.register(Kind::Plain, name, filter)?,
+            Command::Replay { name, filter, .. } => *filter = self.register(Kind::Replay, name, filter)?,
+            Command::Join { name, filter, .. } => *filter = self.register(Kind::Member, name, filter)?,
+            Command::SubscribeDurably { name, filter, .. } => *filter = self.register(Kind::Durable, name, filter)?,
+            Command::Advertise { filter, .. } => {
+                _ = self.permitted(self.rights.permit.advertise(filter), Some(filter))?
+            }
+            Command::Forget { name } => self.delete(name)?,
+            Command::Unsubscribe { name } => self.subscriptions.remove(name),
+            Command::Unadvertise { .. } => {}
+            Command::Durable { name, command } => return self.authorize_durable(name, command),
+            Command::FilterSet { name, command } => return self.authorize_set(name, command),
+            Command::Publisher { name } | Command::ClaimProducer { name, .. } => self.claim_producer(name)?,
+            Command::DescribeProducer { name } => {
                 self.require_or_admin(Right::Publish)?;
                 // A gateway asks for the empty id, which no rule can claim, to learn whether the broker has a log.
                 if !name.is_empty() {
                     self.check_name(name)?;
                 }
             }
-            CommandExt::DeleteProducer { name } => {
+            Command::DeleteProducer { name } => {
                 self.check_name(name)?;
                 if !self.rights.permit.owns(name) && !self.rights.permit.is_unrestricted_admin() {
                     let message =
@@ -115,31 +130,31 @@ impl ClientAuthorizer {
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
-            CommandExt::ListFleet { .. } if self.rights.permit.owns_fleet_list() => {}
-            CommandExt::RetireBroker { .. } => {
+            Command::ListFleet { .. } if self.rights.permit.owns_fleet_list() => {}
+            Command::RetireBroker { .. } => {
                 self.require(Right::Operate)?;
                 if !self.rights.permit.is_unrestricted_admin() {
                     let message = "a client whose invitation has filters may not retire brokers";
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
-            CommandExt::FindRetained(_) => {
+            Command::FindRetained(_) => {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.rights.permit.guarded_or_readable()));
             }
-            CommandExt::FollowRetained | CommandExt::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
-            CommandExt::Session { command, .. } => self.authorize_session(command)?,
-            CommandExt::ListSessions { .. } | CommandExt::WatchSessions => {
+            Command::FollowRetained | Command::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
+            Command::Session { command, .. } => self.authorize_session(command)?,
+            Command::ListSessions { .. } | Command::WatchSessions => {
                 self.require(Right::Operate)?;
                 self.require(Right::Subscribe)?;
             }
-            CommandExt::WaitUploaded { .. } => self.require_or_admin(Right::Publish)?,
-            CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
+            Command::WaitUploaded { .. } => self.require_or_admin(Right::Publish)?,
+            Command::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
-            CommandExt::PublishOnce(_) => {}
-            // The core accepts it only from a consumer, which was authorized when it attached.
-            CommandExt::Nack { .. } => {}
-            CommandExt::LocateDurable { .. } | CommandExt::Age | CommandExt::AwaitSources(_) => {
+            Command::PublishOnce(_) => {}
+            // The core accepts these only from a consumer, which was authorized when it attached.
+            Command::Acknowledge { .. } | Command::Refuse { .. } | Command::Nack { .. } => {}
+            Command::FindDurable { .. } | Command::LocateDurable { .. } | Command::Age | Command::AwaitSources(_) => {
                 self.require_or_admin(Right::Subscribe)?
             }
             // Lists, and any command that is added later, need the admin right.
@@ -210,6 +225,25 @@ impl ClientAuthorizer {
     pub(super) fn readable_to_manage(&self, name: &str) -> Option<Filter> {
         self.readable_with_filter(name).filter(|_| !self.rights.permit.is_unrestricted_admin())
     }
+}
+
+/// Whether a command comes in bulk, and needs none of the checks and waits of a [`SoleCommand`].
+fn shares_batch(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Subscribe { .. }
+            | Command::Unsubscribe { .. }
+            | Command::Advertise { .. }
+            | Command::Unadvertise { .. }
+            | Command::SubscribeDurably { .. }
+            | Command::Acknowledge { .. }
+            | Command::Forget { .. }
+            | Command::Publisher { .. }
+            | Command::Join { .. }
+            | Command::Replay { .. }
+            | Command::Refuse { .. }
+            | Command::FindDurable { .. }
+    )
 }
 
 /// The name in a bridge's key, `bridge-NAME/POSITION`. An import takes a key for every record, so it must not share

@@ -10,12 +10,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StateCommand {
-    /// Returns some blocks from this number on as `ReplyExt::State`, or none after the last.
+    /// Returns some blocks from this number on as `Reply::State`, or none after the last.
     Read(u64),
     /// Buffers a part of the next block, at this offset. The reply is `Stored`.
     Write(usize, StateBytes),
     /// Stores the buffer as the block with the first number, and deletes the blocks before the second. The reply is
-    /// `ReplyExt::Count`, with the bytes by which the broker's states may still grow.
+    /// `Reply::Count`, with the bytes by which the broker's states may still grow.
     Commit(u64, u64),
 }
 

@@ -27,7 +27,7 @@ pub enum DurableCommand {
     },
     /// Starts consuming. The reply is that of a subscription.
     Attach(Attachment),
-    /// Returns the state as [`ReplyExt::Durable`](crate::ReplyExt::Durable).
+    /// Returns the state as [`Reply::Durable`](crate::Reply::Durable).
     Show,
     /// Changes the filter or the options. The reply is that of a subscription.
     Update {
@@ -48,16 +48,16 @@ pub enum DurableCommand {
         /// Whether to end attached consumers.
         force: bool,
     },
-    /// Returns the oldest unacknowledged events as [`ReplyExt::Events`](crate::ReplyExt::Events), without consuming
+    /// Returns the oldest unacknowledged events as [`Reply::Events`](crate::Reply::Events), without consuming
     /// them.
     Peek {
         /// The most events to return. The broker returns at most 1,000, and stops after 1 MiB.
         limit: u32,
     },
-    /// Discards the backlog, and returns its size as [`ReplyExt::Count`](crate::ReplyExt::Count).
+    /// Discards the backlog, and returns its size as [`Reply::Count`](crate::Reply::Count).
     Purge,
     /// Appends the subscription's dead letters to its backlog, each once, and returns their number as
-    /// [`ReplyExt::Count`](crate::ReplyExt::Count).
+    /// [`Reply::Count`](crate::Reply::Count).
     RedeliverDeadLetters,
     /// Deletes the subscription and its backlog, and ends its consumers. The reply is `Stored`.
     Delete,

@@ -16,7 +16,7 @@ use std::time::Duration;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum SessionCommand {
-    /// Claims a name in the whole network. The reply is [`ReplyExt::Session`](crate::ReplyExt::Session).
+    /// Claims a name in the whole network. The reply is [`Reply::Session`](crate::Reply::Session).
     Open {
         /// The session.
         name: Arc<str>,
@@ -236,7 +236,7 @@ pub enum SessionNotice {
         /// The cause.
         reason: Refusal,
     },
-    /// The alarms of these sessions have expired. See [`CommandExt::WatchSessions`](crate::CommandExt::WatchSessions).
+    /// The alarms of these sessions have expired. See [`Command::WatchSessions`](crate::Command::WatchSessions).
     Due(Vec<Arc<str>>),
 }
 
