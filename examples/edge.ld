@@ -14,7 +14,8 @@ SECTIONS {
         *(.text.*backtrace* .text.*gimli* .text.*addr2line* .text.*demangle* .text.*miniz_oxide*)
         *(.text.*serde_json* .text.*Serialize* .text.*Debug* .text.*6status* .text.*flt2dec* .text.*dec2flt*)
         *(.text.*BalancingContext* .text.*marker..Internal* .text.*4sort* .text.*data_encoding* .text.*multibase* .text.*aes_gcm*)
-        *(.text.*enroute_broker*storage* .text.*enroute_broker*streams* .text.*enroute_broker*groups* .text.*enroute_broker8requests*)
+        *(.text.*enroute_broker*storage* .text.*enroute_broker*streams* .text.*enroute_broker*journal*
+          .text.*enroute_broker7durable* .text.*enroute_broker*stream_dispatch* .text.*enroute_broker*groups* .text.*enroute_broker8requests*)
         *(.text.*letters* .text.*Letters* .text.*Refusal* .text.*announce_step* .text.*duplicates* .text.*leaves4hear*)
         *(.text.*enroute_matcher* .text.*enroute_covering*merge* .text.*enroute_covering*pattern* .text.*covering9remainder*)
         *(.text.*enroute_filter*formula* .text.*enroute_filter*pattern* .text.*5print* .text.*4cure* .text.*value_set*)

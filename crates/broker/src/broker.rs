@@ -3,13 +3,14 @@
 use crate::common::{MatchPool, PREFETCH_BATCH, PublicationQueue};
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
-use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
-use crate::mesh::Member;
+use crate::mqtt::retained::Retained;
 use crate::output::Output;
+use crate::overlay::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
+use crate::overlay::mesh::Member;
 use crate::pipeline::{Overtaking, Publisher};
 use crate::recipients::Recipients;
-use crate::retained::Retained;
-use crate::streams::{Namespace, Streams};
+use crate::stream_dispatch::Streams;
+use crate::streams::Namespace;
 use crate::{
     BrokerId, ClientId, Config, Identity, Input, Insertions, Interested, LinkId, LinkState, LogEntry, Members,
     Neighbour, Recovered, Time,
@@ -27,7 +28,7 @@ pub struct Broker {
     pub(crate) net: Network,
     pub(crate) local: Recipients,
     pub(crate) streams: Streams,
-    pub(crate) sessions: crate::sessions::Sessions,
+    pub(crate) sessions: crate::mqtt::sessions::Sessions,
     pub(crate) retained: Retained,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
@@ -74,7 +75,7 @@ impl Broker {
         self.net.router.topology().link_states()
     }
 
-    /// The same brokers, as the [rules for links](crate::mesh) see them. Only this project's drivers use it, and it may
+    /// The same brokers, as the [rules for links](crate::overlay::mesh) see them. Only this project's drivers use it, and it may
     /// change.
     #[doc(hidden)]
     pub fn mesh_members(&self) -> BTreeMap<BrokerId, Member> {

@@ -3,8 +3,8 @@
 use crate::broker::Broker;
 use crate::context::Receiver;
 use crate::envelope::reserved::PARENT;
-use crate::retained::Find;
-use crate::sessions::Layers;
+use crate::mqtt::retained::Find;
+use crate::mqtt::sessions::Layers;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, describe_scope, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, durable_misses, group_misses, trace_brokers, trace_leaves, trace_parent, traced};

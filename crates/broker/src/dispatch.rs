@@ -8,12 +8,12 @@ mod readers;
 use crate::broker::Broker;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
+use crate::durable::Pressure;
 use crate::envelope::is_control;
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
-use crate::interest::{DeferredAck, Network, Uplink};
-use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
-use crate::sessions::{Layers, PeerKind};
-use crate::streams::Pressure;
+use crate::mqtt::sessions::{Layers, PeerKind};
+use crate::overlay::interest::{DeferredAck, Network, Uplink};
+use crate::overlay::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
 use crate::{
     BrokerId, CloseReason, EventFrame, Input, LinkId, LinkState, LogEntry, Message, Neighbour, Payload, Placement,
     Position, Purpose, Recovered, Role, ScopeRecord,

@@ -11,8 +11,8 @@
 
 use crate::broker::Broker;
 use crate::context::Timer;
-use crate::interest::Network;
 use crate::output::Output;
+use crate::overlay::interest::Network;
 use crate::{EventFrame, Lane, event_of};
 use std::time::Duration;
 

@@ -98,25 +98,25 @@ mod common;
 mod config;
 mod context;
 mod dispatch;
+mod durable;
 mod envelope;
+#[cfg(test)]
+mod fixtures;
 mod groups;
-mod interest;
 mod io;
+mod journal;
 mod jumps;
 mod leaving;
 mod memory;
-#[doc(hidden)]
-pub mod mesh;
+mod mqtt;
 pub mod output;
+mod overlay;
 mod pipeline;
 mod recipients;
 mod requests;
-mod retained;
-mod routing;
-mod sessions;
 mod status;
+mod stream_dispatch;
 mod streams;
-mod subscribers;
 mod trace;
 
 pub use broker::Broker;
@@ -133,18 +133,16 @@ pub use envelope::{
     is_housekeeping, is_recoverable, is_statement, is_urgent, response_without_event, restore_tests, without_event,
     without_retained,
 };
-pub use memory::{MemoryReserve, StoredMemory};
-
-pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LeafInvitation, LogEntry, Membership, Neighbour, Notice, Recovered};
+pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
+pub use memory::{MemoryReserve, StoredMemory};
 pub use output::ReadFilter;
-
+pub use overlay::interest::{Changes, RemoteFilters, WatchId};
+pub use overlay::mesh;
 #[doc(hidden)]
-pub use routing::MAX_FIXED_COST;
-pub use routing::{LONG_WAY, Members, cost_of};
-
-pub use streams::{BlockFilter, LOG_FORMAT, SummaryBuilder};
-pub use subscribers::Insertions;
+pub use overlay::routing::MAX_FIXED_COST;
+pub use overlay::routing::{LONG_WAY, Members, cost_of};
+pub use overlay::subscribers::Insertions;
 #[doc(hidden)]
 pub use trace::failed_conditions;
 

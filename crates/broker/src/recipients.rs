@@ -1,8 +1,8 @@
 //! The layers that deliver events without storing them, together, because the streams layer borrows all of them.
 
 use crate::groups::Groups;
+use crate::overlay::subscribers::Clients;
 use crate::requests::Requests;
-use crate::subscribers::Clients;
 
 /// The plain subscriptions, open requests and group members of a broker.
 #[derive(Default)]

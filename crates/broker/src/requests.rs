@@ -18,10 +18,10 @@
 //! the oldest are dropped.
 
 use crate::envelope::{MAX_UPSTREAM_HOPS, ReplyKind, ReplyMessage, ResponderCount};
-use crate::interest::Network;
 use crate::output::Output;
-use crate::routing::SentCopies;
-use crate::subscribers::DeliveryCounts;
+use crate::overlay::interest::Network;
+use crate::overlay::routing::SentCopies;
+use crate::overlay::subscribers::DeliveryCounts;
 use crate::{ClientId, EventId, LinkId};
 use bytes::Bytes;
 use enroute_filter::Event;

@@ -1,7 +1,7 @@
 //! Helpers that build a broker's [`Status`](crate::Status).
 
 use crate::envelope::restore_tests;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, BrokerStatus, ImperfectStatus, MergingStatus, PredicateStatus, RootStatus};
 use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
 use std::fmt;

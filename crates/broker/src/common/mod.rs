@@ -8,8 +8,9 @@ mod cleanup;
 mod consumer;
 mod cover;
 mod expense;
+pub(crate) mod invariants;
 mod match_pool;
-mod peer_tests;
+mod peer_filter;
 mod publications;
 mod reader_memory;
 
@@ -24,7 +25,10 @@ pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, cover};
 pub(crate) use expense::Expense;
 pub(crate) use match_pool::MatchPool;
-pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
+pub(crate) use peer_filter::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;
 pub use reader_memory::DeliveryToken;
 pub(crate) use reader_memory::{Charge, HeldEvent, ReaderId, ReaderMemory, Room};
+
+/// A time span that reaches back before every event. A broker can add to it without overflow.
+pub(crate) const FOREVER: std::time::Duration = std::time::Duration::from_secs(1 << 32);

@@ -1,8 +1,8 @@
 //! The consequences of messages between a leaf broker and its parent.
 
 use crate::broker::Broker;
-use crate::interest::{LeafUpdate, Network, Requester};
-use crate::sessions::PeerKind;
+use crate::mqtt::sessions::PeerKind;
+use crate::overlay::interest::{LeafUpdate, Network, Requester};
 use crate::streams::check_key;
 use crate::{CloseReason, Detach, LeafMessage, LinkId, MAX_PATH};
 use enroute_filter::Filter;

@@ -49,7 +49,7 @@ pub(crate) use numbers::{
     with_response_limit,
 };
 pub use overflow::{DroppedCopies, Overflow};
-pub(crate) use position::PositionKind;
+pub(crate) use position::{PositionKind, event_id};
 pub(crate) use profile::{Credentials, InvitationTerms, LastRefusal, Profile, PublishBound, Stamped};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};

@@ -9,7 +9,12 @@
 //! | *n*.0 | The start of incarnation *n*, after the end of all earlier ones. |
 //! | any other | An entry. |
 
-use crate::Position;
+use crate::{BrokerId, EventId, Position};
+
+/// The id of the event at a position in the stream of `origin`.
+pub(crate) fn event_id(origin: BrokerId, at: Position) -> EventId {
+    EventId { origin, incarnation: at.incarnation, sequence: at.number }
+}
 
 /// Tells the [meanings](self) of a position apart.
 pub(crate) trait PositionKind {

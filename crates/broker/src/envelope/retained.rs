@@ -1,4 +1,4 @@
-//! The messages with which two brokers [synchronise](crate::retained) their retained messages.
+//! The messages with which two brokers [synchronise](crate::mqtt::retained) their retained messages.
 //!
 //! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event, and a
 //! lookup with its topic filter. Earlier releases ignore the numbers that a summary and the end of a lookup have gained.

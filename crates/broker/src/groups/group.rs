@@ -4,7 +4,7 @@ use super::hashing::{hash_key, highest_score, score};
 use super::pools::{PoolId, Pools};
 use super::{Consumer, Target};
 use crate::envelope::Assignment;
-use crate::interest::MemberFilter;
+use crate::overlay::interest::MemberFilter;
 use crate::{ClientId, GroupStatus, LinkId, Position, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -18,7 +18,7 @@ use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
 use super::{Consumer, Groups};
 use crate::context::{Context, Timer};
 use crate::envelope::{Assignment, AssignmentKind, MAX_UNWANTED, Probe, Run, Ticket};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::requests::Requests;
 use crate::{BrokerId, Time};
 use smallvec::smallvec;

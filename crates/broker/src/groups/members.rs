@@ -7,8 +7,8 @@ use crate::context::{Context, Timer};
 use crate::envelope::{
     Assignment, AssignmentKind, GroupMarker, GroupMessage, MAX_GROUP_NAME_BYTES, MAX_UNWANTED, uses_reserved_attribute,
 };
-use crate::interest::{MemberFilter, Network, Requester};
 use crate::output::Output;
+use crate::overlay::interest::{MemberFilter, Network, Requester};
 use crate::requests::Requests;
 use crate::{AnnouncedFilter, BrokerId, ClientId, Delivery, LinkId, MemberOptions, Position, Refusal, RequestId};
 use enroute_filter::Filter;

@@ -23,7 +23,7 @@ mod queues;
 mod rights;
 
 use crate::common::{Batch, Expense, FilterIndex};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use chooser::RemoteMembers;

@@ -2,7 +2,7 @@
 //! keeps its clients in the order in which they get events, so an event's cost does not grow with their number.
 
 use crate::ClientId;
-use crate::interest::MemberFilter;
+use crate::overlay::interest::MemberFilter;
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

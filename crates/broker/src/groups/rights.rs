@@ -3,7 +3,7 @@
 
 use super::{Consumer, Groups, Target};
 use crate::LinkId;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::requests::Requests;
 use enroute_filter::{Event, Filter, Limits};
 use std::sync::Arc;

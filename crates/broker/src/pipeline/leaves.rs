@@ -6,8 +6,8 @@
 use super::{LeafOrigin, Publisher};
 use crate::broker::Broker;
 use crate::envelope::{Envelope, is_housekeeping};
-use crate::interest::Uplink;
-use crate::sessions::PeerKind;
+use crate::mqtt::sessions::PeerKind;
+use crate::overlay::interest::Uplink;
 use crate::{CloseReason, EventFrame, LinkId};
 use enroute_filter::Event;
 

@@ -11,14 +11,14 @@ pub(crate) use waiting::Overtaking;
 
 use crate::broker::Broker;
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_housekeeping};
-use crate::interest::Network;
+use crate::mqtt::sessions::{Layers, PeerKind};
 use crate::output::Output;
+use crate::overlay::interest::Network;
+use crate::overlay::routing::SentCopies;
+use crate::overlay::subscribers::{ANY_TIME, DeliveryCounts, Passage};
 use crate::recipients::Recipients;
 use crate::requests::Requester;
-use crate::routing::SentCopies;
-use crate::sessions::{Layers, PeerKind};
-use crate::streams::Streams;
-use crate::subscribers::{ANY_TIME, DeliveryCounts, Passage};
+use crate::stream_dispatch::Streams;
 use crate::{
     BrokerId, ClientId, EventFrame, EventId, LinkId, Mode, Notice, Purpose, Receipt, Refusal, Reply, RequestId,
 };
@@ -205,7 +205,7 @@ impl Broker {
                 self.net.router.note_transit(&frame, &self.net.cx);
                 self.net.router.split(frame, from, &mut self.net.cx);
             }
-            None => crate::routing::count_drop(&frame, |it| &mut it.lost_hop_limit, &mut self.net.cx),
+            None => crate::overlay::routing::count_drop(&frame, |it| &mut it.lost_hop_limit, &mut self.net.cx),
         }
     }
 

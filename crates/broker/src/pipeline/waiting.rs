@@ -11,7 +11,7 @@
 use super::Publisher;
 use crate::broker::Broker;
 use crate::context::{Timer, stretch};
-use crate::interest::{Network, Uplink, answer_deadline};
+use crate::overlay::interest::{Network, Uplink, answer_deadline};
 use crate::{ClientId, EventId, Refusal, Time};
 use enroute_filter::Event;
 use std::collections::BTreeSet;

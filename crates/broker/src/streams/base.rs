@@ -1,13 +1,13 @@
 //! The four lowest owners together, because a fetch with a filter needs all of them.
 
-use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::{LocalRequester, Outlets, Response, Sources};
 use super::statements::state_to_peer;
 use crate::Position;
 use crate::envelope::{FetchResponse, Origin, PositionKind, Request, StreamMessage};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ macro_rules! base {
         }
     };
 }
-pub(super) use base;
+pub(crate) use base;
 
 /// The fetch of a replay or an audit.
 pub(crate) struct FilteredFetch {
@@ -113,21 +113,21 @@ impl Base<'_> {
 /// The same owners by value, for the tests of higher ones.
 #[cfg(test)]
 #[derive(Default)]
-pub(super) struct OwnedBase {
-    pub(super) journal: Journal,
-    pub(super) pacer: Pacer,
-    pub(super) sources: Sources,
-    pub(super) readers: Readers,
+pub(crate) struct OwnedBase {
+    pub(crate) journal: Journal,
+    pub(crate) pacer: Pacer,
+    pub(crate) sources: Sources,
+    pub(crate) readers: Readers,
 }
 
 #[cfg(test)]
 impl OwnedBase {
     /// Owners that have published durable events. The attribute `n` of each is its sequence number.
-    pub(super) fn with_events(events: i64, fetcher: &mut impl Fetcher, net: &mut Network) -> OwnedBase {
+    pub(crate) fn with_events(events: i64, fetcher: &mut impl Fetcher, net: &mut Network) -> OwnedBase {
         let mut owners = OwnedBase::default();
         let OwnedBase { journal, pacer, sources, readers } = &mut owners;
         let outlets = &mut Outlets { journal, pacer, requester: &mut LocalFetcher { fetcher, readers } };
-        for event in (1..=events).map(super::fixtures::event) {
+        for event in (1..=events).map(crate::fixtures::event) {
             sources.publish_in_stream(crate::envelope::Stream::Durable, net.cx.next_event_id(), &event, outlets, net);
         }
         owners

@@ -15,29 +15,29 @@
 use super::pacing::Pacer;
 use crate::context::Context;
 use crate::envelope::{FetchResponse, Origin, Request, Signal};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 
 /// The most that a response queues, as a sum of [`size_of_event`]. Only a cursor's may send more beyond its credit.
-pub(super) const MAX_RESPONSE_SIZE: u64 = 1 << 20;
+pub(crate) const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 /// A requester grants credit in steps of this size.
 const CREDIT_STEP: u64 = MAX_RESPONSE_SIZE / 4;
 /// A response that has begun is queried after at least this long without a message.
-pub(super) const RESPONSE_SILENCE: Duration = Duration::from_secs(2);
+pub(crate) const RESPONSE_SILENCE: Duration = Duration::from_secs(2);
 
 /// The credit that an event needs. The minimum limits a response to 4,096 events.
-pub(super) fn size_of_event(bytes: usize) -> u64 {
+pub(crate) fn size_of_event(bytes: usize) -> u64 {
     bytes.max(256) as u64
 }
 
-pub(super) fn size_of_part(part: &FetchResponse) -> u64 {
+pub(crate) fn size_of_part(part: &FetchResponse) -> u64 {
     if part.event.is_empty() { 0 } else { size_of_event(part.event.len()) }
 }
 
 /// A fetch whose response has not ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fetch {
+pub(crate) struct Fetch {
     kind: fn(Position) -> Request,
     number: u64,
     /// The time of the response's last message.
@@ -48,7 +48,7 @@ pub(super) struct Fetch {
 
 /// The step after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The response is progressing, so the next timeout is at this time.
     Wait(Time),
     Query,
@@ -65,35 +65,35 @@ pub(crate) struct Credit {
 
 impl Fetch {
     /// The fetch of a cursor, which gets the events that match its broker's interest.
-    pub(super) fn of_cursor(number: u64) -> Fetch {
+    pub(crate) fn of_cursor(number: u64) -> Fetch {
         Fetch { kind: Request::Fetch, number, heard_at: None, received: 0, credited: 0 }
     }
 
     /// A fetch that brings its own filter.
-    pub(super) fn with_filter(number: u64) -> Fetch {
+    pub(crate) fn with_filter(number: u64) -> Fetch {
         Fetch { kind: Request::Replay, ..Fetch::of_cursor(number) }
     }
 
-    pub(super) fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    pub(super) fn request(&self, cx: &Context) -> Request {
+    pub(crate) fn request(&self, cx: &Context) -> Request {
         (self.kind)(cx.own_position(self.number))
     }
 
-    pub(super) fn heard_at(&self) -> Option<Time> {
+    pub(crate) fn heard_at(&self) -> Option<Time> {
         self.heard_at
     }
 
     /// Records a message of the response.
-    pub(super) fn note(&mut self, part: &FetchResponse, now: Time) {
+    pub(crate) fn note(&mut self, part: &FetchResponse, now: Time) {
         self.heard_at = Some(now);
         self.received += size_of_part(part);
     }
 
     /// The credit for the response with this id, if some is due.
-    pub(super) fn take_credit(&mut self, id: Position) -> Option<Credit> {
+    pub(crate) fn take_credit(&mut self, id: Position) -> Option<Credit> {
         (self.received >= self.credited + CREDIT_STEP).then(|| {
             self.credited = self.received;
             Credit { request: (self.kind)(id), size: self.received }
@@ -101,7 +101,7 @@ impl Fetch {
     }
 
     /// Applies rule 1 to a fetch from a broker.
-    pub(super) fn on_timeout(&self, from: BrokerId, can_query: bool, net: &Network) -> Step {
+    pub(crate) fn on_timeout(&self, from: BrokerId, can_query: bool, net: &Network) -> Step {
         match self.heard_at.map(|at| at + net.retry_delay(from, RESPONSE_SILENCE)) {
             Some(until) if net.cx.now < until => Step::Wait(until),
             _ if can_query => Step::Query,
@@ -109,13 +109,13 @@ impl Fetch {
         }
     }
 
-    pub(super) fn query(&self, to: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn query(&self, to: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         pacer.send_signal(to, origin, Signal::Query(self.request(&net.cx)), net);
     }
 }
 
 impl Credit {
-    pub(super) fn grant(self, to: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn grant(self, to: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         pacer.send_signal(to, origin, Signal::Credit(self.request, self.size), net);
     }
 }
@@ -124,7 +124,7 @@ impl Credit {
 mod tests {
     use super::*;
     use crate::envelope::FetchStatus;
-    use crate::streams::fixtures::{at, network};
+    use crate::fixtures::{at, network};
 
     #[test]
     fn a_fetch_is_queried_only_after_silence_and_grants_credit_in_steps() {

@@ -7,9 +7,9 @@
 //! 3. The outage of a source counts once, however many readers it delays.
 //! 4. The [bound](super::roster) of a source keeps its gaps from the readers whose filters cannot match its events.
 
-use super::journal::{DelayChange, GapFilter, Journal, LogRecord, OnCommit, PartialOutage, is_table};
 use crate::context::{Context, Crossing, Received, Receiver, Waiter};
 use crate::envelope::{Origin, Stream, bookmark_source, is_bookmark};
+use crate::journal::{DelayChange, GapFilter, Journal, LogRecord, OnCommit, PartialOutage, is_table};
 use crate::output::Output;
 use crate::{ClientId, Gap};
 use enroute_covering::{filter_covers, filter_overlaps};

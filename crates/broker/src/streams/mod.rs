@@ -37,11 +37,11 @@
 //! # Owners
 //!
 //! The state is divided among these owners, lowest first. Each borrows only lower ones, and returns what higher ones
-//! must know. [`Streams`] passes the inputs to them.
+//! must know. [`Streams`](crate::stream_dispatch::Streams) passes the inputs to them.
 //!
 //! | owner | state |
 //! | --- | --- |
-//! | [`Journal`] | the log: its ledger, its unstored entries, its pending reads and its free space |
+//! | [`Journal`](crate::journal::Journal) | the log: its ledger, its unstored entries, its pending reads and its free space |
 //! | [`Pacer`](pacing::Pacer) | the outboxes and their windows |
 //! | [`Statements`](statements::Statements) | the statements that are repeated or awaited, and the unsupported brokers |
 //! | [`Sources`](sources::Sources) | the streams that this broker serves, and the responses from them |
@@ -52,42 +52,29 @@
 //! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
 //! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feed, its outages and the events that it has seen |
 //! | [`Retrieval`](retrieval::Retrieval) | the MQTT messages that a leaf's plain subscriptions have missed |
-//! | [`Durables`](durable::Durables) | the [owners](durable#owners) of subscriptions, consumers, sessions, retention and retained messages |
+//! | [`Durables`](crate::durable::Durables) | the [owners](crate::durable#owners) of subscriptions, consumers, sessions, retention and retained messages |
 //!
 //! Each owner has a method `check_invariants`, which netsim calls between two inputs.
 //!
 //! One call goes upwards, through [`LocalRequester`](sources::LocalRequester): a source passes each message of a
 //! response directly to a replay or an audit of the same broker.
 
-mod archive;
-mod auditor;
-mod base;
-mod dispatch;
-mod durable;
-mod fetch;
-#[cfg(test)]
-mod fixtures;
-mod gaps;
-mod invariants;
-mod journal;
-mod leaf;
-mod numbered;
-mod pacing;
-mod readers;
-mod replay;
-mod retrieval;
-mod roster;
-mod shared;
-mod signals;
-mod sources;
-mod statements;
+pub(crate) mod archive;
+pub(crate) mod auditor;
+pub(crate) mod base;
+pub(crate) mod fetch;
+pub(crate) mod gaps;
+pub(crate) mod leaf;
+pub(crate) mod numbered;
+pub(crate) mod pacing;
+pub(crate) mod readers;
+pub(crate) mod replay;
+pub(crate) mod retrieval;
+pub(crate) mod roster;
+pub(crate) mod shared;
+pub(crate) mod signals;
+pub(crate) mod sources;
+pub(crate) mod statements;
 
-pub(crate) use dispatch::Streams;
-pub(crate) use durable::{Pressure, Urgency, check_subscriber_memory};
-pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
-pub(crate) use journal::{
-    Checked, Dependent, ExpiryKey, Journal, Note, ParentMap, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session,
-    SourcePositions, Step, hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time,
-};
 pub(crate) use replay::{Key, Namespace, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use roster::check_key;

@@ -13,7 +13,7 @@ const ACK_BATCH_BYTES: usize = 1 << 20;
 
 /// See the [module documentation](self).
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NumberedReceiver {
+pub(crate) struct NumberedReceiver {
     received: u64,
     acknowledged: u64,
     /// The size of the events since that acknowledgement.
@@ -31,21 +31,21 @@ pub(crate) struct FlowProgress {
 
 impl NumberedReceiver {
     /// The number of accepted messages.
-    pub(super) fn received(&self) -> u64 {
+    pub(crate) fn received(&self) -> u64 {
         self.received
     }
 
-    pub(super) fn is_next(&self, number: u64) -> bool {
+    pub(crate) fn is_next(&self, number: u64) -> bool {
         number == self.received + 1
     }
 
     /// Counts the next message.
-    pub(super) fn accept(&mut self) {
+    pub(crate) fn accept(&mut self) {
         self.received += 1;
     }
 
     /// Records the size or the downtime of the item in that message.
-    pub(super) fn note(&mut self, item: &FeedItem) {
+    pub(crate) fn note(&mut self, item: &FeedItem) {
         self.bytes += item.bytes();
         if let FeedItem::Downtime { downtime, .. } = item {
             self.downtime = *downtime;
@@ -53,12 +53,12 @@ impl NumberedReceiver {
     }
 
     /// The age of an event, from the part that its message states.
-    pub(super) fn age(&self, running: Duration) -> Age {
+    pub(crate) fn age(&self, running: Duration) -> Age {
         Age { running, downtime: self.downtime }
     }
 
     /// The number to acknowledge, if a batch is complete.
-    pub(super) fn take_ack(&mut self) -> Option<u64> {
+    pub(crate) fn take_ack(&mut self) -> Option<u64> {
         (self.received >= self.acknowledged + ACK_BATCH || self.bytes >= ACK_BATCH_BYTES).then(|| {
             (self.acknowledged, self.bytes) = (self.received, 0);
             self.received
@@ -69,8 +69,8 @@ impl NumberedReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::streams::fixtures::{PEER, at};
-    use crate::streams::shared::event_id;
+    use crate::envelope::event_id;
+    use crate::fixtures::{PEER, at};
 
     #[test]
     fn a_batch_is_acknowledged_once_when_it_has_enough_messages_or_bytes() {

@@ -1,22 +1,15 @@
 //! The helpers for positions, gaps and times that several owners use.
 
-use crate::common::{MAX_COVER_BYTES, cover};
+use crate::common::{FOREVER, MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
 use crate::envelope::{EventRange, FeedRequest, LostRange, PositionKind, Signal, StreamMessage};
-use crate::envelope::{from_bookmark, is_bookmark};
-use crate::interest::Network;
+use crate::envelope::{event_id, from_bookmark, is_bookmark};
+use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::time::Duration;
 
-/// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
-pub(super) const FOREVER: Duration = Duration::from_secs(1 << 32);
-
-pub(super) fn event_id(origin: BrokerId, at: Position) -> EventId {
-    EventId { origin, incarnation: at.incarnation, sequence: at.number }
-}
-
 /// The gap of a message that moves a reader from `before` to `resume`, and may name the lost range.
-pub(super) fn gap_of(source: BrokerId, [before, resume]: [Position; 2], lost: Option<LostRange>) -> Gap {
+pub(crate) fn gap_of(source: BrokerId, [before, resume]: [Position; 2], lost: Option<LostRange>) -> Gap {
     if is_bookmark(resume) {
         let [(hub, before), (_, resume)] = [before, resume].map(|at| from_bookmark(source, at));
         return gap_between(hub, before, resume);
@@ -35,7 +28,7 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
 }
 
 /// Replaces the starts of a request with one filter that also covers theirs.
-pub(super) fn drop_starts(request: &mut FeedRequest) {
+pub(crate) fn drop_starts(request: &mut FeedRequest) {
     let starts = std::mem::take(&mut request.starts);
     if !starts.is_empty() {
         let filters = starts.iter().map(|start| &start.filter).chain([&request.filter]);
@@ -44,11 +37,11 @@ pub(super) fn drop_starts(request: &mut FeedRequest) {
 }
 
 /// The core broker at the end of this leaf's path.
-pub(super) fn core_of(net: &Network) -> BrokerId {
+pub(crate) fn core_of(net: &Network) -> BrokerId {
     net.interest.uplink.as_ref().and_then(|uplink| uplink.path().last().copied()).unwrap_or(PARENT)
 }
 
-pub(super) fn before(time: Time, span: Duration) -> Time {
+pub(crate) fn before(time: Time, span: Duration) -> Time {
     Time(time.0.saturating_sub(span.min(FOREVER).as_micros() as u64))
 }
 

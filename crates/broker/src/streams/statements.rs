@@ -14,8 +14,8 @@ use super::pacing::Pacer;
 use super::shared::core_of;
 use crate::context::Timer;
 use crate::envelope::{Signal, Statement, Stream, StreamMessage};
-use crate::interest::Network;
 use crate::output::Output;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, CloseReason, EventFrame, LinkId, Problem, Time};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later; it keeps its 
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
-pub(super) struct Statements {
+pub(crate) struct Statements {
     /// The number of times that this leaf has repeated its statement since it last sent its offers and requests.
     repetitions: u32,
     /// The leaves whose statements this core broker lacks, each with the number of renewals that it has asked for.
@@ -65,13 +65,13 @@ impl Sign {
 
 impl Statements {
     /// States this leaf's protocols on a new or renewed path.
-    pub(super) fn begin_path(&mut self, net: &mut Network) {
+    pub(crate) fn begin_path(&mut self, net: &mut Network) {
         net.cx.confirmed.clear();
         self.repetitions = 0;
         self.state_upwards(net);
     }
 
-    pub(super) fn on_repetition_due(&mut self, net: &mut Network) {
+    pub(crate) fn on_repetition_due(&mut self, net: &mut Network) {
         if net.interest.has_path_to_core() {
             self.repetitions += 1;
             self.state_upwards(net);
@@ -86,7 +86,7 @@ impl Statements {
     }
 
     /// Handles the core broker's answer. Returns whether the leaf has to repeat its offers and requests.
-    pub(super) fn on_answer(&mut self, core: BrokerId, net: &mut Network) -> bool {
+    pub(crate) fn on_answer(&mut self, core: BrokerId, net: &mut Network) -> bool {
         if core != core_of(net) {
             return false;
         }
@@ -96,7 +96,7 @@ impl Statements {
     }
 
     /// Applies rule 5 to the statement of a leaf, as it has arrived on a link.
-    pub(super) fn check_leaf(
+    pub(crate) fn check_leaf(
         &mut self,
         leaf: BrokerId,
         link: LinkId,
@@ -113,7 +113,7 @@ impl Statements {
     }
 
     /// Applies rule 5 to a core broker's answer.
-    pub(super) fn check_answer(
+    pub(crate) fn check_answer(
         &mut self,
         core: BrokerId,
         path: Statement,
@@ -127,19 +127,19 @@ impl Statements {
     }
 
     /// Handles a durable message of a leaf whose statement is missing. It may still be on its way.
-    pub(super) fn await_leaf(&mut self, leaf: BrokerId, net: &mut Network) {
+    pub(crate) fn await_leaf(&mut self, leaf: BrokerId, net: &mut Network) {
         self.awaited.entry(leaf).or_default();
         let delay = net.retry_delay(leaf, RENEWAL_DELAY);
         net.cx.timers.start(Timer::AwaitStatement(leaf), net.cx.now + delay);
     }
 
-    pub(super) fn stop_awaiting(&mut self, leaf: BrokerId, net: &mut Network) {
+    pub(crate) fn stop_awaiting(&mut self, leaf: BrokerId, net: &mut Network) {
         self.awaited.remove(&leaf);
         net.cx.timers.set(Timer::AwaitStatement(leaf), None);
     }
 
     /// Asks a leaf for a renewal, or returns the link to close.
-    pub(super) fn on_statement_overdue(&mut self, leaf: BrokerId, net: &mut Network) -> Option<(LinkId, CloseReason)> {
+    pub(crate) fn on_statement_overdue(&mut self, leaf: BrokerId, net: &mut Network) -> Option<(LinkId, CloseReason)> {
         let renewals = self.awaited.remove(&leaf)?;
         let link = net.interest.leaves.link_to_source(leaf)?;
         if renewals == MAX_DOUBLINGS {
@@ -153,7 +153,7 @@ impl Statements {
     }
 
     /// Records the statement of another core broker. One that is unsupported stays unconfirmed.
-    pub(super) fn note_peer(&mut self, peer: BrokerId, stated: Statement, net: &mut Network) {
+    pub(crate) fn note_peer(&mut self, peer: BrokerId, stated: Statement, net: &mut Network) {
         if stated.is_supported() {
             net.cx.confirmed.insert(peer);
             self.unsupported.remove(&peer);
@@ -178,7 +178,7 @@ impl Statements {
         }
     }
 
-    pub(super) fn problem(&self, net: &Network) -> Option<Problem> {
+    pub(crate) fn problem(&self, net: &Network) -> Option<Problem> {
         let (broker, (_, sign)) = self.unsupported.iter().find(|(broker, (at, _))| is_current(**broker, *at, net))?;
         Some(Problem::new("broker_too_old", sign.describe(*broker), UPGRADE_STEP))
     }
@@ -196,7 +196,7 @@ fn message(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
 }
 
 /// Passes the checked statement of a leaf upstream, or records and answers it at the core broker.
-pub(super) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Statement, net: &mut Network) {
+pub(crate) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Statement, net: &mut Network) {
     let leaf = frame.id.origin;
     net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
@@ -214,13 +214,13 @@ pub(super) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Sta
 }
 
 /// Makes a leaf at or below a link repeat its statement, its offers and its requests.
-pub(super) fn renew_path(leaf: BrokerId, link: LinkId, net: &mut Network) {
+pub(crate) fn renew_path(leaf: BrokerId, link: LinkId, net: &mut Network) {
     let body = StreamMessage::ProxyEnded { prompt: None }.to_bytes(Stream::Durable, Some(leaf));
     let id = net.cx.next_control_id();
     net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
 }
 
-pub(super) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+pub(crate) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
     if to != net.cx.identity.id && net.router.knows(to) {
         let own = message(net.cx.statement(), None, net);
         pacer.send_message(to, net.cx.own_stream(Stream::Durable), &own, net);

@@ -7,8 +7,8 @@ use crate::envelope::{
     Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, PositionKind, Signal, Stream, StreamMessage, content,
     is_same_run,
 };
-use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::overlay::interest::Network;
 use crate::streams::pacing::{Flow, Outgoing, Pacer};
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;

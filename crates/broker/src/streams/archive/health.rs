@@ -1,7 +1,7 @@
 //! The problems of an archive, and of a large fleet without one.
 
 use super::Archive;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{Problem, Time};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The invariants of the archive.
 
 use super::{Archive, Item};
-use crate::streams::invariants::{Checked, ensure};
+use crate::common::invariants::{Checked, ensure};
 
 impl Archive {
     pub(crate) fn check_invariants(&self) -> Checked {

@@ -20,12 +20,12 @@ mod stand_in;
 mod tree;
 mod turns;
 
-pub(super) use serve::COMPARISON_INTERVAL;
+pub(crate) use serve::COMPARISON_INTERVAL;
 
-use super::journal::{Entry, Journal, LogRecord, OnCommit};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, ArchiveEntry, EntryKind, PositionKind};
-use crate::interest::Network;
+use crate::journal::{Entry, Journal, LogRecord, OnCommit};
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;
 use follow::Following;
@@ -126,34 +126,34 @@ pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
 
 impl Archive {
     /// The archive of a recovered log. It can be read even if it is never activated.
-    pub(super) fn open(journal: &Journal, cx: &Context) -> Archive {
+    pub(crate) fn open(journal: &Journal, cx: &Context) -> Archive {
         let (after, complete_since) = (journal.archive().entries.last, cx.uptime());
         Archive { tail: Tail { after, complete_since, ..Tail::default() }, ..Archive::default() }
     }
 
-    pub(super) fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.is_active
     }
 
-    pub(super) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
+    pub(crate) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
         (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
         (self.growth, self.stand_in) = (Growth::since(cx.now), StandIn::default());
         self.was_empty = self.last().is_unset();
         cx.timers.set(Timer::SettleArchive, Some(cx.now));
     }
 
-    pub(super) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.unsettled_since.is_none()
     }
 
     /// Whether archived events may be on their way to this hub's own subscriptions.
-    pub(super) fn is_catching_up(&self) -> bool {
+    pub(crate) fn is_catching_up(&self) -> bool {
         let has_more = |id: &BrokerId| self.hubs[id].following.has_more || self.is_neighbour_catching_up(*id);
         !self.is_settled() || self.stand_in.is_busy() || self.reachable.iter().any(has_more)
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.
-    pub(super) fn try_settle(&mut self, net: &mut Network) -> bool {
+    pub(crate) fn try_settle(&mut self, net: &mut Network) -> bool {
         let Some(waited) = self.unsettled_since.map(|since| net.cx.now.since(since)) else { return true };
         let is_behind = self.reachable.iter().any(|id| !self.hubs[id].following.has_caught_up);
         let may_discover = self.was_empty && self.hubs.is_empty() && waited < DISCOVERY_TIME;
@@ -166,24 +166,24 @@ impl Archive {
     }
 
     /// Whether the entries of a hub arrive without passing a third one.
-    pub(super) fn is_neighbour(&self, hub: BrokerId) -> bool {
+    pub(crate) fn is_neighbour(&self, hub: BrokerId) -> bool {
         self.neighbours.contains(&hub)
     }
 
-    pub(super) fn covers(&self, source: BrokerId) -> bool {
+    pub(crate) fn covers(&self, source: BrokerId) -> bool {
         self.covered.contains(&source)
     }
 
-    pub(super) fn direct_sources(&self) -> impl Iterator<Item = BrokerId> {
+    pub(crate) fn direct_sources(&self) -> impl Iterator<Item = BrokerId> {
         self.direct.iter().copied()
     }
 
-    pub(super) fn knows(&self, source: BrokerId) -> bool {
+    pub(crate) fn knows(&self, source: BrokerId) -> bool {
         self.covers(source) || self.direct.contains(&source)
     }
 
     /// Classifies a source, and returns whether it has ceased to be covered.
-    pub(super) fn set_covered(&mut self, source: BrokerId, is_covered: bool) -> bool {
+    pub(crate) fn set_covered(&mut self, source: BrokerId, is_covered: bool) -> bool {
         if is_covered {
             self.direct.remove(&source);
             self.covered.insert(source);
@@ -194,23 +194,23 @@ impl Archive {
     }
 
     /// The position of the last stored entry.
-    pub(super) fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> Position {
         self.tail.items.back().map_or(self.tail.after, |item| item.at)
     }
 
     /// The position in a source's stream up to which readers can get it from the archive.
-    pub(super) fn stored_head(&self, source: BrokerId, journal: &Journal) -> Position {
+    pub(crate) fn stored_head(&self, source: BrokerId, journal: &Journal) -> Position {
         self.stored_heads.get(&source).copied().unwrap_or_else(|| journal.archive().head(source).at)
     }
 
     /// The entries after a position, if they are all in memory.
-    pub(super) fn in_memory(&self, after: Position) -> Option<impl Iterator<Item = &Item>> {
+    pub(crate) fn in_memory(&self, after: Position) -> Option<impl Iterator<Item = &Item>> {
         let items = &self.tail.items;
         (self.tail.after <= after).then(|| items.range(items.partition_point(|item| item.at <= after)..))
     }
 
     /// The position before the entries that were stored since a running time, if that is known without a read.
-    pub(super) fn position_at(&self, time: Time) -> Option<Position> {
+    pub(crate) fn position_at(&self, time: Time) -> Option<Position> {
         let Tail { after, complete_since, items, .. } = &self.tail;
         match items.partition_point(|item| item.stored < time) {
             0 => (*complete_since < time || after.is_unset()).then_some(*after),
@@ -219,7 +219,7 @@ impl Archive {
     }
 
     /// Appends an entry that continues its source's stream, unless the archive has it.
-    pub(super) fn append(
+    pub(crate) fn append(
         &mut self,
         entry: ArchiveEntry,
         event: Option<Event>,
@@ -238,7 +238,7 @@ impl Archive {
     }
 
     /// Records again that a source is given up, for the readers that have skipped the first record.
-    pub(super) fn repeat_absence(&mut self, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
+    pub(crate) fn repeat_absence(&mut self, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
         let head = journal.archive().head(source);
         if head.is_given_up && self.is_active {
             let entry = ArchiveEntry::new(source, head.at, EntryKind::Unreachable, Age::default());
@@ -262,11 +262,11 @@ impl Archive {
     }
 
     /// Returns the next entry, which has been stored. The caller passes it to the readers and then commits it.
-    pub(super) fn take_stored(&mut self) -> Option<Item> {
+    pub(crate) fn take_stored(&mut self) -> Option<Item> {
         self.unstored.pop_front()
     }
 
-    pub(super) fn commit(&mut self, item: Item, journal: &Journal) {
+    pub(crate) fn commit(&mut self, item: Item, journal: &Journal) {
         let ArchiveEntry { source, at, .. } = item.entry;
         match journal.archive().head(source).last == item.at {
             true => self.stored_heads.remove(&source),

@@ -8,8 +8,8 @@
 use super::Archive;
 use super::follow::position_in;
 use crate::envelope::{PositionKind, Progress, is_same_run};
-use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Position, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;

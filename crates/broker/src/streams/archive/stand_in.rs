@@ -5,7 +5,7 @@
 
 use super::Item;
 use crate::context::Context;
-use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
+use crate::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::shared::before;
 use crate::{After, BrokerId, Position, Time};
 use std::collections::BTreeMap;

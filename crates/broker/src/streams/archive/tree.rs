@@ -6,7 +6,7 @@
 
 use super::Archive;
 use crate::BrokerId;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A hub and its region.

@@ -8,8 +8,8 @@
 use super::Archive;
 use super::follow::{position_in, signal};
 use crate::envelope::{ArchiveMessage, Stream};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Position, Time};
 use std::time::Duration;

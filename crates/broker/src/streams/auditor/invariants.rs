@@ -1,7 +1,7 @@
 //! The invariants of the audits.
 
 use super::Auditor;
-use crate::streams::invariants::{Checked, ensure};
+use crate::common::invariants::{Checked, ensure};
 use std::collections::BTreeMap;
 
 impl Auditor {

@@ -24,24 +24,26 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
-pub(super) use partition::{announce_partition, review_soon};
+pub(crate) use partition::{announce_partition, review_soon};
 
 use super::archive::Archive;
 use super::base::Base;
 use super::fetch::RESPONSE_SILENCE;
-use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Cursor;
 use super::replay::Finding;
 use super::roster::{concerns, gap_filter_on, state_bound};
-use super::shared::{FOREVER, before, event_id};
+use super::shared::before;
 use super::signals::MIN_TRANSIT_MARGIN;
 use super::sources::Sources;
+use crate::common::FOREVER;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
 use crate::envelope::RunScope;
+use crate::envelope::event_id;
 use crate::envelope::{FeedRequest, Missed, Origin, Recheck, Signal, Stream, StreamMessage, has_reserved_constraint};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use fetch::AuditFetch;
 use narrow::{Narrow, PlainFilters};
@@ -134,7 +136,7 @@ impl Audit {
 
 impl Auditor {
     /// Starts an audit, in place of the leaf's previous one.
-    pub(super) fn audit_for_leaf(
+    pub(crate) fn audit_for_leaf(
         &mut self,
         leaf: BrokerId,
         stream: Stream,
@@ -264,7 +266,7 @@ impl Auditor {
     }
 
     /// Handles a result of the search in the archive.
-    pub(super) fn on_finding(
+    pub(crate) fn on_finding(
         &mut self,
         leaf: BrokerId,
         finding: Finding,
@@ -295,7 +297,7 @@ impl Auditor {
     }
 
     /// Looks for the next match in one source after an event that the leaf has. Without room for that, it reports a gap.
-    pub(super) fn continue_audit(
+    pub(crate) fn continue_audit(
         &mut self,
         leaf: BrokerId,
         stream: Stream,
@@ -327,7 +329,7 @@ impl Auditor {
     }
 
     /// Reports the findings that have waited until this broker has caught up with a stream.
-    pub(super) fn release_findings(&mut self, origin: Origin, base: &mut Base, net: &mut Network) {
+    pub(crate) fn release_findings(&mut self, origin: Origin, base: &mut Base, net: &mut Network) {
         let released: Vec<_> = self.findings.extract_if((origin, 0)..=(origin, u64::MAX), |_, _| true).collect();
         for ((_, number), first) in released {
             self.report_missed(number, Some(first), base, net);
@@ -335,7 +337,7 @@ impl Auditor {
     }
 
     /// Extends the audits to a stream that this run has read to its end for the first time.
-    pub(super) fn audit_new_stream(
+    pub(crate) fn audit_new_stream(
         &mut self,
         origin: Origin,
         was_known: bool,
@@ -377,7 +379,7 @@ impl Auditor {
         }
     }
 
-    pub(super) fn end_audit(&mut self, leaf: BrokerId, stream: Stream, base: &mut Base, net: &mut Network) {
+    pub(crate) fn end_audit(&mut self, leaf: BrokerId, stream: Stream, base: &mut Base, net: &mut Network) {
         if self.latest.remove(&(leaf, stream)).is_none_or(|progress| progress.pending == 0) {
             return;
         }
@@ -391,18 +393,18 @@ impl Auditor {
     }
 
     /// Queues a gap of this broker for its leaves.
-    pub(super) fn queue_gap(&mut self, stream: Stream, gap: Gap, latest: Time) {
+    pub(crate) fn queue_gap(&mut self, stream: Stream, gap: Gap, latest: Time) {
         self.gaps.push((stream, gap, latest));
         self.lossy.extend((stream == Stream::Durable).then_some(gap.until.origin));
     }
 
     #[inline]
-    pub(super) fn has_gaps(&self) -> bool {
+    pub(crate) fn has_gaps(&self) -> bool {
         !self.gaps.is_empty()
     }
 
     /// Sends this broker's new gaps to its leaves.
-    pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, journal: &Journal, net: &mut Network) {
+    pub(crate) fn send_gaps_to_leaves(&mut self, sources: &Sources, journal: &Journal, net: &mut Network) {
         for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
             let missed = Missed {
                 source: gap.until.origin,
@@ -426,7 +428,7 @@ fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, jour
 
 /// Sends a gap to the leaves whose subscriptions could have received its events. Those with restricted rights do not
 /// learn what others advertise.
-pub(super) fn send_to_leaves(
+pub(crate) fn send_to_leaves(
     stream: Stream,
     missed: Missed,
     scope: Option<&Arc<RunScope>>,

@@ -11,7 +11,7 @@
 use super::{Auditor, DISCOVERY_TIME};
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedRequest, Origin, PositionKind, Signal, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::archive::Archive;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;

@@ -1,8 +1,8 @@
 //! The scope of the reliable events that an audit has found, so that the leaf can spare its other subscriptions the gap.
 
 use crate::envelope::{MAX_RUN_SCOPE_BYTES, Missed, Origin, PositionKind, RunScope, Stream};
-use crate::interest::Network;
-use crate::routing::{ScopeView, is_internal};
+use crate::overlay::interest::Network;
+use crate::overlay::routing::{ScopeView, is_internal};
 use crate::streams::base::Base;
 use crate::{BrokerId, Position};
 use enroute_filter::{Filter, Limits};

@@ -1,7 +1,7 @@
 use super::*;
+use crate::fixtures::{at, network};
 use crate::output::Output;
 use crate::streams::base::{OwnedBase, base};
-use crate::streams::fixtures::{at, network};
 use crate::{LinkId, Neighbour, Role, start_nonce};
 use enroute_filter::Filter;
 

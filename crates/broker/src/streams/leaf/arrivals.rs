@@ -226,7 +226,7 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::streams::fixtures::at;
+    use crate::fixtures::at;
 
     /// Records a copy that arrives at the time of its number.
     fn note(arrivals: &mut Arrivals, number: u64, chain: Option<u64>, trust: Trust) -> bool {

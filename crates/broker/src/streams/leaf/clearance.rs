@@ -7,11 +7,11 @@
 use super::LeafStreams;
 use super::findings::{Concerned, Next, send};
 use super::wanted::Wanted;
+use crate::common::FOREVER;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::{FeedStart, Missed, Recheck, Reported, Stream};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::FOREVER;
 use crate::{BrokerId, Gap, Position, Time};
 use enroute_covering::covers;
 use enroute_filter::{Conjunction, Filter};

@@ -25,14 +25,15 @@
 
 use super::wanted::FeedFilters;
 use super::{LeafStreams, Wanted};
+use crate::common::FOREVER;
+use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage, is_bookmark};
-use crate::interest::Network;
-use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::overlay::interest::Network;
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::readers::Readers;
-use crate::streams::shared::{FOREVER, core_of};
+use crate::streams::shared::core_of;
 use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_covering::filter_covers;

@@ -10,14 +10,15 @@ use super::LeafStreams;
 use super::outage::Phase;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Receiver};
+use crate::envelope::event_id;
 use crate::envelope::{
     FeedStart, MAX_FEED_STARTS, Missed, Origin, PositionKind, Recheck, Signal, Stream, StreamMessage,
 };
-use crate::interest::Network;
+use crate::overlay::interest::Network;
+use crate::overlay::subscribers::Clients;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{core_of, event_id};
+use crate::streams::shared::core_of;
 use crate::streams::signals::MIN_TRANSIT_MARGIN;
-use crate::subscribers::Clients;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Filter;
 use std::cmp::Reverse;

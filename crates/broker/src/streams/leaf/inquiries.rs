@@ -2,7 +2,7 @@
 
 use crate::Position;
 use crate::envelope::{Inquiry, Origin, Signal, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::numbered::FlowProgress;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Supply;

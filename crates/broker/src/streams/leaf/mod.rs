@@ -20,12 +20,12 @@ pub(crate) use feed::FeedOrder;
 pub(crate) use findings::Concerned;
 pub(crate) use wanted::Wanted;
 
-use super::journal::Journal;
 use super::readers::Readers;
 use super::sources::Sources;
 use crate::context::Context;
 use crate::envelope::{Origin, Stream};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use audit::Audits;
 use feed::{Feed, HeldRequest};
@@ -36,7 +36,7 @@ use transit::Transit;
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct LeafStreams {
-    pub(super) inquiries: inquiries::Inquiries,
+    pub(crate) inquiries: inquiries::Inquiries,
     feed: Feed,
     /// The sources whose positions a brief feed request omits.
     dispensable: BTreeSet<BrokerId>,
@@ -51,24 +51,24 @@ pub(crate) struct LeafStreams {
 }
 
 impl LeafStreams {
-    pub(super) fn restore(&mut self, journal: &Journal) {
+    pub(crate) fn restore(&mut self, journal: &Journal) {
         self.dispensable = journal.ledger().dispensable.clone();
     }
 
     /// The [chain](transit) of a lower leaf's event that follows a position.
-    pub(super) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
+    pub(crate) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
         self.transit.chain_after(origin, previous)
     }
 
     /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
-    pub(super) fn accept_in_transit(&mut self, id: EventId, stream: Stream, previous: Position, net: &Network) -> bool {
+    pub(crate) fn accept_in_transit(&mut self, id: EventId, stream: Stream, previous: Position, net: &Network) -> bool {
         let is_new = !self.has_delivered(id, stream, &net.cx);
         self.transit.record(id, stream, previous, 2 * net.cx.config.brokers);
         is_new
     }
 
     /// Records an event from the parent, and returns whether it is new here.
-    pub(super) fn accept_from_parent(
+    pub(crate) fn accept_from_parent(
         &mut self,
         id: EventId,
         stream: Stream,
@@ -84,13 +84,13 @@ impl LeafStreams {
     }
 
     /// Discards the held requests of all leaves.
-    pub(super) fn drop_held_requests(&mut self) {
+    pub(crate) fn drop_held_requests(&mut self) {
         self.held_feed_requests.clear();
         self.audits.held.clear();
     }
 
     /// Discards the held requests of a lower leaf that has left.
-    pub(super) fn forget_leaf(&mut self, leaf: BrokerId) {
+    pub(crate) fn forget_leaf(&mut self, leaf: BrokerId) {
         self.held_feed_requests.remove(&leaf);
         self.drop_held_audits(leaf);
     }
@@ -101,7 +101,7 @@ impl LeafStreams {
     }
 
     /// Whether a backlog of durable events is known to be on its way from a reachable broker.
-    pub(super) fn is_catching_up(&self, readers: &Readers, sources: &Sources, net: &Network) -> bool {
+    pub(crate) fn is_catching_up(&self, readers: &Readers, sources: &Sources, net: &Network) -> bool {
         if let Some(uplink) = &net.interest.uplink {
             // A consumer can attach without a path, and must not take an empty backlog for the end.
             let is_first_dial = uplink.last_path().is_empty() && !net.router.has_tried_peers();

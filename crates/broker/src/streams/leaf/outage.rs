@@ -1,7 +1,7 @@
 //! The latest period in which a leaf broker had no path, and the progress of its [audit](super::audit).
 
 use crate::envelope::Stream;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::shared::{before, core_of};
 use crate::{BrokerId, Time};
 use std::time::Duration;

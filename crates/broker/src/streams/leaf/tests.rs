@@ -1,9 +1,9 @@
 use super::*;
+use crate::envelope::event_id;
 use crate::envelope::{FeedItem, Missed};
-use crate::streams::fixtures::{PEER, at, event, network};
-use crate::streams::journal::Journal;
+use crate::fixtures::{PEER, at, event, network};
+use crate::journal::Journal;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::event_id;
 use enroute_filter::Conjunction;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use super::multicast::{LiveEvent, Predecessors, can_list};
 use super::{Destination, Drained, FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
 use crate::context::Timer;
 use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, SharedResponse, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 

@@ -123,8 +123,8 @@ impl Fronts {
 mod tests {
     use super::*;
     use crate::BrokerId;
-    use crate::streams::fixtures::at;
-    use crate::streams::shared::event_id;
+    use crate::envelope::event_id;
+    use crate::fixtures::at;
 
     const NOW: Time = Time(0);
 

@@ -1,8 +1,8 @@
 //! The invariants of the outboxes.
 
 use super::Pacer;
+use crate::common::invariants::{Checked, ensure};
 use crate::envelope::Stream;
-use crate::streams::invariants::{Checked, ensure};
 
 impl Pacer {
     pub(crate) fn check_invariants(&self) -> Checked {

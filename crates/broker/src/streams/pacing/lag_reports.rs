@@ -3,7 +3,7 @@
 use super::{Destination, Flow, Pacer};
 use crate::Position;
 use crate::envelope::{LagReport, Origin, Signal, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use enroute_tables::Order;
 use std::time::Duration;
 

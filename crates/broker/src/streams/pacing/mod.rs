@@ -20,15 +20,15 @@ mod replays;
 mod tests;
 mod window;
 
-pub(super) use convoy::resume_soon;
-pub(super) use multicast::{LiveEvent, Predecessors};
-pub(super) use outbox::Outbox;
-pub(super) use replays::can_share_replays;
+pub(crate) use convoy::resume_soon;
+pub(crate) use multicast::{LiveEvent, Predecessors};
+pub(crate) use outbox::Outbox;
+pub(crate) use replays::can_share_replays;
 
 use crate::context::Timer;
 use crate::envelope::is_control_id;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use membership::Convoys;
@@ -43,13 +43,13 @@ const FRAME_OVERHEAD_BYTES: usize = 45;
 /// A shared frame takes little of the window for the work that it causes. Other inputs get a turn after this many members.
 const MAX_SHARED_MESSAGES: usize = 4_096;
 /// The longest delay of an acknowledgement while its receiver sends probes, which show it that the path works.
-pub(super) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
+pub(crate) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
 
 /// Identifies an outbox by its receiver and kind of stream. Drivers may reorder the messages of different kinds.
-pub(super) type Destination = (BrokerId, Stream);
+pub(crate) type Destination = (BrokerId, Stream);
 
 /// The flows whose last waiting messages have been sent, each with its receiver.
-pub(super) type Drained = SmallVec<[(BrokerId, Flow); 1]>;
+pub(crate) type Drained = SmallVec<[(BrokerId, Flow); 1]>;
 
 /// A sequence of messages that must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,11 +76,11 @@ impl Flow {
 /// A message and its addressing.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
-    pub(super) to: BrokerId,
-    pub(super) origin: Origin,
-    pub(super) flow: Flow,
-    pub(super) id: EventId,
-    pub(super) message: StreamMessage,
+    pub(crate) to: BrokerId,
+    pub(crate) origin: Origin,
+    pub(crate) flow: Flow,
+    pub(crate) id: EventId,
+    pub(crate) message: StreamMessage,
 }
 
 /// A broker that is paced.
@@ -103,15 +103,15 @@ pub(crate) struct Pacer {
 
 impl Pacer {
     /// Whether a broker has outboxes here.
-    pub(super) fn is_paced(&self, broker: BrokerId) -> bool {
+    pub(crate) fn is_paced(&self, broker: BrokerId) -> bool {
         self.peers.contains_key(&broker)
     }
 
-    pub(super) fn pace(&mut self, broker: BrokerId) {
+    pub(crate) fn pace(&mut self, broker: BrokerId) {
         self.peers.entry(broker).or_default();
     }
 
-    pub(super) fn outbox(&self, (broker, stream): Destination) -> Option<&Outbox> {
+    pub(crate) fn outbox(&self, (broker, stream): Destination) -> Option<&Outbox> {
         Some(&self.peers.get(&broker)?.outboxes[stream as usize])
     }
 
@@ -120,44 +120,44 @@ impl Pacer {
     }
 
     /// Discards the unsent part of a flow.
-    pub(super) fn drop_flow(&mut self, destination: Destination, flow: Flow) {
+    pub(crate) fn drop_flow(&mut self, destination: Destination, flow: Flow) {
         if let Some(outbox) = self.outbox_mut(destination) {
             outbox.drop_flow(flow);
         }
         self.convoys.leave(destination, flow);
     }
 
-    pub(super) fn forget(&mut self, broker: BrokerId) {
+    pub(crate) fn forget(&mut self, broker: BrokerId) {
         self.peers.remove(&broker);
         for stream in Stream::ALL {
             self.convoys.leave_all((broker, stream));
         }
     }
 
-    pub(super) fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         self.peers.clear();
     }
 
     /// Whether a broker has sent a probe so recently that it does not need an immediate acknowledgement.
-    pub(super) fn is_probed_by(&self, broker: BrokerId, now: Time) -> bool {
+    pub(crate) fn is_probed_by(&self, broker: BrokerId, now: Time) -> bool {
         self.peers.get(&broker).and_then(|peer| peer.probed_at).is_some_and(|at| now.since(at) < PACED_ACK_DELAY)
     }
 
     /// The time that an acknowledgement may take longer because events were being paced at `sent_at`.
-    pub(super) fn ack_allowance(&self, destination: Destination, sent_at: Time) -> Duration {
+    pub(crate) fn ack_allowance(&self, destination: Destination, sent_at: Time) -> Duration {
         let latest = self.outbox(destination).and_then(|outbox| outbox.window.latest());
         let recent = latest.filter(|it| sent_at.since(it.measured_at) < PACED_ACK_DELAY);
         recent.map_or(Duration::ZERO, |it| 2 * it.round_trip + PACED_ACK_DELAY)
     }
 
     /// Sends a message without a new event to one broker. Without a route it is dropped, and a retry recovers it.
-    pub(super) fn send_message(&mut self, to: BrokerId, origin: Origin, message: &StreamMessage, net: &mut Network) {
+    pub(crate) fn send_message(&mut self, to: BrokerId, origin: Origin, message: &StreamMessage, net: &mut Network) {
         let id = net.cx.next_control_id();
         self.send_to_one(to, id, origin, message, net);
     }
 
     /// Sends a signal, if the receiver is paced.
-    pub(super) fn send_signal(&mut self, to: BrokerId, origin: Origin, signal: Signal, net: &mut Network) {
+    pub(crate) fn send_signal(&mut self, to: BrokerId, origin: Origin, signal: Signal, net: &mut Network) {
         if self.is_paced(to) {
             self.send_message(to, origin, &StreamMessage::Signal(signal), net);
         }
@@ -196,7 +196,7 @@ impl Pacer {
     }
 
     /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
-    pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
+    pub(crate) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
         let destination = (outgoing.to, outgoing.origin.1);
         let is_open = |outbox: &&Outbox| !outbox.is_busy() && outbox.has_room();
         match self.outbox(destination).filter(is_open).filter(|_| outgoing.message.is_bulk()) {
@@ -229,7 +229,7 @@ impl Pacer {
     }
 
     /// Sends a message without an event to the reader of a stream, after all earlier ones.
-    pub(super) fn send_to_reader(&mut self, to: BrokerId, origin: Origin, message: StreamMessage, net: &mut Network) {
+    pub(crate) fn send_to_reader(&mut self, to: BrokerId, origin: Origin, message: StreamMessage, net: &mut Network) {
         let id = net.cx.next_control_id();
         self.send_in_order(Outgoing { to, origin, flow: Flow::Stream(origin.0), id, message }, net);
     }
@@ -246,7 +246,7 @@ impl Pacer {
     }
 
     /// Sends a probe if the window needs one ahead of its events.
-    pub(super) fn measure_base(&mut self, destination: Destination, net: &mut Network) {
+    pub(crate) fn measure_base(&mut self, destination: Destination, net: &mut Network) {
         if self.outbox(destination).is_some_and(|outbox| outbox.window.needs_base()) {
             self.send_probe(destination, net);
         }
@@ -265,7 +265,7 @@ impl Pacer {
     }
 
     /// Counts a message with a body of this size against the window.
-    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
+    pub(crate) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
         let Some(outbox) = self.outbox_mut(destination) else { return };
         outbox.window.on_sent(bytes + FRAME_OVERHEAD_BYTES);
         if outbox.window.needs_probe() {
@@ -306,7 +306,7 @@ impl Pacer {
         outbox.window.on_probe_sent(number, net.cx.now);
     }
 
-    pub(super) fn on_probe(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
+    pub(crate) fn on_probe(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.probed_at = Some(net.cx.now);
         }
@@ -314,7 +314,7 @@ impl Pacer {
     }
 
     /// Handles an echo. Returns false if its sender is not paced.
-    pub(super) fn on_echo(&mut self, (from, stream): Destination, number: u64, net: &mut Network) -> bool {
+    pub(crate) fn on_echo(&mut self, (from, stream): Destination, number: u64, net: &mut Network) -> bool {
         let Some(Outbox { window, .. }) = self.outbox_mut((from, stream)) else { return false };
         window.on_echo(number, net.cx.now);
         let timeout = window.has_probes().then(|| window.timeout(net.retry_delay(from, Duration::ZERO)));
@@ -328,7 +328,7 @@ impl Pacer {
 
     /// Handles the timeout of a probe, which may have been lost with a link. Returns whether the receiver is unreachable,
     /// so that its outbox has been emptied.
-    pub(super) fn check_probe(&mut self, to: BrokerId, stream: Stream, net: &mut Network) -> bool {
+    pub(crate) fn check_probe(&mut self, to: BrokerId, stream: Stream, net: &mut Network) -> bool {
         let Some(peer) = self.peers.get_mut(&to) else { return false };
         let outbox = &mut peer.outboxes[stream as usize];
         let is_reachable = net.interest.has_path_to_core()
@@ -347,18 +347,18 @@ impl Pacer {
     }
 
     /// Paces the sender of a control frame from now on.
-    pub(super) fn note_sender(&mut self, id: EventId) {
+    pub(crate) fn note_sender(&mut self, id: EventId) {
         if is_control_id(id) {
             self.pace(id.origin);
         }
     }
 
-    pub(super) fn paced_brokers(&self) -> Vec<BrokerId> {
+    pub(crate) fn paced_brokers(&self) -> Vec<BrokerId> {
         self.peers.keys().copied().collect()
     }
 
     /// Starts a new window. Without a route, the waiting messages are dropped too.
-    pub(super) fn restart_window(&mut self, destination: Destination, has_route: bool) {
+    pub(crate) fn restart_window(&mut self, destination: Destination, has_route: bool) {
         match self.outbox_mut(destination) {
             Some(outbox) if has_route => outbox.restart_window(),
             Some(outbox) => {
@@ -369,14 +369,14 @@ impl Pacer {
         }
     }
 
-    pub(super) fn remove_limit(&mut self, destination: Destination) {
+    pub(crate) fn remove_limit(&mut self, destination: Destination) {
         if let Some(outbox) = self.outbox_mut(destination) {
             outbox.window.remove_limit();
         }
     }
 
     /// Sends a waiting message for the flow whose turn it is, if the window has room.
-    pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<Drained> {
+    pub(crate) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<Drained> {
         let outbox = self.outbox_mut(destination).filter(|outbox| outbox.can_send())?;
         if outbox.shared_messages >= MAX_SHARED_MESSAGES {
             outbox.shared_messages = 0;
@@ -416,12 +416,12 @@ impl Pacer {
     }
 
     #[inline]
-    pub(super) fn has_own_messages(&self) -> bool {
+    pub(crate) fn has_own_messages(&self) -> bool {
         !self.loopback.is_empty()
     }
 
     /// Takes the messages that this broker has sent to itself.
-    pub(super) fn take_own_messages(&mut self) -> VecDeque<(EventId, Bytes)> {
+    pub(crate) fn take_own_messages(&mut self) -> VecDeque<(EventId, Bytes)> {
         std::mem::take(&mut self.loopback)
     }
 }

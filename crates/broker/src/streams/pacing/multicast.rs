@@ -10,7 +10,7 @@
 
 use super::{FRAME_OVERHEAD_BYTES, Flow, Outgoing, Pacer, Waiting};
 use crate::envelope::{FetchResponse, Origin, StreamMessage, max_event_bytes};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position};
 use bytes::Bytes;
 use enroute_tables::Order;

@@ -13,9 +13,9 @@
 use super::fronts::{NextEvent, Published};
 use super::{Destination, Drained, Flow, Outgoing, Pacer, Waiting};
 use crate::BrokerId;
+use crate::envelope::event_id;
 use crate::envelope::{SharedReplay, StreamMessage};
-use crate::interest::Network;
-use crate::streams::shared::event_id;
+use crate::overlay::interest::Network;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether this broker may send shared frames to another.

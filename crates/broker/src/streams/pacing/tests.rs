@@ -1,6 +1,6 @@
 use super::*;
 use crate::envelope::FetchResponse;
-use crate::streams::fixtures::{PEER, at, network};
+use crate::fixtures::{PEER, at, network};
 
 const DESTINATION: Destination = (PEER, Stream::Reliable);
 

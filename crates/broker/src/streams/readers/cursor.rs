@@ -8,7 +8,7 @@ use super::shared::ResponseStart;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::envelope::{PositionKind, Revision, RosterEntry, RosterState, Trail, is_same_run};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::fetch::Fetch;
 use crate::streams::signals::Margin;
 use crate::{BrokerId, Gap, Position, Time};

@@ -11,8 +11,8 @@
 use super::cursor::{Cursor, Drain, Phase};
 use super::{FollowUp, Readers};
 use crate::envelope::{Origin, PositionKind, Stream};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Time};
 

@@ -65,7 +65,7 @@ impl Interruptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::streams::fixtures::at;
+    use crate::fixtures::at;
 
     #[test]
     fn old_interruptions_are_merged_and_not_forgotten() {

@@ -1,8 +1,8 @@
 //! The invariants of the cursors.
 
 use super::Readers;
+use crate::common::invariants::{Checked, ensure};
 use crate::envelope::Stream;
-use crate::streams::invariants::{Checked, ensure};
 
 impl Readers {
     pub(crate) fn check_invariants(&self) -> Checked {

@@ -26,14 +26,14 @@ pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::{GivenUp, Supply};
 
 use super::fetch::{Fetch, Step};
-use super::journal::Journal;
 use super::pacing::{PACED_ACK_DELAY, Pacer};
 use super::signals::Margin;
 use super::sources::Sources;
 use crate::context::Timer;
 use crate::envelope::{Origin, PositionKind, Request, Signal, Stream, StreamMessage};
-use crate::interest::Network;
-use crate::routing::ScopeView;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
+use crate::overlay::routing::ScopeView;
 use crate::{BrokerId, Position};
 use cursor::Phase;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,37 +57,37 @@ pub(crate) struct Readers {
     /// The number of the last fetch of a replay or an audit.
     last_filtered_fetch: u64,
     /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster).
-    pub(super) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
+    pub(crate) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
     /// The leaves for which an answer about their stored events waits for a commit.
-    pub(super) uncommitted_answers: BTreeSet<BrokerId>,
+    pub(crate) uncommitted_answers: BTreeSet<BrokerId>,
     /// Set at a core broker that has had leaves.
     hub: Option<stored::Hub>,
-    pub(super) lags: lag::Lags,
+    pub(crate) lags: lag::Lags,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HeldPrompt {
-    pub(super) proxy: BrokerId,
-    pub(super) prompt: Position,
+pub(crate) struct HeldPrompt {
+    pub(crate) proxy: BrokerId,
+    pub(crate) prompt: Position,
 }
 
 impl Readers {
-    pub(super) fn cursors(&self) -> &BTreeMap<Origin, Cursor> {
+    pub(crate) fn cursors(&self) -> &BTreeMap<Origin, Cursor> {
         &self.cursors
     }
 
-    pub(super) fn reliable_streams(&self) -> impl Iterator<Item = Origin> {
+    pub(crate) fn reliable_streams(&self) -> impl Iterator<Item = Origin> {
         self.reliable.iter().map(|source| (*source, Stream::Reliable))
     }
 
     /// Numbers a fetch of a replay or an audit.
-    pub(super) fn next_fetch_number(&mut self) -> u64 {
+    pub(crate) fn next_fetch_number(&mut self) -> u64 {
         self.last_filtered_fetch += 1;
         self.last_filtered_fetch
     }
 
     /// The number of streams that have to be fetched from a reachable broker.
-    pub(super) fn count_fetching(&self, net: &Network) -> u64 {
+    pub(crate) fn count_fetching(&self, net: &Network) -> u64 {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
         // A broker without publishers or retained events has nothing to fetch until that changes.
         let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
@@ -100,7 +100,7 @@ impl Readers {
 
     /// Handles the message that the sender of a prompt is no longer a leaf's proxy. The next proxy will prompt
     /// again. Returns false if the message is stale.
-    pub(super) fn on_proxy_ended(&mut self, origin: Origin, prompt: Position, net: &mut Network) -> bool {
+    pub(crate) fn on_proxy_ended(&mut self, origin: Origin, prompt: Position, net: &mut Network) -> bool {
         let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.prompt == prompt);
         let Some((proxy, cursor)) = cursor.and_then(|cursor| Some((cursor.proxy.take()?, cursor))) else {
             return false;
@@ -114,19 +114,19 @@ impl Readers {
     }
 
     /// The broker that serves a stream: its proxy if it has one, and otherwise its source.
-    pub(super) fn proxy_or_source(&self, origin: Origin) -> BrokerId {
+    pub(crate) fn proxy_or_source(&self, origin: Origin) -> BrokerId {
         self.cursors.get(&origin).and_then(Cursor::proxy).unwrap_or(origin.0)
     }
 
     /// The streams that a broker serves: its own, and then those of the leaves whose proxy it is.
-    pub(super) fn streams_served_by(&self, proxy: BrokerId) -> Vec<Origin> {
+    pub(crate) fn streams_served_by(&self, proxy: BrokerId) -> Vec<Origin> {
         let first = (proxy, (BrokerId(0), Stream::Reliable));
         let leaves = self.by_proxy.range(first..).take_while(|(by, _)| *by == proxy);
         Stream::ALL.map(|stream| (proxy, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
     }
 
     /// Watches the sources that the log knows from earlier runs, which may never be heard from again.
-    pub(super) fn watch_stored_sources(&self, net: &mut Network) {
+    pub(crate) fn watch_stored_sources(&self, net: &mut Network) {
         let stored = self.cursors.iter().filter(|(_, cursor)| cursor.proxy.is_none());
         let origins: Vec<Origin> = stored.map(|(origin, _)| *origin).collect();
         for origin in origins {
@@ -135,13 +135,13 @@ impl Readers {
     }
 
     /// Checks with a fetch that a leaf's proxy is still in place, unless a fetch is pending anyway.
-    pub(super) fn confirm_proxy(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn confirm_proxy(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if self.cursors.get(&origin).is_some_and(Cursor::is_live) {
             self.resync(origin, pacer, journal, net);
         }
     }
 
-    pub(super) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.resync();
             cursor.interrupt(&net.cx);
@@ -151,7 +151,7 @@ impl Readers {
 
     /// Sends a fetch if the cursor has to catch up. If the source has not acknowledged all local filters yet, the fetch
     /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
-    pub(super) fn fetch(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn fetch(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let (source, stream) = origin;
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.review_drain(origin, net);
@@ -200,7 +200,7 @@ impl Readers {
     }
 
     /// Handles the timeout of a fetch, which is postponed while its response progresses.
-    pub(super) fn on_fetch_due(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn on_fetch_due(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let (pending, proxy) =
             (self.cursors.get(&origin).and_then(Cursor::pending_fetch), self.proxy_or_source(origin));
         match pending.map(|it| it.on_timeout(proxy, pacer.is_paced(proxy), net)) {
@@ -210,7 +210,7 @@ impl Readers {
     }
 
     /// Handles the source's answer that no further message belongs to a fetch.
-    pub(super) fn on_fetch_ended(
+    pub(crate) fn on_fetch_ended(
         &mut self,
         origin: Origin,
         id: Position,
@@ -233,7 +233,7 @@ impl Readers {
     }
 
     /// Sends a delayed acknowledgement, or delays it further if it would be a large share of a slow link's traffic.
-    pub(super) fn on_ack_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn on_ack_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         let is_probed = pacer.is_probed_by(self.proxy_or_source(origin), net.cx.now);
         let cursor = self.cursors.get(&origin).filter(|cursor| is_probed && cursor.bytes < MIN_PACED_ACK_BYTES);
         match cursor.map(|cursor| cursor.acked_at + PACED_ACK_DELAY).filter(|later| *later > net.cx.now) {
@@ -243,7 +243,7 @@ impl Readers {
     }
 
     /// Sends the delayed acknowledgements of reliable events before a stop, so that their sources can clear their markers.
-    pub(super) fn acknowledge_reliable(&mut self, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn acknowledge_reliable(&mut self, pacer: &mut Pacer, net: &mut Network) {
         let owing = self.cursors.iter().filter(|((_, stream), it)| *stream == Stream::Reliable && it.bytes > 0);
         for origin in owing.map(|(origin, _)| *origin).collect::<Vec<_>>() {
             self.send_ack(origin, pacer, net);
@@ -264,12 +264,12 @@ impl Readers {
     }
 
     /// This broker's position in each stream of another broker.
-    pub(super) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
     }
 
     /// Cancels a replay's fetch from a stream, wherever that is served.
-    pub(super) fn cancel_fetch(
+    pub(crate) fn cancel_fetch(
         &self,
         origin: Origin,
         number: u64,

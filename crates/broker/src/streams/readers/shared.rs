@@ -50,7 +50,7 @@ impl Readers {
 mod tests {
     use super::*;
     use crate::envelope::{Stream, random_base};
-    use crate::streams::fixtures::{PEER, network};
+    use crate::fixtures::{PEER, network};
     use crate::streams::readers::cursor::Cursor;
 
     #[test]

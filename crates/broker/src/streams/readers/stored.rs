@@ -10,7 +10,7 @@ use super::Readers;
 use super::cursor::{Cursor, Presence};
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, RosterState, Stream};
-use crate::streams::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
+use crate::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
 use crate::{BrokerId, Position};
 use std::collections::BTreeMap;
 use std::time::Duration;

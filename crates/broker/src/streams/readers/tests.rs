@@ -1,6 +1,6 @@
 use super::*;
 use crate::envelope::{FetchResponse, FetchStatus};
-use crate::streams::fixtures::{PEER, at, network};
+use crate::fixtures::{PEER, at, network};
 
 const ORIGIN: Origin = (PEER, Stream::Reliable);
 

@@ -7,9 +7,9 @@ use super::Readers;
 use super::cursor::Discovery;
 use crate::context::Timer;
 use crate::envelope::{Origin, PositionKind, Stream};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::gaps::Cause;
-use crate::streams::journal::Journal;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position};
 

@@ -2,7 +2,7 @@
 
 use super::{Barrier, Key, Namespace, Replays};
 use crate::envelope::{PositionKind, Stream};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::readers::Supply;
 use crate::{BrokerId, Position, Time};

@@ -4,12 +4,12 @@ use super::{
     AsksLeaves, Key, Namespace, Progress, Relay, Replay, ReplayOptions, ReplayRequest, Replays, Selection, Starts,
     Target,
 };
+use crate::common::FOREVER;
 use crate::common::{PeerFilter, Room, Window};
 use crate::envelope::{PositionKind, Trail, from_bookmark, is_bookmark, is_same_run};
-use crate::interest::{Network, Requester};
+use crate::overlay::interest::{Network, Requester};
 use crate::streams::base::Base;
 use crate::streams::readers::ReplayLag;
-use crate::streams::shared::FOREVER;
 use crate::{BrokerId, RequestId};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;

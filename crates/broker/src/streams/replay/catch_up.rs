@@ -3,11 +3,11 @@
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
 use crate::envelope::{FeedItem, PositionKind, Stream};
-use crate::interest::Network;
+use crate::journal::Journal;
 use crate::output::Output;
-use crate::routing::FAILOVER_TIMEOUT;
+use crate::overlay::interest::Network;
+use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::streams::base::Base;
-use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Time};

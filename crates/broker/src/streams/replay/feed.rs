@@ -2,13 +2,14 @@
 
 use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::context::Context;
+use crate::envelope::event_id;
 use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
-use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{drop_starts, event_id};
+use crate::streams::shared::drop_starts;
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{BrokerId, Position};
 use std::time::Duration;

@@ -4,17 +4,18 @@ use super::standby::answer_timeout;
 use super::{Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
+use crate::envelope::event_id;
 use crate::envelope::{
     Age, FeedGap, FeedItem, FetchResponse, FetchStatus, PositionKind, Request, Signal, Stream, barrier,
     with_response_limit,
 };
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::{Fetch, MAX_RESPONSE_SIZE, Step};
 use crate::streams::gaps::Cause;
-use crate::streams::journal::Journal;
 use crate::streams::readers::Cursor;
-use crate::streams::shared::{event_id, gap_of};
+use crate::streams::shared::gap_of;
 use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;

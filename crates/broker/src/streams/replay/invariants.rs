@@ -3,8 +3,8 @@
 use super::key::reader_id;
 use super::{Key, Replay, Replays};
 use crate::common::Room;
+use crate::common::invariants::{Checked, MAX_ABANDONED_READS, ensure};
 use crate::context::Context;
-use crate::streams::invariants::{Checked, MAX_ABANDONED_READS, ensure};
 
 impl Replays {
     pub(crate) fn check_invariants(&self, cx: &Context) -> Checked {

@@ -2,7 +2,7 @@
 
 use super::{Progress, Replays, Target};
 use crate::envelope::{Age, Stream};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::{EventId, Position};
 use enroute_filter::Event;

@@ -44,19 +44,20 @@ use super::archive::Archive;
 use super::base::Base;
 use super::fetch::Fetch;
 use super::gaps::{Audience, Cause, report};
-use super::journal::Journal;
 use super::pacing::{Flow, Outgoing};
 use super::readers::ReplayLag;
 use super::roster::{concerns, state_bound};
-use super::shared::{event_id, gap_of, unknown_age_mark};
+use super::shared::{gap_of, unknown_age_mark};
 use super::signals::Margin;
 use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Room, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
+use crate::envelope::event_id;
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, EventRange, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
-use crate::interest::{Network, Subscribed};
+use crate::journal::Journal;
 use crate::output::Output;
+use crate::overlay::interest::{Network, Subscribed};
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, Time};
 use archived::Reading;
 use enroute_filter::{Event, Filter};
@@ -93,7 +94,7 @@ pub(crate) struct Replays {
     roll_calls: BTreeMap<Option<BrokerId>, Time>,
     /// The leaves that have left a barrier unanswered, and are therefore awaited only briefly.
     overdue: BTreeSet<BrokerId>,
-    pub(super) archive: Archive,
+    pub(crate) archive: Archive,
     /// The replays that may ask a source although the archive covers it.
     askers: BTreeSet<Key>,
     /// The covered sources of which this broker may have read events that the archive has not stored yet.
@@ -107,7 +108,7 @@ pub(crate) struct Replays {
 
 /// The receiver of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// A client or a subsystem of this broker.
     Local(Receiver),
     /// The durable subscriptions of a leaf broker, through this [feed].
@@ -162,7 +163,7 @@ impl Target {
 
 /// The state of one replay.
 #[derive(Debug)]
-pub(super) struct Replay {
+pub(crate) struct Replay {
     target: Target,
     options: ReplayOptions,
     /// Set at a leaf broker.
@@ -202,7 +203,7 @@ pub(super) struct Replay {
 impl Replay {
     /// Whether an event of a response is for this replay. The source may have applied a wider filter, because it has
     /// reached its limit of work.
-    pub(super) fn accepts(&self, event: &Event) -> bool {
+    pub(crate) fn accepts(&self, event: &Event) -> bool {
         self.leaf_filter.as_ref().map_or_else(|| self.filter.matches(event), |filter| filter.may_match(event))
     }
 
@@ -222,7 +223,7 @@ impl Replay {
     }
 
     /// The time from the start of the replay's window until now.
-    pub(super) fn window_length(&self, now: Time) -> Duration {
+    pub(crate) fn window_length(&self, now: Time) -> Duration {
         self.since + now.since(self.created)
     }
 
@@ -337,7 +338,7 @@ impl Replays {
     }
 
     /// Checks the replays that have not caught up, because a source may have become unreachable.
-    pub(super) fn check_replays_soon(&mut self, cx: &mut Context) {
+    pub(crate) fn check_replays_soon(&mut self, cx: &mut Context) {
         let keys = self.behind.clone();
         for key in keys {
             self.check_replay_soon(&key, cx);
@@ -352,7 +353,7 @@ impl Replays {
         self.check_replay_soon(key, cx);
     }
 
-    pub(super) fn has_replays(&self) -> bool {
+    pub(crate) fn has_replays(&self) -> bool {
         !self.index.is_empty()
     }
 
@@ -464,13 +465,13 @@ impl Replays {
     }
 
     /// The clients with a replay that began by `latest`, and that `wants` selects. They are owed reliable events too.
-    pub(super) fn begun_by(&self, latest: Time, wants: impl Fn(&Filter) -> bool) -> Vec<ClientId> {
+    pub(crate) fn begun_by(&self, latest: Time, wants: impl Fn(&Filter) -> bool) -> Vec<ClientId> {
         let of_clients = self.replays.values().filter_map(|replay| Some((replay.target.client()?, replay)));
         of_clients.filter(|(_, it)| it.created <= latest && wants(&it.filter)).map(|(client, _)| client).collect()
     }
 
     /// Reports a source that is given up to all replays that do not know yet. Returns whether a client or a leaf lacks it.
-    pub(super) fn report_given_up(
+    pub(crate) fn report_given_up(
         &mut self,
         source: BrokerId,
         read: Position,
@@ -489,7 +490,7 @@ impl Replays {
     }
 
     /// Whether a feed or a relay has reported a source as unreachable.
-    pub(super) fn has_told_leaf_of(&self, source: BrokerId) -> bool {
+    pub(crate) fn has_told_leaf_of(&self, source: BrokerId) -> bool {
         let mut of_leaves = self.replays.values().filter(|it| it.target.leaf().is_some());
         of_leaves.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
     }
@@ -546,13 +547,13 @@ impl Replays {
         }
     }
 
-    pub(super) fn replays_of(&self, namespace: Namespace) -> impl Iterator<Item = &Key> {
+    pub(crate) fn replays_of(&self, namespace: Namespace) -> impl Iterator<Item = &Key> {
         let from_first = self.replays.range((namespace, "".into())..);
         from_first.map(|(key, _)| key).take_while(move |key| key.0 == namespace)
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.
-    pub(super) fn acknowledge_replay(&mut self, key: &Key, upto: Position, base: &mut Base, net: &mut Network) -> bool {
+    pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, base: &mut Base, net: &mut Network) -> bool {
         let Some(replay) = self.replays.get_mut(key) else { return false };
         let mut upto = upto;
         if let Some((leaf, feed)) = replay.target.leaf() {
@@ -570,12 +571,12 @@ impl Replays {
         true
     }
 
-    pub(super) fn has_replay(&self, key: &Key) -> bool {
+    pub(crate) fn has_replay(&self, key: &Key) -> bool {
         self.replays.contains_key(key)
     }
 
     /// Ends a replay. Returns false if there is no such replay.
-    pub(super) fn end_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) -> bool {
+    pub(crate) fn end_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) -> bool {
         self.index.remove(key);
         let Some(replay) = self.replays.remove(key) else { return false };
         if replay.interest.is_some() {
@@ -605,7 +606,7 @@ impl Replays {
         }
     }
 
-    pub(super) fn end_replays(&mut self, namespace: Namespace, base: &mut Base, net: &mut Network) {
+    pub(crate) fn end_replays(&mut self, namespace: Namespace, base: &mut Base, net: &mut Network) {
         let keys: Vec<Key> = self.replays_of(namespace).cloned().collect();
         for key in &keys {
             self.end_replay(key, base, net);

@@ -6,8 +6,8 @@
 use super::Replays;
 use crate::envelope::is_control_id;
 use crate::envelope::{SharedReplay, Stream, is_durable_copy};
-use crate::interest::Network;
 use crate::output::Output;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::{Outbox, Outgoing, Pacer, can_share_replays};
 use crate::{BrokerId, EventId, LinkId};
 use std::collections::btree_map::Entry;

@@ -7,7 +7,7 @@ use super::{Key, Replays, Target};
 use crate::common::{Charge, is_expired};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, PositionKind};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};

@@ -10,17 +10,19 @@
 
 use super::{AsksLeaves, Key, Reach, Replay, Replays};
 use crate::common::Charge;
+use crate::common::FOREVER;
 use crate::context::Context;
+use crate::envelope::event_id;
 use crate::envelope::{
     Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, is_bookmark,
 };
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::journal::Journal;
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, core_of, event_id};
+use crate::streams::shared::core_of;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

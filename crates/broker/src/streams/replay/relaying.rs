@@ -1,14 +1,14 @@
 //! The core broker's side of a [relay](super::relay), which it serves as a replay.
 
 use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
+use crate::envelope::event_id;
 use crate::envelope::{
     FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, has_reserved_constraint,
 };
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
-use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::event_id;
 use crate::{BrokerId, Position};
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use super::{Key, Replays};
 use crate::context::Context;
 use crate::envelope::{PositionKind, Stream};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, EventId, Position, Time};

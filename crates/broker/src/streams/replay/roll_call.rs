@@ -3,7 +3,7 @@
 
 use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
 use crate::envelope::Stream;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Filter;

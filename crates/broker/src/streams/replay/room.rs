@@ -7,7 +7,7 @@ use crate::EventId;
 use crate::common::Room;
 use crate::context::Context;
 use crate::envelope::Stream;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use bytes::Bytes;
 

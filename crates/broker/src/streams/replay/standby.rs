@@ -5,7 +5,7 @@
 //! has offered its stream or has answered that it still has none.
 
 use super::Replays;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::request_prompt;

@@ -1,8 +1,8 @@
 //! Keeps the events that precede a leaf's new subscriptions off its uplink.
 
+use crate::common::FOREVER;
 use crate::common::PeerFilter;
 use crate::envelope::FeedRequest;
-use crate::streams::shared::FOREVER;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;

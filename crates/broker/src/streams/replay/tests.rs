@@ -1,9 +1,9 @@
 use super::*;
 use crate::RequestId;
+use crate::common::FOREVER;
 use crate::context::Subsystem;
+use crate::fixtures::{PEER, at, event, network};
 use crate::streams::base::{OwnedBase, base};
-use crate::streams::fixtures::{PEER, at, event, network};
-use crate::streams::shared::FOREVER;
 
 const CLIENT: Receiver = Receiver::Client(ClientId(1));
 

@@ -1,11 +1,11 @@
 //! The messages of each source that a retrieval has delivered, and those that it holds back.
 
+use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
 use crate::envelope::Trail;
-use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{retained_topic, stated_time};
-use crate::streams::shared::event_id;
-use crate::subscribers::Clients;
+use crate::envelope::event_id;
+use crate::journal::{retained_topic, stated_time};
+use crate::overlay::subscribers::Clients;
 use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};

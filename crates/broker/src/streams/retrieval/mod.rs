@@ -19,14 +19,15 @@ mod inbox;
 mod replay;
 
 use super::base::Base;
-use super::invariants::{Checked, ensure};
-use super::journal::{retained_topic, stated_time};
 use super::replay::{Key, Namespace, Replays};
-use super::shared::{before, core_of, event_id};
+use super::shared::{before, core_of};
+use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Subsystem, Timer};
+use crate::envelope::event_id;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
-use crate::interest::Network;
-use crate::subscribers::{Clients, Passage};
+use crate::journal::{retained_topic, stated_time};
+use crate::overlay::interest::Network;
+use crate::overlay::subscribers::{Clients, Passage};
 use crate::{BrokerId, ClientId, EventId, Position, Time};
 use enroute_filter::{Event, Filter, ValueRef};
 use inbox::{Inbox, MAX_REMEMBERED};
@@ -43,7 +44,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
-pub(super) struct Retrieval {
+pub(crate) struct Retrieval {
     inbox: Inbox,
     phase: Phase,
     /// The start of the earliest outage whose messages may be missing.
@@ -117,7 +118,7 @@ fn local_time(stated: u64, cx: &Context) -> Time {
 }
 
 impl Retrieval {
-    pub(super) fn check_invariants(&self, replays: &Replays) -> Checked {
+    pub(crate) fn check_invariants(&self, replays: &Replays) -> Checked {
         ensure!(!self.is_replaying() || replays.has_replay(&key()), "the retrieval has lost its replay");
         if self.phase == Phase::Idle {
             ensure!(!replays.has_replay(&key()), "the replay of the retrieval has outlived it");
@@ -128,7 +129,7 @@ impl Retrieval {
 
     /// Whether a replay is due or running.
     #[inline]
-    pub(super) fn is_active(&self, cx: &Context) -> bool {
+    pub(crate) fn is_active(&self, cx: &Context) -> bool {
         cx.config.leaf && self.phase != Phase::Idle
     }
 
@@ -141,7 +142,7 @@ impl Retrieval {
     }
 
     /// Whether messages of a source may still be on their way.
-    pub(super) fn may_bring(&self, source: BrokerId) -> bool {
+    pub(crate) fn may_bring(&self, source: BrokerId) -> bool {
         matches!(self.phase, Phase::Due | Phase::Fetching)
             || self.findings.contains_key(&source)
             || self.inbox.is_holding(source)
@@ -149,7 +150,7 @@ impl Retrieval {
 
     /// Joins the brokers on the path after a complete audit, which has waited for their unsent events. Their copies
     /// then pass while the core is unreachable.
-    pub(super) fn join_path(&mut self, net: &Network) {
+    pub(crate) fn join_path(&mut self, net: &Network) {
         if self.is_complete() {
             self.path.joined.extend(net.interest.uplink.iter().flat_map(|uplink| uplink.last_path()));
         }
@@ -160,7 +161,7 @@ impl Retrieval {
     }
 
     /// Ends the replay. The next path repeats it if it was incomplete.
-    pub(super) fn on_path_lost(&mut self, replays: &mut Replays, base: &mut Base, net: &mut Network) {
+    pub(crate) fn on_path_lost(&mut self, replays: &mut Replays, base: &mut Base, net: &mut Network) {
         replays.end_replay(&key(), base, net);
         net.cx.timers.set(Timer::CheckRetrieval, None);
         self.phase = if self.is_complete() { Phase::Idle } else { Phase::Due };
@@ -170,7 +171,7 @@ impl Retrieval {
     }
 
     /// Handles a new path. `unaudited` is the start of the outage, if it awaits an audit.
-    pub(super) fn on_new_path(
+    pub(crate) fn on_new_path(
         &mut self,
         unaudited: Option<Time>,
         replays: &mut Replays,
@@ -191,7 +192,7 @@ impl Retrieval {
 
     /// Handles an audit's finding. `first` is the first missed event, if the audit could name one.
     /// A source that `is_absent` is asked for all messages of the outage when it returns.
-    pub(super) fn on_missed(&mut self, source: BrokerId, first: Option<Position>, is_absent: bool, cx: &mut Context) {
+    pub(crate) fn on_missed(&mut self, source: BrokerId, first: Option<Position>, is_absent: bool, cx: &mut Context) {
         if self.path.joined.contains(&source)
             && first.is_none_or(|first| self.inbox.has_passed(event_id(source, first)))
         {
@@ -206,7 +207,7 @@ impl Retrieval {
     }
 
     /// Handles a copy before which others of its source may still be missing. Those can reach a later subscription too.
-    pub(super) fn on_hole(&mut self, id: EventId, cx: &Context) {
+    pub(crate) fn on_hole(&mut self, id: EventId, cx: &Context) {
         if self.holes.len() < cx.config.brokers {
             self.holes.insert(id.origin, id.into());
             self.path.joined.remove(&id.origin);
@@ -228,7 +229,7 @@ impl Retrieval {
     }
 
     /// Handles the copy of a durable event, and returns the clients that must not get it now.
-    pub(super) fn on_live_event(
+    pub(crate) fn on_live_event(
         &mut self,
         id: EventId,
         event: &Event,
@@ -341,7 +342,7 @@ impl Retrieval {
     }
 
     /// Handles a repaired retained message, and returns the clients that get it from a replay instead, or have got it.
-    pub(super) fn on_repair(
+    pub(crate) fn on_repair(
         &mut self,
         event: &Event,
         awaits_audit: bool,

@@ -3,14 +3,15 @@
 use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retrievable, key, local_time, retrievable};
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
+use crate::envelope::event_id;
 use crate::envelope::{PositionKind, Stream};
-use crate::interest::Network;
+use crate::journal::{Journal, before, expected_time, stated_time};
+use crate::overlay::interest::Network;
+use crate::overlay::subscribers::Clients;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::journal::{Journal, before, expected_time, stated_time};
 use crate::streams::replay::{AsksLeaves, Relay, RelayState, ReplayOptions, ReplayRequest, Replays, Selection};
-use crate::streams::shared::{core_of, event_id};
-use crate::subscribers::Clients;
+use crate::streams::shared::core_of;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
@@ -39,7 +40,7 @@ pub(super) struct Request {
 
 impl Retrieval {
     /// Notes a subscription that begins to retrieve.
-    pub(in crate::streams) fn on_subscribed(&mut self, filter: &Filter, now: Time) {
+    pub(crate) fn on_subscribed(&mut self, filter: &Filter, now: Time) {
         let is_replaying = self.is_replaying();
         if let Some(request) = self.path.request.as_mut().filter(|it| is_replaying && it.outgrown_at.is_none()) {
             request.outgrown_at = (!filter_covers(&request.wanted, filter)).then_some(now);
@@ -47,7 +48,7 @@ impl Retrieval {
     }
 
     /// Takes the replay's results, and starts or ends it. Returns whether it has done anything.
-    pub(in crate::streams) fn run(
+    pub(crate) fn run(
         &mut self,
         awaits_audit: bool,
         clients: &mut Clients,

@@ -3,7 +3,7 @@
 use super::send_to_hub;
 use crate::context::Timer;
 use crate::envelope::RosterMessage;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::sources::Sources;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 
 use super::signal;
 use crate::envelope::{PublishBound, RosterMessage, Stream};
-use crate::interest::Network;
-use crate::streams::journal::{GapFilter, Journal};
+use crate::journal::{GapFilter, Journal};
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Gap, LinkId};
 use enroute_filter::{Filter, Limits};
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //! their own entry, which shows that they pass changes on. A link to any other broker is never quiet.
 
 use crate::BrokerId;
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use enroute_tables::Order;
 use std::collections::{BTreeMap, BTreeSet};
 

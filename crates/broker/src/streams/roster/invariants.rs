@@ -1,8 +1,8 @@
 //! The invariants of the roster.
 
 use super::{Roster, is_kept};
+use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
-use crate::streams::invariants::{Checked, ensure};
 
 impl Roster {
     pub(crate) fn check_invariants(&self, cx: &Context) -> Checked {

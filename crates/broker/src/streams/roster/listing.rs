@@ -2,8 +2,8 @@
 
 use super::{Roster, is_kept};
 use crate::envelope::{RosterState, Stream};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, FleetBroker, FleetStatus, Presence, Refusal, RejectionKind, Standing};

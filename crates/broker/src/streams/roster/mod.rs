@@ -25,7 +25,6 @@ pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
 
 use super::archive::is_archiving;
-use super::journal::Journal;
 use super::pacing::Pacer;
 use super::shared::core_of;
 use crate::context::Context;
@@ -33,8 +32,9 @@ use crate::envelope::{
     Goodbye, PositionKind, Profile, PublishBound, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream,
     StreamMessage, printable,
 };
-use crate::interest::Network;
+use crate::journal::Journal;
 use crate::output::Output;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, LinkId, Position, Problem, Time};
 use backlog::BacklogReport;
 use exchange::Exchange;
@@ -51,7 +51,7 @@ pub(crate) struct Roster {
     leaves: BTreeMap<BrokerId, u64>,
     /// The time at which each duplicate key was last confirmed.
     duplicates: BTreeMap<BrokerId, Time>,
-    pub(super) exchange: Exchange,
+    pub(crate) exchange: Exchange,
     /// The brokers whose entries have changed during the current input, each with its previous entry.
     changes: Vec<(BrokerId, Option<RosterEntry>)>,
     /// The bounds that brokers had before the current input changed their entries or profiles.
@@ -62,7 +62,7 @@ pub(crate) struct Roster {
     revoked: BTreeMap<BrokerId, u64>,
     /// The renewed invitations that the driver has for each leaf.
     renewed: BTreeMap<BrokerId, Vec<crate::LeafInvitation>>,
-    pub(super) backlog: BacklogReport,
+    pub(crate) backlog: BacklogReport,
 }
 
 /// Whether this broker keeps a roster.
@@ -85,7 +85,7 @@ fn send_to_hub(message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
 }
 
 /// Sends a core broker's goodbye to all leaves, behind its reliable events.
-pub(super) fn send_goodbye_down(id: crate::EventId, goodbye: Goodbye, net: &mut Network) {
+pub(crate) fn send_goodbye_down(id: crate::EventId, goodbye: Goodbye, net: &mut Network) {
     let leaves = &net.interest.leaves;
     for link in leaves.links().into_iter().filter(|link| leaves.is_confirmed(*link)) {
         let body = signal(RosterMessage::Goodbye(goodbye)).to_bytes(Stream::Reliable, None);
@@ -131,7 +131,7 @@ fn own_entry(state: RosterState, journal: &Journal, net: &Network) -> RosterEntr
 }
 
 /// Introduces this leaf to its hub.
-pub(super) fn say_hello(pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+pub(crate) fn say_hello(pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
     let name = printable(&net.cx.config.name);
     send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log() }, pacer, net);
 }
@@ -148,7 +148,7 @@ pub(crate) fn check_key(link: LinkId, net: &mut Network) {
 }
 
 /// Frees the names of a retired broker's sessions, here and at the leaves that it may have been below.
-pub(super) fn release_sessions(home: BrokerId, journal: &mut Journal, net: &mut Network) {
+pub(crate) fn release_sessions(home: BrokerId, journal: &mut Journal, net: &mut Network) {
     journal.set_session_peer(home, None, &mut net.cx);
     if journal.forget_places_at(home, &mut net.cx) > 0 {
         for (link, leaf) in net.interest.leaves.interests().map(|(link, leaf, _)| (link, leaf)).collect::<Vec<_>>() {
@@ -169,23 +169,23 @@ impl Roster {
     }
 
     #[inline]
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !(self.changes.is_empty() && self.earlier_bounds.is_empty() && self.urgent.is_empty())
     }
 
-    pub(super) fn send_urgent_profiles(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn send_urgent_profiles(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         for leaf in std::mem::take(&mut self.urgent) {
             self.exchange.send_profile(leaf, pacer, journal, net);
         }
     }
 
-    pub(super) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterEntry>)> {
+    pub(crate) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterEntry>)> {
         std::mem::take(&mut self.changes)
     }
 
     /// Announces this core broker, and ends the paths of its earlier run. One without a name needs no entry until it
     /// stops, because its link state shows that it is online.
-    pub(super) fn on_started(&mut self, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn on_started(&mut self, journal: &mut Journal, net: &mut Network) {
         let own = net.cx.identity.id;
         if !is_kept(&net.cx) {
             return;
@@ -200,12 +200,12 @@ impl Roster {
     }
 
     /// Announces that this broker has begun or ceased to archive.
-    pub(super) fn on_archiving_changed(&mut self, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn on_archiving_changed(&mut self, journal: &mut Journal, net: &mut Network) {
         self.put(own_entry(RosterState::Connected, journal, net), None, journal, net);
     }
 
     /// Sends this broker's goodbye.
-    pub(super) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
         if !is_kept(&net.cx) {
             return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
         }
@@ -230,7 +230,7 @@ impl Roster {
     }
 
     /// Handles a new path from a leaf to this broker. `earlier` is the link of its previous path, if that is still open.
-    pub(super) fn on_leaf_path(
+    pub(crate) fn on_leaf_path(
         &mut self,
         (leaf, incarnation): (BrokerId, u64),
         earlier: Option<LinkId>,
@@ -249,14 +249,14 @@ impl Roster {
         }
     }
 
-    pub(super) fn on_leaf_gone(&mut self, leaf: BrokerId, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn on_leaf_gone(&mut self, leaf: BrokerId, journal: &mut Journal, net: &mut Network) {
         if link_towards(leaf, net).is_none() && self.leaves.remove(&leaf).is_some() {
             self.disconnect(leaf, net.cx.identity.id, journal, net);
         }
     }
 
     /// Ends the retirement of a core broker that offers a stream. Its events can arrive long before its own entry.
-    pub(super) fn on_core_returned(
+    pub(crate) fn on_core_returned(
         &mut self,
         core: BrokerId,
         incarnation: u64,
@@ -272,7 +272,7 @@ impl Roster {
     }
 
     /// Retires a broker that has been absent for this long.
-    pub(super) fn retire(&mut self, broker: BrokerId, age: Duration, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn retire(&mut self, broker: BrokerId, age: Duration, journal: &mut Journal, net: &mut Network) {
         if journal.is_retired(broker) {
             return;
         }
@@ -283,7 +283,7 @@ impl Roster {
     }
 
     /// Handles a message from above at a leaf broker.
-    pub(super) fn on_message_from_above(
+    pub(crate) fn on_message_from_above(
         &mut self,
         message: RosterMessage,
         pacer: &mut Pacer,
@@ -302,7 +302,7 @@ impl Roster {
     }
 
     /// Handles a leaf's message at its hub.
-    pub(super) fn on_message_from_leaf(
+    pub(crate) fn on_message_from_leaf(
         &mut self,
         leaf: BrokerId,
         message: RosterMessage,
@@ -343,7 +343,7 @@ impl Roster {
     }
 
     /// Handles a message from another core broker.
-    pub(super) fn on_message_from_core(
+    pub(crate) fn on_message_from_core(
         &mut self,
         from: BrokerId,
         message: RosterMessage,
@@ -434,7 +434,7 @@ impl Roster {
         self.duplicates.get(&leaf).is_some_and(|at| net.cx.now.since(*at) < DUPLICATE_KEY_TIME || is_also_elsewhere())
     }
 
-    pub(super) fn duplicate_key_problem(&self, journal: &Journal, net: &Network) -> Option<Problem> {
+    pub(crate) fn duplicate_key_problem(&self, journal: &Journal, net: &Network) -> Option<Problem> {
         let leaf = self.duplicates.keys().find(|leaf| self.has_duplicate_key(**leaf, journal, net))?;
         Some(Problem::new(
             "duplicate_key",

@@ -14,8 +14,8 @@ use super::{Roster, is_kept, printable};
 use crate::envelope::{
     Credentials, FetchResponse, FetchStatus, InvitationTerms, LastRefusal, PositionKind, Profile, PublishBound, Stamped,
 };
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, LeafInvitation, LinkId, Membership, Position};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;

@@ -2,7 +2,7 @@
 
 use super::Listing;
 use crate::envelope::RosterState;
-use crate::routing::AbsentBroker;
+use crate::overlay::routing::AbsentBroker;
 use crate::{Problem, RegionStatus, StatusExt};
 
 /// The most regions that get a problem, and the most brokers that each problem names.

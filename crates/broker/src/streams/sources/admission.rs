@@ -3,8 +3,8 @@
 use super::Sources;
 use crate::context::{Context, Timer};
 use crate::envelope::{Stream, max_event_bytes};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{ClientId, Position, Refusal, RequestId, Time};
 use enroute_filter::Event;
 

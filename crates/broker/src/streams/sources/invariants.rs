@@ -1,7 +1,7 @@
 //! The invariants of the streams that this broker serves.
 
 use super::Sources;
-use crate::streams::invariants::{Checked, check_one_read_each, ensure};
+use crate::common::invariants::{Checked, check_one_read_each, ensure};
 
 impl Sources {
     pub(crate) fn check_invariants(&self) -> Checked {

@@ -13,7 +13,7 @@ use super::response::Response;
 use super::source::ReaderState;
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, PositionKind, Request, Signal, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::fetch::{Fetch, RESPONSE_SILENCE};
 use crate::streams::pacing::{Flow, Pacer};
 use crate::{BrokerId, LinkId, Position, Time};

@@ -21,7 +21,7 @@ use super::source::{AnnouncedDelay, Moment, ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::{FetchResponse, Origin, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;

@@ -33,12 +33,12 @@ pub(crate) use response::Response;
 pub(crate) use upload::Holdup;
 pub(crate) use upstream::is_same_offer;
 
-use super::journal::Journal;
 use super::pacing::{Destination, Flow, LiveEvent, Pacer, Predecessors};
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PublicationQueue};
 use crate::context::{Context, Timer, Timers};
 use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, Request, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Time};
 use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
@@ -62,7 +62,7 @@ const MIN_CACHED_EVENT_BYTES: usize = 128;
 /// The streams that this broker serves, and its unfinished responses to their readers.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
-    pub(super) run_scopes: run_scopes::RunScopes,
+    pub(crate) run_scopes: run_scopes::RunScopes,
     streams: StreamTable,
     upload: Upload,
     /// At a proxy: the needs for the durable stream of each leaf. They outlast the leaf's connection.
@@ -88,32 +88,32 @@ pub(crate) struct Sources {
 
 impl Sources {
     /// Whether a stream has begun here, or has been offered here by its leaf broker.
-    pub(super) fn serves(&self, origin: Origin) -> bool {
+    pub(crate) fn serves(&self, origin: Origin) -> bool {
         self.streams[origin].evicted.is_some()
     }
 
     /// Whether a stream has no events besides those in memory here.
-    pub(super) fn has_whole_stream(&self, origin: Origin) -> bool {
+    pub(crate) fn has_whole_stream(&self, origin: Origin) -> bool {
         let source = &self.streams[origin];
         !source.is_partial && source.evicted.is_some_and(|evicted| !evicted.at.is_entry())
     }
 
     /// Whether this broker serves a stream, and its leaf withholds none of its new events.
-    pub(super) fn knows_head(&self, origin: Origin) -> bool {
+    pub(crate) fn knows_head(&self, origin: Origin) -> bool {
         self.serves(origin) && !self.streams[origin].is_partial
     }
 
-    pub(super) fn head(&self, origin: Origin) -> Position {
+    pub(crate) fn head(&self, origin: Origin) -> Position {
         self.streams[origin].head()
     }
 
     /// The size of the latest durable events of this broker that are in memory.
-    pub(super) fn durable_cache_bytes(&self, cx: &Context) -> usize {
+    pub(crate) fn durable_cache_bytes(&self, cx: &Context) -> usize {
         self.streams[cx.own_stream(Stream::Durable)].bytes
     }
 
     /// The status of this broker's own streams.
-    pub(super) fn own_status(&self, net: &Network) -> ReliableStatus {
+    pub(crate) fn own_status(&self, net: &Network) -> ReliableStatus {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
         let [reliable, durable] =
             Stream::ALL.map(|stream| self.streams[net.cx.own_stream(stream)].status(is_reachable));
@@ -121,18 +121,18 @@ impl Sources {
     }
 
     /// The time of the next reminder to any reader.
-    pub(super) fn next_reminder(&self) -> Option<Time> {
+    pub(crate) fn next_reminder(&self) -> Option<Time> {
         self.reminders.next()
     }
 
     /// Continues this broker's durable stream after a position up to which its events are in the log.
-    pub(super) fn resume_after(&mut self, stored: Position, cx: &Context) {
+    pub(crate) fn resume_after(&mut self, stored: Position, cx: &Context) {
         let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
         self.streams[own].evicted = Some(Moment { at: stored, time: running });
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
-    pub(super) fn resume_own_stream(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(crate) fn resume_own_stream(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let own = net.cx.own_stream(Stream::Durable);
         if !self.serves(own) {
             self.resume_after(journal.last_stored(), &net.cx);
@@ -144,21 +144,21 @@ impl Sources {
 
     /// Offers an empty reliable stream if a reader has the prompt of a lost run with this broker's incarnation. Nothing
     /// else would show that reader that the run has ended.
-    pub(super) fn supersede_lost_run(&mut self, prompt: Position, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn supersede_lost_run(&mut self, prompt: Position, pacer: &mut Pacer, net: &mut Network) {
         if prompt.incarnation == net.cx.identity.incarnation && !self.serves(net.cx.own_stream(Stream::Reliable)) {
             self.begin_stream(Stream::Reliable, prompt.incarnation, pacer, net);
         }
     }
 
     /// Whether this broker retains events for readers. While it does, its scope must not be narrowed.
-    pub(super) fn retains_events(&self, cx: &Context) -> bool {
+    pub(crate) fn retains_events(&self, cx: &Context) -> bool {
         let [reliable, durable] = Stream::ALL.map(|stream| &self.streams[cx.own_stream(stream)]);
         !reliable.events.is_empty() || durable.evicted.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
-    pub(super) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
+    pub(crate) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.state == ReaderState::Live)?;
         net.router.topology().route(broker)?;
@@ -167,7 +167,7 @@ impl Sources {
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
-    pub(super) fn has_reader_before(&self, upto: Position, journal: &Journal, net: &Network) -> bool {
+    pub(crate) fn has_reader_before(&self, upto: Position, journal: &Journal, net: &Network) -> bool {
         if net.interest.uplink.is_some() {
             return self.lacks_upload(upto, journal, &net.cx);
         }
@@ -178,7 +178,7 @@ impl Sources {
 
     /// Retains a newly published event, evicting older ones if necessary, and sends it to the live readers that want
     /// it. Returns the number of recipients.
-    pub(super) fn publish_in_stream(
+    pub(crate) fn publish_in_stream(
         &mut self,
         stream: Stream,
         id: EventId,
@@ -297,7 +297,7 @@ impl Sources {
     }
 
     /// Prompts a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
-    pub(super) fn prompt(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn prompt(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
         for origin in origins {
             self.prompt_for(origin, broker, pacer, net);
@@ -305,7 +305,7 @@ impl Sources {
     }
 
     /// Prompts the reachable brokers that have not heard of this broker's reliable stream, which may have a gap for them.
-    pub(super) fn prompt_unmet_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn prompt_unmet_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
         let origin = net.cx.own_stream(Stream::Reliable);
         let unmet = net.router.topology().reachable().filter(|it| !self.streams[origin].readers.contains_key(it));
         for broker in Vec::from_iter(unmet.filter(|it| *it != net.cx.identity.id)) {
@@ -347,7 +347,7 @@ impl Sources {
     }
 
     /// Removes a reader that has a new incarnation or has been unreachable for too long.
-    pub(super) fn remove_reader(&mut self, broker: BrokerId, pacer: &mut Pacer) {
+    pub(crate) fn remove_reader(&mut self, broker: BrokerId, pacer: &mut Pacer) {
         let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
         for origin in origins {
             self.streams[origin].readers.remove(&broker);
@@ -357,7 +357,7 @@ impl Sources {
     }
 
     /// Removes all readers, because this broker starts a new incarnation.
-    pub(super) fn remove_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn remove_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
         for origin in origins {
             self.remove_readers_of(origin);
@@ -374,7 +374,7 @@ impl Sources {
     }
 
     /// Sends the reminders that are due.
-    pub(super) fn remind_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn remind_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
         while let Some((broker, origin)) = self.reminders.pop(net.cx.now) {
             self.on_reminder_due(broker, origin, pacer, net);
         }
@@ -422,7 +422,7 @@ impl Sources {
     }
 
     /// Handles a reader's acknowledgement. Returns false if there is no such reader.
-    pub(super) fn on_ack(&mut self, from: BrokerId, origin: Origin, upto: Position, pacer: &Pacer) -> bool {
+    pub(crate) fn on_ack(&mut self, from: BrokerId, origin: Origin, upto: Position, pacer: &Pacer) -> bool {
         let Some(reader) = self.streams[origin].readers.get_mut(&from) else { return false };
         let outbox = pacer.outbox((from, origin.1));
         let previous_of = |message: &StreamMessage| match message {
@@ -435,7 +435,7 @@ impl Sources {
     }
 
     /// Evicts the events that have exceeded the age limit. Runs at intervals of half that limit.
-    pub(super) fn on_eviction_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn on_eviction_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         self.advance_idle_readers(origin, pacer, net);
         let (age, now) = (net.cx.config.stream_age, net.cx.time_awake());
         self.leaf_fetches.drop_ended(origin, 0);
@@ -465,7 +465,7 @@ impl Sources {
     }
 
     /// Advances the readers that retention does not wait for, because they would take a deletion for a loss.
-    pub(super) fn on_new_segment(&mut self, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn on_new_segment(&mut self, pacer: &mut Pacer, net: &mut Network) {
         self.advance_readers(net.cx.own_stream(Stream::Durable), |reader| !reader.is_due(), pacer, net);
     }
 

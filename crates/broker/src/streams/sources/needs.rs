@@ -15,8 +15,8 @@
 use super::Sources;
 use super::response::Response;
 use crate::envelope::{Origin, PositionKind, Stream};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 
 use super::Sources;
 use crate::envelope::FetchResponse;
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 
 /// The part of this broker that fetches from the streams which the broker serves itself.

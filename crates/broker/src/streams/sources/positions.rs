@@ -13,8 +13,8 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::context::Context;
 use crate::envelope::{Age, FetchStatus, LostRange, PositionKind, Stream};
-use crate::interest::Network;
-use crate::streams::journal::{Journal, Loss, READ_BYTES, ReadResult};
+use crate::journal::{Journal, Loss, READ_BYTES, ReadResult};
+use crate::overlay::interest::Network;
 use crate::{After, Position};
 
 /// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.

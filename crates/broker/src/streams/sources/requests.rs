@@ -5,7 +5,7 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::BrokerId;
 use crate::envelope::{Origin, Request, Signal, StreamMessage};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::fetch::size_of_part;
 use crate::streams::pacing::{Flow, Outgoing, Pacer};
 

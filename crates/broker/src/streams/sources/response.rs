@@ -10,17 +10,19 @@ use super::outlets::Outlets;
 use super::positions::Probe;
 use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
+use crate::common::FOREVER;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, ReaderId, is_expired};
 use crate::context::Context;
+use crate::envelope::event_id;
 use crate::envelope::{
     Age, EventRange, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream,
     StreamMessage, is_barrier,
 };
-use crate::interest::Network;
+use crate::journal::{Entry, LogRecord, READ_BYTES, ReadResult, retained_filter};
+use crate::overlay::interest::Network;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
-use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing, resume_soon};
-use crate::streams::shared::{FOREVER, event_id, unknown_age_mark};
+use crate::streams::shared::unknown_age_mark;
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;

@@ -11,8 +11,8 @@
 use super::Sources;
 use super::source::Reader;
 use crate::envelope::{AskStored, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage};
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Position};
 

@@ -1,6 +1,6 @@
 use super::*;
+use crate::fixtures::{PEER, at, event, network};
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
-use crate::streams::fixtures::{PEER, at, event, network};
 use enroute_filter::Filter;
 use std::time::Duration;
 

@@ -9,8 +9,8 @@
 use super::Sources;
 use super::upload::Holdup;
 use crate::context::Timer;
-use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{ClientId, Position, Refusal, RejectionKind, Reply, RequestId, Time};
 use std::time::Duration;

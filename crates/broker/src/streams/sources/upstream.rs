@@ -5,7 +5,7 @@
 //! filter while it has a lease. Its offer marks the stream as **partial**. The proxy then sends every fetch on to the
 //! leaf, so a later subscription or replay still finds those events.
 //!
-//! A leaf also skips its [local](crate::interest::Interests::is_local) events. No fetch finds those, so they do not make
+//! A leaf also skips its [local](crate::overlay::interest::Interests::is_local) events. No fetch finds those, so they do not make
 //! the stream partial.
 
 use super::Sources;
@@ -16,9 +16,9 @@ use super::source::{AnnouncedDelay, Moment, Retained};
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedRequest, FetchResponse, FetchStatus, PositionKind, Pushes, Request, Stream, StreamMessage};
-use crate::interest::Network;
+use crate::journal::{Journal, hidden_from_maps};
 use crate::output::Output;
-use crate::streams::journal::{Journal, hidden_from_maps};
+use crate::overlay::interest::Network;
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
 use crate::streams::signals::send_standby;

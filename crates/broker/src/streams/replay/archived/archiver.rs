@@ -1,10 +1,10 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
+use crate::common::FOREVER;
 use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, PositionKind, Pushes, Stream};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Namespace, Progress, ReplayOptions, Replays, Selection, Target};
-use crate::streams::shared::FOREVER;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Filter;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::BrokerId;
 use crate::envelope::FeedRequest;
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Namespace, ReplayOptions, Replays, Selection, Target};
 use std::time::Duration;

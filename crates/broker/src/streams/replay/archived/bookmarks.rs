@@ -2,11 +2,11 @@
 
 use super::Phase;
 use crate::context::{Context, Timer};
+use crate::envelope::event_id;
 use crate::envelope::{FeedItem, Stream, is_same_run, to_bookmark};
-use crate::interest::Network;
+use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Replay, Replays, Target};
-use crate::streams::shared::event_id;
 use crate::{BrokerId, Position, Reply, RequestId};
 use std::time::Duration;
 

@@ -19,12 +19,13 @@ pub(crate) use audit::Finding;
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
 use crate::context::Context;
+use crate::envelope::event_id;
 use crate::envelope::{ArchiveEntry, EntryKind, FeedGap, LostRange, PositionKind, Stream, is_same_run};
-use crate::interest::Network;
+use crate::journal::Journal;
+use crate::overlay::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
-use crate::streams::journal::Journal;
-use crate::streams::shared::{event_id, gap_of};
+use crate::streams::shared::gap_of;
 use crate::{BrokerId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet};
 

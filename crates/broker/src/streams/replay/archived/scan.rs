@@ -1,15 +1,16 @@
 //! Brings a replay to the end of the archive, from memory or with filtered reads from the log.
 
 use super::{Detachment, Finding, Phase};
+use crate::common::FOREVER;
 use crate::common::PeerFilter;
 use crate::envelope::{FeedGap, PositionKind, Stream, to_bookmark};
-use crate::interest::Network;
+use crate::journal::{READ_BYTES, ReadOwner, ReadResult};
+use crate::overlay::interest::Network;
 use crate::streams::archive::Item;
 use crate::streams::base::Base;
-use crate::streams::journal::{READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::replay::fetch::START_MARGIN;
 use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
-use crate::streams::shared::{FOREVER, before};
+use crate::streams::shared::before;
 use crate::{After, BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

@@ -1,0 +1,190 @@
+//! Delivers an event at its destination, to the matching clients and leaves.
+
+use super::{ANY_TIME, Clients, Subscription};
+use crate::context::{Context, Received, Receiver};
+use crate::envelope::{Stream, encode_copy_for_leaf};
+use crate::output::Output;
+use crate::overlay::interest::Network;
+use crate::overlay::routing::SentCopies;
+use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, MatchedSubscriptions, Position, Time};
+use enroute_filter::Event;
+use smallvec::smallvec;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The way by which an event has reached this broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Passage {
+    pub(crate) stream: Option<Stream>,
+    /// The link to a leaf that has the event already.
+    pub(crate) from: Option<LinkId>,
+    /// The chain of pushed events that it belongs to, if it has only passed between leaves.
+    pub(crate) chain: Option<Position>,
+}
+
+impl Passage {
+    pub(crate) fn of(stream: Stream) -> Passage {
+        Passage { stream: Some(stream), ..Passage::default() }
+    }
+}
+
+/// The recipients of an event at this broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DeliveryCounts {
+    /// The number of clients that received it.
+    pub(crate) clients: usize,
+    /// The copies that were sent to leaves.
+    pub(crate) leaves: SentCopies,
+    /// The number of durable subscriptions and replays that matched it.
+    pub(crate) durable: usize,
+}
+
+impl DeliveryCounts {
+    /// The number of local recipients that may reply to a request.
+    pub(crate) fn responders(&self) -> usize {
+        self.clients + self.durable
+    }
+
+    /// The number of recipients of all kinds.
+    pub(crate) fn total(&self) -> usize {
+        self.responders() + self.leaves.copies
+    }
+}
+
+impl Clients {
+    /// Whether any client or leaf has a matching subscription.
+    pub(crate) fn has_recipient(&mut self, event: &Event, net: &mut Network) -> bool {
+        self.index.has_match(event) || !net.interest.leaves.recipients(event).is_empty()
+    }
+
+    /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that.
+    pub(crate) fn deliver_published_by(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        passage: Passage,
+        latest: Time,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        net.interest.observe(event);
+        let clients = self.deliver(id, event, latest, &mut net.cx);
+        let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
+        net.cx.counters.delivered += reached.clients as u64;
+        let leaves = net.interest.leaves.recipients(event);
+        if !leaves.is_empty() {
+            send_to_leaves(leaves, id, event, passage, &mut reached, net);
+        }
+        reached
+    }
+
+    /// As [`Clients::deliver_published_by`], and states the age of a durable event. The outputs are rewritten
+    /// afterwards, so that other events pay nothing for this.
+    pub(crate) fn deliver_with_age(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        passage: Passage,
+        latest: Time,
+        age: Duration,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        let before = net.cx.out.len();
+        let reached = self.deliver_published_by(id, event, passage, latest, net);
+        if !self.uses_fan_out || passage.stream != Some(Stream::Durable) {
+            return reached;
+        }
+        for output in &mut net.cx.out[before..] {
+            let recipients = match output {
+                Output::FanOut { recipients, .. } => std::mem::take(recipients),
+                Output::Deliver { client, delivery } => {
+                    vec![(*client, MatchedSubscriptions::Names(delivery.subscriptions.clone()))]
+                }
+                Output::DeliverByHandles { client, handles, .. } => {
+                    vec![(*client, MatchedSubscriptions::Handles(Box::new(std::mem::take(handles))))]
+                }
+                _ => continue,
+            };
+            *output = Output::FanOutWithAge { id, event: event.clone(), recipients, age };
+        }
+        reached
+    }
+
+    /// Delivers an event to all matching leaves and clients, except the `skipped` clients.
+    pub(crate) fn deliver_except(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        passage: Passage,
+        skipped: &BTreeSet<ClientId>,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        if skipped.is_empty() {
+            return self.deliver_published_by(id, event, passage, ANY_TIME, net);
+        }
+        let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
+        let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
+        send_to_leaves(net.interest.leaves.recipients(event), id, event, passage, &mut reached, net);
+        reached
+    }
+
+    /// Delivers an event to some of the matching subscriptions, and returns the number of their clients.
+    pub(super) fn deliver_if(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        is_chosen: impl Fn(ClientId, &Subscription) -> bool,
+        cx: &mut Context,
+    ) -> usize {
+        let slots = self.index.matches(event);
+        let mut chosen = self.subscriptions_at(&slots);
+        let mut clients = 0;
+        chosen.retain(|(client, subscription)| is_chosen(*client, subscription));
+        for same in chosen.chunk_by(|a, b| a.0 == b.0) {
+            let event = event.as_bytes().clone();
+            match Receiver::of(same[0].0) {
+                Receiver::Client(client) => {
+                    let subscriptions = same.iter().map(|(_, it)| it.name.text().clone()).collect();
+                    cx.out.push(Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
+                }
+                Receiver::Internal(subsystem) => cx.queues.push(subsystem, Received::Copy { id, event }),
+            }
+            clients += 1;
+        }
+        cx.counters.delivered += clients as u64;
+        clients
+    }
+
+    /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
+    /// recognise the duplicate.
+    pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
+        let leaves = net.interest.leaves.recipients(event);
+        send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
+    }
+}
+
+fn send_to_leaves(
+    mut leaves: Vec<LinkId>,
+    id: EventId,
+    event: &Event,
+    Passage { stream, from, chain }: Passage,
+    reached: &mut DeliveryCounts,
+    net: &mut Network,
+) {
+    // The leaves on the way to a source lack the events that were fetched from it, or that took another path.
+    let has_event = |link: &LinkId| net.interest.leaves.leaf_on(*link) == Some(id.origin);
+    let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
+    leaves.retain(|&link| Some(link) != from);
+    net.cx.counters.forwarded += leaves.len() as u64;
+    let mut in_stream = None;
+    for link in leaves {
+        let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
+        reached.leaves.add(leaf.0);
+        // A stream can lag far behind its source's other events, so a leaf must be able to tell them apart.
+        let event = match stream {
+            Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream, chain)).clone(),
+            None => event.as_bytes().clone(),
+        };
+        let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
+        net.cx.out.push(Output::Forward { link, frame });
+    }
+}

@@ -1,0 +1,93 @@
+//! The inputs that change what the archive covers, and its messages.
+
+use super::Streams;
+use crate::BrokerId;
+use crate::envelope::{ArchiveMessage, EntryKind, FeedRequest, Stream};
+use crate::overlay::interest::Network;
+use crate::streams::archive::is_archiving;
+use crate::streams::base::base;
+
+impl Streams {
+    /// Starts or stops archiving, if the log or the broker's rights have changed.
+    pub(super) fn update_archive(&mut self, net: &mut Network) {
+        let is_active = is_archiving(&self.journal, net);
+        if is_active == self.replays.archive.is_active() {
+            return;
+        }
+        self.replays.set_archiving(is_active, base!(self), net);
+        self.roster.on_archiving_changed(&mut self.journal, net);
+        let hubs = self.journal.ledger().roster.values().filter(|it| it.entry.is_archiving).map(|it| it.entry.id);
+        for hub in hubs.collect::<Vec<_>>() {
+            self.update_followed(hub, net);
+        }
+        let known = self.readers.durable_sources(&self.sources, &self.journal, &net.cx);
+        for source in known.chain(self.journal.archive().heads.keys().copied()).collect::<Vec<_>>() {
+            self.replays.reclassify(source, base!(self), net);
+            self.check_stand_in(source, net);
+        }
+    }
+
+    /// Follows a hub if the roster says that it archives.
+    pub(crate) fn update_followed(&mut self, hub: BrokerId, net: &mut Network) {
+        let has_archive = self.journal.roster_record(hub).is_some_and(|it| it.entry.is_archiving);
+        self.set_followed(hub, has_archive && !self.journal.is_retired(hub), net);
+    }
+
+    pub(crate) fn on_reachability_changed(&mut self, net: &mut Network) {
+        self.replays.archive.update_tree(net);
+    }
+
+    fn set_followed(&mut self, hub: BrokerId, has_archive: bool, net: &mut Network) {
+        let archive = &mut self.replays.archive;
+        let is_followed =
+            has_archive && archive.is_active() && hub != net.cx.identity.id && !net.interest.is_restricted(hub);
+        let has_changed = is_followed != archive.follows(hub);
+        archive.set_followed(hub, is_followed, net);
+        if has_changed {
+            for (leaf, _) in
+                self.readers.streams_served_by(hub).into_iter().filter(|it| it.0 != hub && it.1 == Stream::Durable)
+            {
+                self.replays.reclassify(leaf, base!(self), net);
+            }
+        }
+    }
+
+    pub(super) fn on_archive_message(&mut self, from: BrokerId, message: ArchiveMessage, net: &mut Network) {
+        // The message can precede its sender's entry in the roster, and a restriction can follow that entry.
+        let is_unlisted = self.journal.roster_record(from).is_none() && net.router.topology().route(from).is_some();
+        if is_unlisted && !self.replays.archive.follows(from) || net.interest.is_restricted(from) {
+            self.set_followed(from, true, net);
+        }
+        self.replays.archive.on_message(from, message, &mut self.pacer, &mut self.journal, net);
+    }
+
+    /// Handles the commit of the archive's next entry.
+    pub(super) fn on_archived(&mut self, net: &mut Network) {
+        let Some(entry) = self.replays.on_archived(base!(self), net) else { return };
+        let is_new = !self.replays.archive.knows(entry.source);
+        if is_new || entry.kind == EntryKind::Diverged {
+            self.replays.reclassify(entry.source, base!(self), net);
+        }
+        if is_new {
+            self.journal.note_source(entry.source, &mut net.cx);
+        }
+        self.check_stand_in(entry.source, net);
+        if entry.via.is_some() {
+            self.review_absence(entry.source, net);
+        }
+    }
+
+    pub(super) fn on_audit_request(
+        &mut self,
+        leaf: BrokerId,
+        stream: Stream,
+        request: &FeedRequest,
+        net: &mut Network,
+    ) {
+        let archive = Some(&self.replays.archive).filter(|it| stream == Stream::Durable && it.is_active());
+        self.auditor.audit_for_leaf(leaf, stream, request, archive, base!(self), net);
+        if archive.is_some() {
+            self.replays.search_archive(leaf, request, base!(self), net);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The consequences of [statements](crate::streams::statements).
+
+use super::Streams;
+use crate::envelope::{Signal, Statement, StreamEnvelope, StreamMessage};
+use crate::overlay::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::roster::say_hello;
+use crate::streams::statements::state_to_peer;
+use crate::{BrokerId, CloseReason, LinkId};
+
+impl Streams {
+    /// Refuses a message on the link to a leaf if it shows an unsupported broker.
+    pub(crate) fn check_release_below(
+        &mut self,
+        link: LinkId,
+        from: BrokerId,
+        message: &StreamMessage,
+        net: &mut Network,
+    ) -> Result<(), CloseReason> {
+        let StreamMessage::Signal(Signal::Statement { hop, stated, .. }) = *message else { return Ok(()) };
+        self.statements.check_leaf(from, link, hop, stated, net)
+    }
+
+    /// Refuses a message on the uplink if it shows an unsupported broker.
+    pub(crate) fn check_release_above(
+        &mut self,
+        from: BrokerId,
+        envelope: &StreamEnvelope,
+        net: &mut Network,
+    ) -> Result<(), CloseReason> {
+        let StreamMessage::Signal(Signal::Statement { stated, .. }) = envelope.message else { return Ok(()) };
+        // The answer to a lower leaf also has the parts of the leaves below this one.
+        if envelope.named != Some(net.cx.identity.id) {
+            return Ok(());
+        }
+        self.statements.check_answer(from, stated, net)
+    }
+
+    /// Handles the timeout for a leaf's statement. Returns the link to close, if the leaf will never send one.
+    pub(crate) fn on_statement_overdue(&mut self, leaf: BrokerId, net: &mut Network) -> Option<(LinkId, CloseReason)> {
+        self.statements.on_statement_overdue(leaf, net)
+    }
+
+    /// Handles the core broker's answer to this leaf's statement.
+    pub(super) fn on_path_confirmed(
+        &mut self,
+        core: BrokerId,
+        time: Option<u64>,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        if let Some(time) = time {
+            net.cx.wall_clock.compare_with_core(time, net.cx.now);
+            self.journal.review_downtime(&mut net.cx);
+        }
+        if self.statements.on_answer(core, net) {
+            self.forget_own_requests(net);
+            self.send_own_requests(net);
+            self.request_audits(local, net);
+        }
+        self.leaf_streams.on_path_statement(net);
+        say_hello(&mut self.pacer, &self.journal, net);
+        self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
+        self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
+    }
+
+    /// Handles the signal with another core broker's statement, and answers its first.
+    pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Statement, net: &mut Network) {
+        if net.router.topology().route(from).is_some() {
+            self.statements.note_peer(from, stated, net);
+            if net.interest.note_statement(from) {
+                state_to_peer(from, &mut self.pacer, net);
+            }
+        }
+        self.roster.exchange.on_statement(from, &mut self.pacer, net);
+    }
+
+    /// States this core broker's protocols to one that widens its filters until it knows them. The statement may be
+    /// lost, so it is repeated after each step and each new route.
+    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
+        if net.interest.remote().is_widened_by(to) {
+            state_to_peer(to, &mut self.pacer, net);
+        }
+    }
+}
