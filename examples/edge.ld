@@ -7,7 +7,7 @@ SECTIONS {
     .text.rare : {
         *(.text.unlikely.* .text.*drop_in_place* .text.*Default*default* .text.*random_secrets* .text.*begin_short_backtrace*)
         *(.text.*raw_vec* .text.*5slice*starts_with* .text.*3Vec*7reserve* .text.*copy_from_slice* .text.*7Display3fmt*)
-        *(.text.*bincode* .text.*enroute_protocol*message*Serialize* .text.*enroute_filter*serialize* .text.*collect_seq*)
+        *(.text.*bincode* .text.*enroute_types*message*Serialize* .text.*enroute_filter*serialize* .text.*collect_seq*)
         *(.text.*has_patterns* .text.*pattern_count* .text.*only_pattern* .text.*formulas_cover* .text.*is_marked*)
         *(.text.*enroute_broker*mesh* .text.*Sources* .text.*streams5below* .text.*streams4feed*)
 

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::route::Route;
 use enroute_client::filter::{Conjunction, Constraint, Test};
 use enroute_client::{ClientError, Filter, Refusal, ValueRef};
-use enroute_protocol::attribute::{ENROUTE_PREFIX, FAILED, ORIGINAL_PREFIX};
+use enroute_types::attribute::{ENROUTE_PREFIX, FAILED, ORIGINAL_PREFIX};
 
 /// Advertises the import's events and its dead letters. The client restores both after a lost connection.
 pub(crate) async fn advertise(route: &mut Route<'_>, events: &Filter) -> Result<(), Failure> {

@@ -125,7 +125,7 @@ pub use common::{Bound, CleanupBudget, is_revocation};
 pub use common::{DeliveryToken, is_window_full};
 pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, RetentionPolicy, RunConfig};
 pub use enroute_covering::{Budget, MergingConfig};
-pub use enroute_protocol::*;
+pub use enroute_types::*;
 #[doc(hidden)]
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{

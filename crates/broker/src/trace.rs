@@ -12,7 +12,7 @@ use crate::overlay::subscribers::Subscription;
 use crate::status::abbreviate;
 use crate::{AnnouncedFilter, Bound, BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
-use enroute_protocol::diagnostics::is_internal_filter;
+use enroute_types::diagnostics::is_internal_filter;
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -36,7 +36,7 @@ pub(crate) fn start(arguments: &Arguments) -> Result<(), Failure> {
 fn default_directives(command: &Command, verbose: u8) -> String {
     let least = u8::from(matches!(command, Command::Run(_)));
     match verbose.max(least) {
-        0 if matches!(command, Command::Table(_)) => "error,enroute_session::live=warn",
+        0 if matches!(command, Command::Table(_)) => "error,enroute_client_core::live=warn",
         0 => "error",
         // The Raft library logs an error for each message to a replica that is down.
         1 => "error,enroute=info,openraft=off",

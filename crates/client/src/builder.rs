@@ -3,12 +3,12 @@
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
 use crate::identity::{INVITATION, stored_invitation, stored_keypair};
-use enroute_protocol::Home;
-use enroute_session::{
+use enroute_client_core::{
     Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, ReplicaAddresses, Settings,
     SlowSubscriber,
 };
 use enroute_transport::{ConnectionMeter, TransportOptions, check_address, is_websocket};
+use enroute_types::Home;
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 use std::io;

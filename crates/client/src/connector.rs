@@ -1,6 +1,6 @@
 //! A libp2p stream to the broker.
 
-use enroute_session::{ClientError, DialTarget, ReplicaAddresses};
+use enroute_client_core::{ClientError, DialTarget, ReplicaAddresses};
 use enroute_transport::{TransportOptions, check_address};
 use enroute_wire::CLIENT_PROTOCOL;
 use futures::StreamExt;

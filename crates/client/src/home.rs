@@ -2,8 +2,8 @@
 
 use crate::Builder;
 use crate::connector::Connector;
-use enroute_protocol::{BrokerId, Home, Refusal};
-use enroute_session::{Client, ClientError, DialTarget, HomeTarget};
+use enroute_client_core::{Client, ClientError, DialTarget, HomeTarget};
+use enroute_types::{BrokerId, Home, Refusal};
 use libp2p::{Multiaddr, PeerId, Stream};
 use std::sync::Arc;
 use std::time::Duration;

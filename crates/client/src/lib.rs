@@ -42,25 +42,25 @@ mod home;
 mod identity;
 
 pub use builder::{Builder, connect};
-pub use enroute_filter::{
-    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
-    ParseError, Timestamp, Value, ValueRef,
-};
-pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
 #[doc(hidden)]
-pub use enroute_session::conversion;
-pub use enroute_session::{
+pub use enroute_client_core::conversion;
+pub use enroute_client_core::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
     DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Health, HealthState, IncompleteReplay,
     InvalidResumeToken, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice, Options,
     PeerStatus, ProducerInfo, Publication, Publisher, RefusedStatus, RequestError, ResumeToken, SlowSubscriber,
     StartPosition, StatusReport, Subscribed, SubscriptionTrace, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
-pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
-pub use enroute_session::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
-pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
-pub use enroute_session::{consumer, filter_set, live, topic};
+pub use enroute_client_core::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
+pub use enroute_client_core::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use enroute_client_core::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
+pub use enroute_client_core::{consumer, filter_set, live, topic};
+pub use enroute_filter::{
+    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
+    ParseError, Timestamp, Value, ValueRef,
+};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
+pub use enroute_types::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
 pub use enroute_wire::WireError;
 #[doc(hidden)]
 pub use identity::stored_invitation;

@@ -1,10 +1,10 @@
 //! Test domains that are small enough for covering to occur, with events that distinguish all their filters.
 
+use enroute_collections::Order;
 use enroute_filter::{
     Class, Comparison, Conjunction, Constraint, Event, Filter, Limits, Number, Test, Timestamp, Value, ValueRef,
     ValueSet,
 };
-use enroute_tables::Order;
 use proptest::prelude::*;
 use std::sync::Arc;
 

@@ -13,8 +13,8 @@
 //!   once.
 
 use enroute_client::{Builder, parse_address};
+use enroute_client_core::Options;
 use enroute_gateway::{Gateway, GatewayConfig, parse_mqtt_address};
-use enroute_session::Options;
 use std::error::Error;
 
 #[tokio::main]

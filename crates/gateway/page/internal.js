@@ -1,4 +1,4 @@
-// Hides Enroute's own clients, groups and filters, by the rules of crates/protocol/src/diagnostics.rs.
+// Hides Enroute's own clients, groups and filters, by the rules of crates/types/src/diagnostics.rs.
 
 const OWN_CLIENT =
   /^(follows revocations|http (gateway|trace|(observer|publisher)( .*)?)|mqtt (\$SYS|shared|retained messages))$/;

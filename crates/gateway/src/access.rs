@@ -9,14 +9,14 @@ use crate::token::{self, TokenHash, TokenId};
 use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use enroute_client_core::{Client, ClientError, Notice};
 use enroute_filter::{Event, Filter, Limit, Limits, ValueRef};
-use enroute_protocol::attribute::ROWS;
-use enroute_protocol::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
-use enroute_protocol::{
+use enroute_types::attribute::ROWS;
+use enroute_types::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
+use enroute_types::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
     page_filter,
 };
-use enroute_session::{Client, ClientError, Notice};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;

@@ -1,6 +1,6 @@
 //! The errors of starting and reloading a gateway.
 
-use enroute_session::ClientError;
+use enroute_client_core::ClientError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! The HTTP and MQTT gateway of Enroute. It lets curl, browsers and devices publish and subscribe without an Enroute
 //! client, and serves a broker's status and metrics.
 //!
-//! A [`Gateway`] uses only [`Client`](enroute_session::Client) handles. You supply a function that creates them,
+//! A [`Gateway`] uses only [`Client`](enroute_client_core::Client) handles. You supply a function that creates them,
 //! either from a node in the same process or over the network.
 //!
 //! ```no_run

@@ -2,8 +2,8 @@
 
 use crate::problem::Problem;
 use bytes::Bytes;
+use enroute_client_core::conversion::payload;
 use enroute_filter::{Event, Value};
-use enroute_session::conversion::payload;
 
 pub(crate) use payload::{Converted, extend, may_have_fields, value};
 

@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
-use enroute_session::ReplicaStatus;
+use enroute_client_core::ReplicaStatus;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -46,7 +46,7 @@ impl ReplicaProbes {
             .with_state(status);
         let stop = CancellationToken::new();
         let stopping = stop.clone();
-        let incoming = connections(listener, enroute_session::descriptors::Kind::Replica);
+        let incoming = connections(listener, enroute_client_core::descriptors::Kind::Replica);
         let admit = |quota: &Quota| quota.try_take(MAX_CONNECTIONS);
         let accept = accept(incoming, Quota::default(), admit, move |stream, _, permit| {
             spawn(serve_http(stream, router.clone(), None, stopping.clone(), Some(Place::regular(permit))));

@@ -3,8 +3,8 @@
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use enroute_client_core::ClientError;
 use enroute_filter::{EventError, JsonError, LimitExceeded, ParseError};
-use enroute_session::ClientError;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
@@ -180,7 +180,7 @@ impl From<ClientError> for Problem {
             }
             ClientError::Protocol { .. } => (StatusCode::BAD_GATEWAY, "broker_unreadable"),
         };
-        if error == enroute_protocol::Refusal::NotAdvertised.into() {
+        if error == enroute_types::Refusal::NotAdvertised.into() {
             return Problem::new(status, kind, "the event does not match the gateway's setting `advertise`")
                 .hint("send it to the broker that advertises such events");
         }
@@ -206,8 +206,8 @@ const HINTS: [(&str, &str); 10] = [
     ("unknown_name", "check the name with GET /v1/durable, or create the subscription with a filter"),
 ];
 
-fn refused(refusal: &enroute_protocol::Refusal) -> (StatusCode, &'static str) {
-    use enroute_protocol::{Refusal, RejectionKind};
+fn refused(refusal: &enroute_types::Refusal) -> (StatusCode, &'static str) {
+    use enroute_types::{Refusal, RejectionKind};
     match refusal {
         Refusal::NotAdvertised => (StatusCode::FORBIDDEN, "not_allowed"),
         Refusal::UnknownName { .. } => (StatusCode::NOT_FOUND, "unknown_name"),

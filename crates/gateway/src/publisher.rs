@@ -4,9 +4,9 @@
 //! advertise before its first event. An access rule may permit only a part of the filter, and may change without
 //! notice. A session therefore advertises whenever an event is outside of what it has been granted so far.
 
+use enroute_client_core::{Client, ClientError};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError};
+use enroute_types::Refusal;
 use futures::FutureExt;
 use std::sync::Arc;
 use tokio::sync::Mutex;

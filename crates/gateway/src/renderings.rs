@@ -4,7 +4,7 @@
 //! id only selects a slot. A hit needs equal content, so a repeated or forged id cannot reveal another event.
 
 use enroute_filter::Event;
-use enroute_protocol::EventId;
+use enroute_types::EventId;
 
 /// The number of events by which subscribers may be apart and still share renderings.
 const SLOTS: usize = 4_096;
@@ -75,7 +75,7 @@ impl<T: Copy> Renderings<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_protocol::BrokerId;
+    use enroute_types::BrokerId;
 
     fn key(sequence: u64, event: &Event) -> Key<'_> {
         Key { id: EventId { origin: BrokerId(1), incarnation: 1, sequence }, event, format: 0 }

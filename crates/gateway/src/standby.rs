@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::header::{CONNECTION, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::IntoResponse;
-use enroute_session::{Client, ClientError, Options};
+use enroute_client_core::{Client, ClientError, Options};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};

@@ -2,7 +2,7 @@
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_session::{Client, StatusReport};
+use enroute_client_core::{Client, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

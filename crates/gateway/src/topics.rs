@@ -1,18 +1,18 @@
 //! MQTT-style topics. Their conversion is that of all clients, with its errors as problems.
 
 use crate::problem::Problem;
+use enroute_client_core::topic::TopicError;
 use enroute_filter::Filter;
-use enroute_session::topic::TopicError;
 
-pub(crate) use enroute_session::conversion::MAX_LEVELS;
-pub(crate) use enroute_session::conversion::topics::{
+pub(crate) use enroute_client_core::conversion::MAX_LEVELS;
+pub(crate) use enroute_client_core::conversion::topics::{
     LEVEL_NAMES, NO_LEVELS, attributes, has_wildcard_or_nul, is_consistent, is_contradictory, lacks_levels,
     push_attributes,
 };
 
 /// Converts an MQTT topic filter.
 pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
-    Ok(enroute_session::conversion::topics::filter(pattern)?)
+    Ok(enroute_client_core::conversion::topics::filter(pattern)?)
 }
 
 impl From<TopicError> for Problem {

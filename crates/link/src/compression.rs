@@ -216,7 +216,7 @@ impl Decompressor {
 mod tests {
     use super::*;
     use enroute_filter::Event;
-    use enroute_protocol::{BrokerId, EventFrame, EventId};
+    use enroute_types::{BrokerId, EventFrame, EventId};
     use enroute_wire::{DataFrame, Traffic, encode_event_frame};
     use rand::rngs::StdRng;
     use rand::{Rng, RngExt, SeedableRng};

@@ -20,7 +20,7 @@ use crate::rows::StoredRow;
 use crate::{Counters, Key, TableOptions};
 use bytes::{Buf, BufMut, Bytes};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, EventId};
+use enroute_types::{BrokerId, EventId};
 use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! A map from keys to values that stays compact at millions of entries, and never pauses to grow.
 
 use crate::Key;
-use enroute_tables::{Directory, Pages};
+use enroute_collections::{Directory, Pages};
 
 /// Each entry has a slot, whose number stays the same until the entry is removed.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use crate::retained::{self, FROM_MAP, WatchedTopics, retained_topic};
 use crate::rows::{Rows, StoredRow};
 use crate::{Counters, Key, LeaveReason, TableOptions, key};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::attribute::MQTT_RETAIN;
+use enroute_types::attribute::MQTT_RETAIN;
 use std::collections::VecDeque;
 
 /// The tombstone of a deletion without an order keeps that of its row under this name. An event revives the key only if

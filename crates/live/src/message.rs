@@ -18,9 +18,9 @@ use crate::options::millis;
 use crate::{Counters, Key, LeaveReason, Query};
 use bytes::{Buf, BufMut, Bytes};
 use enroute_filter::{Conjunction, Constraint, Event, EventError, Filter, Limits, Test, ValueRef};
-use enroute_protocol::attribute::WHERE;
-use enroute_protocol::rights::guard_read;
-use enroute_protocol::{ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, is_table_event};
+use enroute_types::attribute::WHERE;
+use enroute_types::rights::guard_read;
+use enroute_types::{ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, is_table_event};
 use std::sync::Arc;
 use std::time::Duration;
 

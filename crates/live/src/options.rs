@@ -89,7 +89,7 @@ impl TableOptions {
         TableOptions { expire_after: Some(duration), ..self }
     }
 
-    /// The messages outside the scope that clear retained topics. This is for the driver in `enroute-session`.
+    /// The messages outside the scope that clear retained topics. This is for the driver in `enroute-client-core`.
     #[doc(hidden)]
     pub fn clearings(&self) -> Option<Filter> {
         crate::retained::marked_clearings(&self.scope)

@@ -6,8 +6,8 @@
 //! scope's fields.
 
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
-use enroute_protocol::BrokerId;
-use enroute_protocol::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_RETAIN};
+use enroute_types::BrokerId;
+use enroute_types::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_RETAIN};
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 

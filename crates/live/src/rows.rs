@@ -5,9 +5,9 @@ use crate::Key;
 use crate::key_map::KeyMap;
 use crate::retained::{self, FROM_MAP, retained_topic, stated_time};
 use crate::value_index::ValueIndexes;
+use enroute_collections::{Directory, prefetch, prefetch_all};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::EventId;
-use enroute_tables::{Directory, prefetch, prefetch_all};
+use enroute_types::EventId;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The memory of a row besides its event and key: the slot, the index, the log, and the allocator's rounding.

@@ -11,7 +11,7 @@ use crate::view::Contents;
 use crate::views::Views;
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::{BrokerId, EventId, is_table_event};
+use enroute_types::{BrokerId, EventId, is_table_event};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -261,7 +261,7 @@ impl Table {
     }
 }
 
-/// These methods are for the driver in `enroute-session`, and may change.
+/// These methods are for the driver in `enroute-client-core`, and may change.
 #[doc(hidden)]
 impl Table {
     /// Records that the table lacks the events of this age and older, which matters unless their rows have expired.

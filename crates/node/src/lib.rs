@@ -100,24 +100,24 @@ pub use enroute_broker::{
     RetentionPolicy, Right, StatusExt,
 };
 pub use enroute_broker::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
-pub use enroute_filter::{
-    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
-    ParseError, Timestamp, Value, ValueRef,
-};
-pub use enroute_session::{
+pub use enroute_client_core::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
     ConnectionStatus, Delivery, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice,
     Options, PeerStatus, Publication, Publisher, RefusedStatus, RequestError, SlowSubscriber, Subscribed,
     SubscriptionTrace, Trace, Verdict, WhenFull,
 };
-pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
-pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
-pub use enroute_session::{
+pub use enroute_client_core::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
+pub use enroute_client_core::{DroppedEvents, Health, HealthState, StatusReport};
+pub use enroute_client_core::{
     DurableHandle, DurableInfo, DurableListing, DurableOptions, IncompleteReplay, InvalidResumeToken, ResumeToken,
     StartPosition, WaitingEvent,
 };
-pub use enroute_session::{KeyedReceipt, TraceContext};
-pub use enroute_session::{consumer, filter_set, live};
+pub use enroute_client_core::{KeyedReceipt, TraceContext};
+pub use enroute_client_core::{consumer, filter_set, live};
+pub use enroute_filter::{
+    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
+    ParseError, Timestamp, Value, ValueRef,
+};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, read_revocation, revoke};

@@ -9,7 +9,7 @@ use crate::neighbours::peers::peer_id_in;
 use crate::security::access::Principal;
 use crate::{NodeBuilder, NodeError};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
-use enroute_session::{Client, ClientError, NodeStatus, Options, PendingPublications, StatusReport};
+use enroute_client_core::{Client, ClientError, NodeStatus, Options, PendingPublications, StatusReport};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
 use libp2p::{Multiaddr, PeerId};
@@ -107,7 +107,7 @@ impl Node {
     }
 
     /// Adds a gateway's MQTT clients to the status, and lets admin clients list them.
-    pub fn report_devices(&self, directory: Arc<dyn enroute_session::DeviceDirectory>) {
+    pub fn report_devices(&self, directory: Arc<dyn enroute_client_core::DeviceDirectory>) {
         *self.handles.status.devices.lock() = Some(directory);
     }
 
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
-    pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
+    pub fn report_replicas(&self, status: impl Fn() -> enroute_client_core::ReplicaSetStatus + Send + Sync + 'static) {
         let _ = self.handles.status.replicas.set(Box::new(status));
     }
 
@@ -152,7 +152,7 @@ impl Node {
 
     /// The account of the node's memory. Only the `enroute` program uses it, and it may change.
     #[doc(hidden)]
-    pub fn memory(&self) -> Arc<enroute_session::memory::Account> {
+    pub fn memory(&self) -> Arc<enroute_client_core::memory::Account> {
         Arc::clone(&self.clients.account)
     }
 

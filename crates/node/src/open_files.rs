@@ -1,6 +1,6 @@
 //! The process's limit on open files.
 
-use enroute_session::descriptors::BUDGET;
+use enroute_client_core::descriptors::BUDGET;
 
 /// The limit on clients grows with the limit on open files up to this number, because some systems set none.
 pub(crate) const MAX_COUNTED_FILES: u32 = 1 << 19;

@@ -6,7 +6,7 @@ use crate::operation::{Operation, spawn};
 use crate::runtime::check_broker_can_start;
 use enroute_client::{Builder, SlowSubscriber, parse_address};
 use enroute_node::{AccessRules, Node, Options, Settings, read_keypair};
-use enroute_protocol::software::Software;
+use enroute_types::software::Software;
 use pyo3::prelude::*;
 use std::path::PathBuf;
 

@@ -17,7 +17,7 @@ use crate::frame::frame_length;
 use crate::layout::Reader;
 use crate::{Frame, Kind, WireError};
 use bytes::{BufMut, BytesMut};
-use enroute_protocol::EventId;
+use enroute_types::EventId;
 use std::time::Duration;
 
 const KIND: Kind = Kind::Delivery;
@@ -65,7 +65,7 @@ pub fn read_unknown_age(field: Duration) -> Option<Duration> {
 mod tests {
     use super::*;
     use crate::{FrameReader, ServerFrame, Traffic};
-    use enroute_protocol::BrokerId;
+    use enroute_types::BrokerId;
 
     #[test]
     fn an_age_is_read_back_and_never_passes_for_a_delivery() {

@@ -34,7 +34,7 @@ use crate::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_filter::{Filter, Limit, Limits};
-use enroute_protocol::{
+use enroute_types::{
     BrokerId, Command, Delivery, EventId, Gap, Mode, Position, Purpose, Receipt, Refusal, Reply, RequestId,
 };
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ pub struct ClientHello {
     /// The name and version of the software, for display.
     pub software: ShortText,
     /// The text of the invitation that identifies the client's team to the access rules, of at most
-    /// [`MAX_INVITATION`](enroute_protocol::MAX_INVITATION) bytes.
+    /// [`MAX_INVITATION`](enroute_types::MAX_INVITATION) bytes.
     pub invitation: Option<Bytes>,
 }
 
@@ -210,7 +210,7 @@ pub enum ClientFrame {
         request: RequestId,
     },
     /// Asks how an event would be routed. The response is a [`ServerFrame::Status`] with a
-    /// [`Trace`](enroute_protocol::Trace).
+    /// [`Trace`](enroute_types::Trace).
     Trace {
         /// The number of the request.
         request: RequestId,

@@ -4,7 +4,7 @@ use crate::frame::{PREFIX_SIZE, put_fields, put_frame};
 use crate::layout::Reader;
 use crate::{Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed};
 use bytes::{Bytes, BytesMut};
-use enroute_protocol::{CloseReason, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
+use enroute_types::{CloseReason, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use crate::layout::{Reader, put_varint, varint_size};
 use crate::{DataHello, Frame, Kind, Traffic, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_filter::Limit;
-use enroute_protocol::{BrokerId, EventFrame, EventId};
+use enroute_types::{BrokerId, EventFrame, EventId};
 use smallvec::SmallVec;
 
 const VERSION: u8 = 1;

@@ -7,7 +7,7 @@ use crate::event::{EVENT_ID_SIZE, HEADER_START};
 use crate::layout::split_varint;
 use crate::{FrameReader, Kind, MAX_EVENT, Names};
 use bytes::Bytes;
-use enroute_protocol::{BrokerId, Delivery, EventFrame, EventId, RequestId};
+use enroute_types::{BrokerId, Delivery, EventFrame, EventId, RequestId};
 use smallvec::SmallVec;
 
 impl FrameReader {

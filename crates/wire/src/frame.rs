@@ -53,29 +53,29 @@ pub enum Kind {
     Goodbye = 0x04,
     /// A heartbeat.
     KeepAlive = 0x05,
-    /// A [`Message`](enroute_protocol::Message).
+    /// A [`Message`](enroute_types::Message).
     Message = 0x06,
-    /// A [`Message`](enroute_protocol::Message) with its origin's signature or MACs.
+    /// A [`Message`](enroute_types::Message) with its origin's signature or MACs.
     Signed = 0x07,
     /// [`DataHello`](crate::DataHello).
     DataHello = 0x10,
-    /// An [`EventFrame`](enroute_protocol::EventFrame).
+    /// An [`EventFrame`](enroute_types::EventFrame).
     Event = 0x11,
     /// [`ClientHello`](crate::ClientHello).
     ClientHello = 0x20,
     /// [`ServerHello`](crate::ServerHello).
     ServerHello = 0x21,
-    /// A [`Command`](enroute_protocol::Command) with the number of the request.
+    /// A [`Command`](enroute_types::Command) with the number of the request.
     Request = 0x22,
     /// An event to publish, with the number of the request.
     Publish = 0x23,
     /// A request for the broker's status.
     StatusRequest = 0x24,
-    /// A [`Reply`](enroute_protocol::Reply).
+    /// A [`Reply`](enroute_types::Reply).
     Reply = 0x25,
     /// The broker's status.
     Status = 0x26,
-    /// A [`Delivery`](enroute_protocol::Delivery).
+    /// A [`Delivery`](enroute_types::Delivery).
     Delivery = 0x27,
     /// Credit for further deliveries.
     Credit = 0x28,
@@ -83,7 +83,7 @@ pub enum Kind {
     Receipts = 0x29,
     /// The number of events dropped for a slow client.
     Lost = 0x2a,
-    /// An event to publish with a [`Purpose`](enroute_protocol::Purpose), and the number of the request.
+    /// An event to publish with a [`Purpose`](enroute_types::Purpose), and the number of the request.
     PublishAs = 0x2b,
     /// Reliable events that a client may have missed.
     Gap = 0x2c,

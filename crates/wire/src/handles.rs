@@ -20,7 +20,7 @@ use crate::frame::{PREFIX_SIZE, frame_length, put_frame};
 use crate::layout::{Reader, put_varint};
 use crate::{Frame, Kind, MAX_NAME_BYTES, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_protocol::{EventId, Handles};
+use enroute_types::{EventId, Handles};
 use std::sync::Arc;
 
 const KIND: Kind = Kind::Delivery;
@@ -147,7 +147,7 @@ pub fn keep_definitions(frame: &[u8], out: &mut BytesMut) {
 mod tests {
     use super::*;
     use crate::{FrameReader, ServerFrame, Traffic, encode_delivery};
-    use enroute_protocol::{BrokerId, Delivery};
+    use enroute_types::{BrokerId, Delivery};
 
     const ID: EventId = EventId { origin: BrokerId(0), incarnation: 0, sequence: 0 };
 

@@ -5,7 +5,7 @@ use crate::frame::put_fields;
 use crate::layout::{Reader, put_text};
 use crate::{BROKER_VERSIONS, Frame, Kind, ShortText, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_protocol::{BrokerId, MAX_INVITATION, Role};
+use enroute_types::{BrokerId, MAX_INVITATION, Role};
 use std::fmt;
 
 /// The maximum size in bytes of any hello, its response, or a goodbye.

@@ -13,7 +13,7 @@
 use crate::frame::{PREFIX_SIZE, frame_length, put_fields};
 use crate::{DataHello, Frame, FrameReader, Kind, Traffic, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_protocol::MAX_INVITATION;
+use enroute_types::MAX_INVITATION;
 
 const ACK: u8 = 0x08;
 const RENEWAL: u8 = 0x09;
@@ -150,7 +150,7 @@ impl FrameReader {
 mod tests {
     use super::*;
     use crate::DataFrame;
-    use enroute_protocol::BrokerId;
+    use enroute_types::BrokerId;
 
     fn reader(traffic: Traffic, bytes: &[u8]) -> FrameReader {
         let mut reader = FrameReader::new(traffic);

@@ -6,7 +6,7 @@
 
 use crate::{Kind, WireError, codec};
 use bytes::BytesMut;
-use enroute_protocol::{ControlBatch, InterestPart, LinkState, MAX_BATCH_MESSAGES, Routed};
+use enroute_types::{ControlBatch, InterestPart, LinkState, MAX_BATCH_MESSAGES, Routed};
 use sha2::{Digest, Sha256};
 
 /// The domain separator at the start of every MAC input.

@@ -68,7 +68,7 @@ impl ReplicaHello {
 mod tests {
     use super::*;
     use crate::{CLIENT_VERSIONS, FrameReader, ServerFrame, Traffic};
-    use enroute_protocol::BrokerId;
+    use enroute_types::BrokerId;
 
     fn frame(bytes: &[u8]) -> Frame {
         let mut frames = FrameReader::new(Traffic::ToClient);

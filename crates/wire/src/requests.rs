@@ -22,7 +22,7 @@ use crate::layout::Reader;
 use crate::{ClientFrame, Kind, ShortText, WireError};
 use bytes::{BufMut, BytesMut};
 use enroute_filter::Filter;
-use enroute_protocol::{
+use enroute_types::{
     BrokerId, Command, ConsumerLimits, EventId, Home, MemberOptions, Position, Purpose, Receipt, Refusal, Reply,
     RequestId,
 };
@@ -222,7 +222,7 @@ pub fn decode_reply(json: &str) -> Result<Reply, WireError> {
 mod tests {
     use super::*;
     use crate::{Frame, FrameReader, ServerFrame, Traffic};
-    use enroute_protocol::{DurableCommand, SessionChange, SessionCommand};
+    use enroute_types::{DurableCommand, SessionChange, SessionCommand};
 
     const REQUEST: RequestId = RequestId(7);
 

@@ -11,7 +11,7 @@
 use crate::layout::{Reader, put_varint, varint_size};
 use crate::{Frame, Kind, MAX_CONTROL, WireError, codec, mac};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_protocol::{AnnouncedFilter, BrokerId, LinkState, Message, Placement, Scope, ScopeRecord, Version};
+use enroute_types::{AnnouncedFilter, BrokerId, LinkState, Message, Placement, Scope, ScopeRecord, Version};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;

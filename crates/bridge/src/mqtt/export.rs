@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::message::Outgoing;
 use crate::template::Template;
 use bytes::BytesMut;
-use enroute_session::conversion::is_retained;
+use enroute_client_core::conversion::is_retained;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Codec, Connect, Packet, PublishAck, PublishAckReason, PublishProperties};
 use std::collections::HashMap;

@@ -9,7 +9,7 @@ use crate::import::{MAX_BATCH, Source};
 use crate::message::{Addressing, Incoming};
 use crate::template::is_mqtt_text;
 use bytes::Bytes;
-use enroute_session::conversion::MessageOptions;
+use enroute_client_core::conversion::MessageOptions;
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{
     Connect, Packet, PublishAck, RetainHandling, Subscribe, SubscribeAckReason, SubscriptionOptions,

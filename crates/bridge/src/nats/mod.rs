@@ -41,7 +41,7 @@ pub(crate) struct Import {
     stream: Option<String>,
     advertise: Option<String>,
     subject: Option<String>,
-    #[serde(default, deserialize_with = "enroute_session::units::optional_duration")]
+    #[serde(default, deserialize_with = "enroute_client_core::units::optional_duration")]
     ack_wait: Option<Duration>,
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct WebhookSettings {
     secret: Option<Secret>,
     #[serde(default)]
     headers: BTreeMap<String, Secret>,
-    #[serde(default, deserialize_with = "enroute_session::units::optional_duration")]
+    #[serde(default, deserialize_with = "enroute_client_core::units::optional_duration")]
     timeout: Option<Duration>,
     max_in_flight: Option<u16>,
     #[serde(default)]

@@ -2,7 +2,7 @@
 
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use enroute_filter::{Event, Filter};
-use enroute_protocol::rights;
+use enroute_types::rights;
 
 /// The events that a restricted broker may publish and receive. It also covers the broker's clients and leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The most expensive subscription of one matcher, for the status.
 
 use enroute_filter::Filter;
-use enroute_protocol::ExpensiveSubscription;
+use enroute_types::ExpensiveSubscription;
 
 const MAX_FILTER_CHARS: usize = 200;
 

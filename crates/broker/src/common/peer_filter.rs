@@ -25,10 +25,10 @@
 
 use super::{Batch, Matcher};
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
+use enroute_collections::Pages;
 use enroute_filter::keys::{Body, Searched, add_bound, entries, searches};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, SubscriptionId};
-use enroute_tables::Pages;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -44,7 +44,7 @@
 //! | a stored gap of the subscription with the empty name | the start or end of a delay |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
 //!
-//! # Defined by `enroute-protocol`
+//! # Defined by `enroute-types`
 //!
 //! Clients and drivers need these too: the bits of the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
@@ -224,7 +224,7 @@ pub(crate) const PARENT: BrokerId = BrokerId(0);
 
 /// Reserved attribute names: those of events, and the marks that only announced filters have.
 pub(crate) mod attribute {
-    pub(crate) use enroute_protocol::attribute::*;
+    pub(crate) use enroute_types::attribute::*;
 
     /// Clients may not filter on an attribute that starts with this character. It sorts before all others.
     pub(crate) const INTERNAL_PREFIX: char = '\u{1}';

@@ -8,7 +8,7 @@ use super::{Journal, Ledger, LogRecord, OnCommit};
 use crate::context::Context;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap};
-use enroute_protocol::TABLE_SUBSCRIPTION_PREFIX;
+use enroute_types::TABLE_SUBSCRIPTION_PREFIX;
 use std::sync::Arc;
 
 /// A step in a delay of all durable subscriptions. The numbers are in the log.

@@ -18,7 +18,7 @@ use super::Journal;
 use super::notes::Note;
 use crate::context::Context;
 use crate::{Position, Refusal, RejectionKind, Time};
-use enroute_tables::Directory;
+use enroute_collections::Directory;
 use queue::Queue;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -89,7 +89,7 @@ mod tests {
     use crate::EventId;
     use crate::envelope::Stream;
     use crate::journal::read_entry;
-    use enroute_protocol::TABLE_SUBSCRIPTION_PREFIX;
+    use enroute_types::TABLE_SUBSCRIPTION_PREFIX;
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }

@@ -10,7 +10,7 @@ use crate::streams::readers::{GivenUp, Supply};
 use crate::streams::roster::{Listing, release_sessions, send_goodbye_down};
 use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, Reply, RequestId, StatusExt};
 use enroute_filter::Filter;
-use enroute_protocol::diagnostics::name_brokers;
+use enroute_types::diagnostics::name_brokers;
 use std::sync::Arc;
 
 impl Streams {

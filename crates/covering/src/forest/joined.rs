@@ -8,8 +8,8 @@ use crate::forest::postponed::Postponed;
 use crate::forest::summary::PredicateSummary;
 use crate::forest::{Forest, RootChange, RootDifference};
 use crate::index::predicates;
+use enroute_collections::Order;
 use enroute_filter::Conjunction;
-use enroute_tables::Order;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 

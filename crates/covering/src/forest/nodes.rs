@@ -1,7 +1,7 @@
 //! The nodes of a forest: conjunctions with their owners, and the trees they form.
 
+use enroute_collections::{Directory, Pages, prefetch};
 use enroute_filter::Conjunction;
-use enroute_tables::{Directory, Pages, prefetch};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a node. The id of a removed node is reused.

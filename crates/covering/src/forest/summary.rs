@@ -3,8 +3,8 @@
 use crate::budget::interval_count;
 use crate::index::span::{Code, Span};
 use crate::relation::pattern::size;
+use enroute_collections::Order;
 use enroute_filter::{Conjunction, Test};
-use enroute_tables::Order;
 use std::cmp::Ordering;
 use std::sync::Arc;
 

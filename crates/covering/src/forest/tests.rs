@@ -480,7 +480,7 @@ fn the_largest_roots_count_their_descendants() {
 
 #[test]
 fn lists_of_values_are_compared_with_few_others() {
-    let value = |number: u64| format!("airport {}", enroute_tables::hash_number(number, 7) % 200);
+    let value = |number: u64| format!("airport {}", enroute_collections::hash_number(number, 7) % 200);
     for is_negated in [false, true] {
         let mut forest = Forest::new();
         let compared = comparisons(|| {

@@ -6,9 +6,9 @@
 //! one example finds that root.
 
 use super::predicate_forest::{Posting, PredicateForest};
+use enroute_collections::{Multimap, Order};
 use enroute_filter::keys::{Cell, Grids, cells, literals, pattern_literals};
 use enroute_filter::{Test, ValueRef, ValueSet};
-use enroute_tables::{Multimap, Order};
 use std::hash::BuildHasher;
 
 /// The block size of [`Keyed::spans`]. It is small, because compact spans reject few of a block's other roots.

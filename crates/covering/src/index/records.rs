@@ -5,8 +5,8 @@ use crate::forest::nodes::{NodeId, Nodes};
 use crate::index::pattern_bits::PatternBits;
 use crate::index::predicate_forest::{Key, Posting};
 use crate::index::span::{CompactSpan, Span};
+use enroute_collections::{prefetch, prefetch_all};
 use enroute_filter::Test;
-use enroute_tables::{prefetch, prefetch_all};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// A list from a small domain. It covers the shorter ones with the same number.
 fn list(number: u64, length: u64) -> Conjunction {
-    let value = |place| format!("airport {}", enroute_tables::hash_number(8 * number + place, 7) % 200);
+    let value = |place| format!("airport {}", enroute_collections::hash_number(8 * number + place, 7) % 200);
     let values: Vec<String> = (0..length).map(value).collect();
     let test = Test::one_of(values.iter().map(|value| value.as_str().into()));
     Conjunction::new([Constraint::new("dest", test)]).expect("the list has values")

@@ -7,7 +7,7 @@
 
 use crate::formula::number_or_time;
 use crate::{Class, Conjunction, Constraint, Filter, Test, ValueSet};
-use enroute_tables::Order;
+use enroute_collections::Order;
 
 /// Returns the conjunctions as encoding 2 writes them, or `None` if it cannot represent them.
 pub(super) fn narrow(conjunctions: &[Conjunction]) -> Option<Vec<Conjunction>> {

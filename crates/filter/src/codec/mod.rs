@@ -37,7 +37,7 @@ use crate::set::{
     BoolSet, DiscreteOrder, Interval, Intervals, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval,
 };
 use crate::{Conjunction, Constraint, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::borrow::Cow;
 
 /// The layout version for filters without formulas.

@@ -32,7 +32,7 @@
 
 use crate::{Limit, LimitExceeded, Limits, Timestamp, Value, ValueRef};
 use bytes::Bytes;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::cmp::Ordering;
 use std::fmt;
 

@@ -8,7 +8,7 @@
 
 use super::{ENTRY_BYTES, Event, HEADER_BYTES, Header, entry};
 use crate::{Limit, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 
 pub(super) const FAR: u8 = 0x80;
 /// The bits of an entry's fourth byte that hold the type.

@@ -16,7 +16,7 @@ use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WID
 use crate::inline_vec::InlineVec;
 use crate::{ArrayCache, Event, FormulaTest, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use super::check::{EXPECTED_POLYGON, EXPECTED_RING, MAX_POLYGON_POINTS, inside_p
 use super::eval::StackValue;
 use super::{Check, CheckKind};
 use crate::{Limit, Number};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::bounds::{needles, points, spelling};
 use super::{Formula, Step};
 use crate::json::object_members;
 use crate::{Comparison, Conjunction, Event, Filter, FormulaTest, Limit, Test, Value, ValueRef, ValueSet};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use serde_json::value::RawValue;
 use std::ops::Range;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use super::regex::{Widened, widen};
 use super::{Constant, Formula, FormulaTest, Operation, Step, address};
 use crate::keys::{is_computed_equality, string_literals};
 use crate::{Conjunction, Constraint, Filter, Limit, Test, ValueRef, ValueSet};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::net::IpAddr;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use super::eval::StackValue;
 use super::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, LimitExceeded, Number, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 
 /// The result of folding a formula's constants.
 #[derive(Clone, Debug, PartialEq)]

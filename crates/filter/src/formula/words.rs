@@ -5,7 +5,7 @@
 
 use super::casefold;
 use crate::keys::{Form, Needed, Tree};
-use enroute_tables::Order;
+use enroute_collections::Order;
 
 /// The most bytes in all terms of one test. That many still fit into an announcement.
 const MAX_LIST_BYTES: usize = 32 << 10;

@@ -8,7 +8,7 @@ use super::hidden::Candidates;
 use super::{Fields, Flattener, JsonError, JsonEvent, JsonReader, JsonWarning, Strictness, Target, array, shape};
 use super::{encoded_size, explain_syntax_error};
 use crate::{Event, Limit, Limits, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::borrow::Cow;
 
 impl Event {

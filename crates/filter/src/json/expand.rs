@@ -12,7 +12,7 @@ use super::hidden::{MAX_MARKERS, is_marker};
 use super::payload::without_suffix;
 use super::shape::DEAD_LETTER_PREFIX;
 use crate::{Event, Limit, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use super::payload::warning;
 use super::shape::DEAD_LETTER_PREFIX;
 use super::{PayloadFields, encoded_size};
 use crate::{Event, EventError, Limit, Limits, RawValue, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::BTreeSet;
 
 /// An event that needs more markers gets only [`Event::HIDDEN`].

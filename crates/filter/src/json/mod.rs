@@ -30,7 +30,7 @@ pub(crate) use shape::extend_shape;
 use crate::event::ENTRY_BYTES;
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
 use array::Canonical;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use repair::RepairedText;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;

@@ -7,7 +7,7 @@ use super::hidden::{Candidates, top_level_member};
 use super::repair::{self, RepairedText};
 use super::{Flattener, JsonReader, Strictness, Target, shortened};
 use crate::{Event, EventError, Limit, Limits, Value};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;

@@ -14,7 +14,7 @@
 use super::array::{self, push_json};
 use super::output::{push_key, push_value};
 use crate::{Event, Value, ValueRef};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use serde_json::Value as Json;
 use std::borrow::Cow;
 use std::collections::HashSet;

@@ -11,7 +11,7 @@
 
 use super::shared_bytes;
 use crate::{Number, StringTerm, Timestamp, ValueRef, ValueSet};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::hash::{BuildHasher, Hash};
 
 /// The low bits of an ordinal. They separate the up to 1,025 integers that round to the same float.

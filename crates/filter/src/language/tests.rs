@@ -296,7 +296,7 @@ fn areas_agree_with_the_reference() {
 #[test]
 fn groups_of_patterns_beyond_the_limit_agree_with_the_reference() {
     let word = |number: u64| format!("É{}.{}", number / 6 % 4, number % 6);
-    let text = |number| (0..7).map(|at| word(enroute_tables::hash_number(number, at)) + "\n").collect::<String>();
+    let text = |number| (0..7).map(|at| word(enroute_collections::hash_number(number, at)) + "\n").collect::<String>();
     let events = (0..300).map(|number| Event::builder().attribute("a", text(number).replacen('.', "x", 1)));
     let events: Vec<_> = events.chain([Event::builder().attribute("a", 1)]).map(|it| it.build().unwrap()).collect();
     for (groups, shape) in [(3, "a ILIKE '%#%'"), (4, "a CONTAINS '#'"), (3, "a LIKE '_%#_%'")] {

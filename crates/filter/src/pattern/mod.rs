@@ -2,7 +2,7 @@
 
 mod search;
 
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;

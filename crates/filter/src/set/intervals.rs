@@ -1,7 +1,7 @@
 //! Sets over an ordered domain, stored as sorted intervals. Numbers, timestamps and strings all use this algebra.
 
 use crate::inline_vec::InlineVec;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 

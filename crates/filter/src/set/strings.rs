@@ -3,7 +3,7 @@
 use super::{DiscreteOrder, Interval, Intervals};
 use crate::Pattern;
 use crate::pattern::Like;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::sync::Arc;
 
 /// From this many patterns or terms on, their signatures are compared first.

@@ -44,7 +44,7 @@ pub struct Issuer {
     #[serde(default = "default_max_streams")]
     pub max_streams: NonZeroUsize,
     /// Maximum size of each private table of a live query, in bytes. Default: 1 MiB.
-    #[serde(default = "default_max_table_size", deserialize_with = "enroute_session::units::size")]
+    #[serde(default = "default_max_table_size", deserialize_with = "enroute_client_core::units::size")]
     pub max_table_size: usize,
     /// Maximum durable subscriptions of one user, which are named `USER:1`, `USER:2` and so on. Above 0, a user may
     /// also have one persistent MQTT session, whose client id is its subject. Default: 0.

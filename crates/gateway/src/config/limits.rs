@@ -1,6 +1,6 @@
 //! The limits of the HTTP server and the MQTT server.
 
-use enroute_session::units;
+use enroute_client_core::units;
 use serde::{Deserialize, Deserializer};
 use std::num::{NonZeroU16, NonZeroU64, NonZeroUsize};
 use std::time::Duration;

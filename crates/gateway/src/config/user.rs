@@ -2,7 +2,7 @@
 
 use crate::token::TokenHash;
 use enroute_filter::{Bindings, Filter, Limits, ParseError};
-use enroute_protocol::attribute::ROWS;
+use enroute_types::attribute::ROWS;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};

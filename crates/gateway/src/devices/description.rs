@@ -1,7 +1,7 @@
 //! Describes the connected clients for the operator.
 
 use super::{Devices, Entry};
-use enroute_protocol::{DeviceConnection, DeviceInfo, DeviceSubscription, MqttStatus};
+use enroute_types::{DeviceConnection, DeviceInfo, DeviceSubscription, MqttStatus};
 use std::sync::atomic::Ordering;
 
 /// The most subscriptions that the description of one device lists.

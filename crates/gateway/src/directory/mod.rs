@@ -9,8 +9,8 @@ pub(crate) mod system;
 
 use crate::app::{App, WeakApp};
 use crate::task::spawn;
-use enroute_protocol::{DeviceInfo, DevicePage, MqttStatus};
-use enroute_session::{ClientError, DeviceDirectory};
+use enroute_client_core::{ClientError, DeviceDirectory};
+use enroute_types::{DeviceInfo, DevicePage, MqttStatus};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -193,7 +193,7 @@ fn fill_page<'a>(devices: &mut impl Iterator<Item = &'a DeviceInfo>) -> (Vec<Dev
 mod tests {
     use super::*;
     use crate::devices::describe;
-    use enroute_protocol::DeviceConnection;
+    use enroute_types::DeviceConnection;
 
     fn stored(client_id: &str, user: Option<&str>, backlog: u64) -> DeviceInfo {
         let mut device = describe(client_id, user, [("a/#", 1)].into_iter());

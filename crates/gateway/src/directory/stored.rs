@@ -2,8 +2,8 @@
 
 use crate::devices::describe;
 use crate::mqtt::describe_session;
-use enroute_protocol::{DeviceInfo, MqttStatus};
-use enroute_session::{Client, ClientError, SessionInfo};
+use enroute_client_core::{Client, ClientError, SessionInfo};
+use enroute_types::{DeviceInfo, MqttStatus};
 
 /// Returns the devices that have a session at the broker, and the totals that the broker counts.
 pub(super) async fn sessions(client: &Client) -> Result<(Vec<DeviceInfo>, MqttStatus), ClientError> {

@@ -3,7 +3,7 @@
 use super::{Directory, status};
 use crate::app::App;
 use crate::policy::SharedPolicy;
-use enroute_protocol::MqttStatus;
+use enroute_types::MqttStatus;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use enroute_protocol::DeviceInfo;
+use enroute_types::DeviceInfo;
 
 /// `GET /healthz`: the liveness probe, which fails if the gateway has no broker.
 pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Problem> {

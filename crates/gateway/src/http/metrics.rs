@@ -12,10 +12,10 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use enroute_protocol::{DurableInfo, FleetStatus, GroupStatus, MqttStatus, RegionStatus};
-use enroute_session::{
+use enroute_client_core::{
     Health, MemoryUsage, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport,
 };
+use enroute_types::{DurableInfo, FleetStatus, GroupStatus, MqttStatus, RegionStatus};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -451,7 +451,7 @@ fn write(families: &[Family], is_open: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_protocol::StatusExt;
+    use enroute_types::StatusExt;
 
     fn report(extension: StatusExt) -> StatusReport {
         let mut report = StatusReport::default();
@@ -479,7 +479,7 @@ mod tests {
         let (mut extension, mut subscription) = (StatusExt::default(), DurableInfo::default());
         (subscription.name, subscription.waiting, subscription.evicted) = ("bill\"ing\n".into(), 17, 2);
         (extension.durable, extension.durable_waiting, extension.counters.evicted) = (vec![subscription], 5_000, 2);
-        extension.problems = ["events_evicted", "new"].map(|kind| enroute_protocol::Problem::new(kind, "", "")).into();
+        extension.problems = ["events_evicted", "new"].map(|kind| enroute_types::Problem::new(kind, "", "")).into();
         let text = write(&families(report(extension), &Caller::default()), false);
         for line in [
             "enroute_healthy 0",

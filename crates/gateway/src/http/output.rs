@@ -4,9 +4,9 @@ use super::parameters::Parameters;
 use crate::problem::Problem;
 use bytes::Bytes;
 use data_encoding::BASE64;
+use enroute_client_core::{Subscribed, TraceContext, topic};
 use enroute_filter::Event;
-use enroute_protocol::Gap;
-use enroute_session::{Subscribed, TraceContext, topic};
+use enroute_types::Gap;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn the_topic_and_the_attributes_of_a_document_are_sent_on_request() {
         let content = |event, has_attributes| json!(Content::new(event, View::new(true, has_attributes)));
-        let reading = topic::event("van/fuel", r#"{"n":1}"#, enroute_session::Mode::BestEffort).unwrap();
+        let reading = topic::event("van/fuel", r#"{"n":1}"#, enroute_client_core::Mode::BestEffort).unwrap();
         assert_eq!(content(&reading, false), json!({ "document": { "n": 1 }, "payload": r#"{"n":1}"# }));
         assert_eq!(content(&reading, true)["topic"], "van/fuel");
         assert_eq!(content(&reading, true)["attributes"]["topic.l1"], "van");

@@ -2,9 +2,9 @@
 //! a restricted user reads. The totals and the user's own entries stay.
 
 use crate::access::Caller;
-use enroute_protocol::software::Software;
-use enroute_protocol::{DeviceInfo, NO_PUBLISHERS, Trace};
-use enroute_session::{ClientStatus, NodeStatus, StatusReport};
+use enroute_client_core::{ClientStatus, NodeStatus, StatusReport};
+use enroute_types::software::Software;
+use enroute_types::{DeviceInfo, NO_PUBLISHERS, Trace};
 use std::collections::HashSet;
 use std::net::IpAddr;
 

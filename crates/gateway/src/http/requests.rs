@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use enroute_session::ClientError;
+use enroute_client_core::ClientError;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::problem::Problem;
 use axum::extract::State;
 use axum::response::Response;
 use enroute_filter::{Event, Hint};
-use enroute_protocol::Trace;
+use enroute_types::Trace;
 use serde::Serialize;
 use std::collections::HashSet;
 
@@ -38,7 +38,7 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
             if parameters.flag("document")? || parameters.all("time").next().is_some() {
                 return Err(Problem::bad("topic", "topic cannot be combined with document or time"));
             }
-            enroute_session::topic::event(topic, event.to_owned(), enroute_session::Mode::BestEffort)?
+            enroute_client_core::topic::event(topic, event.to_owned(), enroute_client_core::Mode::BestEffort)?
         }
         None => read_event(&parameters, event)?,
     };

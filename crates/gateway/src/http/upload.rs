@@ -23,7 +23,7 @@ pub(super) async fn wait(
     let timeout = duration("timeout", parameters.single("timeout")?, Duration::ZERO..=MAX_TIMEOUT)?;
     let client = app.administrator(&caller).await?;
     let waited = client.wait_uploaded(timeout.unwrap_or(DEFAULT_TIMEOUT));
-    let stopped = enroute_session::ClientError::from(enroute_protocol::Refusal::ShuttingDown);
+    let stopped = enroute_client_core::ClientError::from(enroute_types::Refusal::ShuttingDown);
     app.stopping().run_until_cancelled(waited).await.unwrap_or(Err(stopped))?;
     Ok(StatusCode::NO_CONTENT)
 }

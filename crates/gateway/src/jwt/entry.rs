@@ -7,8 +7,8 @@ use super::token::Token;
 use crate::config::{GatewayConfig, Issuer, ReadRight};
 use crate::error::GatewayError;
 use enroute_filter::{Conjunction, Filter};
-use enroute_protocol::attribute::ROWS;
-use enroute_protocol::rights::{guard_publish, guard_read};
+use enroute_types::attribute::ROWS;
+use enroute_types::rights::{guard_publish, guard_read};
 use std::sync::Arc;
 
 pub(super) const UNFIT: &str = "the token's claims do not fit its issuer's rights";

@@ -4,7 +4,7 @@ use super::keys::{self, ListedKey};
 use super::refusals::Reason;
 use crate::config::Issuer;
 use crate::error::GatewayError;
-use enroute_protocol::Problem;
+use enroute_types::Problem;
 use jsonwebtoken::{Algorithm, Validation};
 use parking_lot::{Mutex, RwLock};
 use serde::de::IgnoredAny;

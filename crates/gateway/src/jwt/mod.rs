@@ -21,7 +21,7 @@ use crate::error::GatewayError;
 use crate::task::spawn;
 use crate::token::TokenHash;
 use enroute_filter::Filter;
-use enroute_protocol::Problem;
+use enroute_types::Problem;
 use entry::{Entry, Offer, UNFIT, is_user_of};
 use refusals::{Reason, Refusals};
 use rights::Arguments;

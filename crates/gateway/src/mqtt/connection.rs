@@ -16,7 +16,7 @@ use super::will::Will;
 use super::wire::Wire;
 use crate::access::{Caller, ended_by_rules};
 use crate::devices::Device;
-use enroute_session::{ClientError, SessionEvent};
+use enroute_client_core::{ClientError, SessionEvent};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};

@@ -12,7 +12,7 @@ use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::will::Will;
 use crate::task::spawn;
-use enroute_session::{ClientError, SessionChange, SessionInfo};
+use enroute_client_core::{ClientError, SessionChange, SessionInfo};
 use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;

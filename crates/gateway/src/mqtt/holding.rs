@@ -3,7 +3,7 @@
 //! These cannot be dropped like queued events. A broker that is near its `memory_limit` therefore disconnects a client
 //! that holds some and has stopped moving. A stored session keeps its messages.
 
-use enroute_session::memory::{Account, Charge, STALL_TIMEOUT, WINDOW_BYTES};
+use enroute_client_core::memory::{Account, Charge, STALL_TIMEOUT, WINDOW_BYTES};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;

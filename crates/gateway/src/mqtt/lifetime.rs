@@ -3,9 +3,9 @@
 //! The time that a message states comes from the clock of another machine, so it never makes the message expire. Only
 //! an age that brokers have measured does, together with the time for which the client has held up its messages.
 
+use enroute_client_core::conversion::now;
 use enroute_filter::{Event, ValueRef};
-use enroute_protocol::attribute::{MQTT_AT, TTL};
-use enroute_session::conversion::now;
+use enroute_types::attribute::{MQTT_AT, TTL};
 use std::num::NonZeroU32;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Events that an MQTT client has missed. MQTT has no packet that reports them, so the log does.
 
-use enroute_session::ConnectionStatus;
+use enroute_client_core::ConnectionStatus;
 use std::time::Duration;
 use tokio::sync::watch;
 

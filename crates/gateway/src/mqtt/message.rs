@@ -21,15 +21,15 @@ use crate::problem::Problem;
 use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
+use enroute_client_core::TraceContext;
+use enroute_client_core::conversion::{MessageOptions, clearing_mark, is_empty_message, is_reserved};
 use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
-use enroute_protocol::attribute::{MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
-use enroute_session::TraceContext;
-use enroute_session::conversion::{MessageOptions, clearing_mark, is_empty_message, is_reserved};
+use enroute_types::attribute::{MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::time::Duration;
 
-pub(crate) use enroute_session::conversion::{is_retained, now};
+pub(crate) use enroute_client_core::conversion::{is_retained, now};
 
 const TRACE_CONTEXT: [&str; 2] = [TraceContext::TRACEPARENT, TraceContext::TRACESTATE];
 const MAX_TRACE_BYTES: usize = 4_096;
@@ -250,7 +250,7 @@ fn is_topic(topic: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_protocol::attribute::MQTT_RETAIN;
+    use enroute_types::attribute::MQTT_RETAIN;
 
     fn messages() -> impl Iterator<Item = Publish> {
         let (deep, too_deep) = ("a/".repeat(11), "/".repeat(topics::MAX_LEVELS));

@@ -18,10 +18,10 @@ use crate::mqtt::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, d
 use crate::mqtt::subscription::{Selection, Subscription};
 use crate::policy::Policy;
 use crate::token::TokenId;
+use enroute_client_core::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
 use enroute_filter::Filter;
-use enroute_protocol::Refusal;
-use enroute_protocol::attribute::MQTT_QOS;
-use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
+use enroute_types::Refusal;
+use enroute_types::attribute::MQTT_QOS;
 use enroute_wire::session_name::SessionName;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;

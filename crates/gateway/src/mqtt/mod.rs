@@ -59,7 +59,7 @@ use crate::app::App;
 use crate::policy::SharedPolicy;
 use crate::quotas::Permit;
 use crate::tls::Bytestream;
-use enroute_session::ClientError;
+use enroute_client_core::ClientError;
 use service::Service;
 use std::sync::Arc;
 use wire::Wire;

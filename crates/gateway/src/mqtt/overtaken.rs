@@ -6,7 +6,7 @@
 use super::message;
 use super::packet::QoS;
 use enroute_filter::Event;
-use enroute_protocol::attribute::MQTT_AT;
+use enroute_types::attribute::MQTT_AT;
 use std::collections::HashMap;
 
 /// A lookup can have overtaken others only if its message is this recent, in microseconds. The limit also ends the

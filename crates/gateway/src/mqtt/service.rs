@@ -14,9 +14,9 @@ use crate::policy::SharedPolicy;
 use crate::publisher::Publisher;
 use crate::refusals::MqttRefusals;
 use crate::task::{spawn, spawn_until};
+use enroute_client_core::{Client, ClientError, Mode, SessionChange};
 use enroute_filter::Event;
-use enroute_protocol::{Refusal, RejectionKind};
-use enroute_session::{Client, ClientError, Mode, SessionChange};
+use enroute_types::{Refusal, RejectionKind};
 use std::sync::Arc;
 
 /// Events buffered in a client's session. The broker queues the rest, within its limits.

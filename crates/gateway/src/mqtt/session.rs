@@ -4,7 +4,7 @@ use super::connection::CloseReason;
 use super::feed::{Arrival, queued};
 use super::local::{LocalSession, LocalSessions, Then};
 use super::stored::ClientEntry;
-use enroute_session::{
+use enroute_client_core::{
     Client, ClientError, OpenMode, OpenSession, SessionChange, SessionEvent, SessionState, StoredSession,
 };
 use futures::FutureExt;

@@ -16,12 +16,12 @@ use crate::access::Caller;
 use crate::app::{App, DELIVERY_WINDOW};
 use crate::config::MqttLimits;
 use crate::task::spawn;
-use enroute_filter::{Event, Filter, Limits};
-use enroute_protocol::RejectionKind;
-use enroute_protocol::attribute::MQTT_QOS;
-use enroute_session::{
+use enroute_client_core::{
     Client, ClientError, OpenMode, OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession,
 };
+use enroute_filter::{Event, Filter, Limits};
+use enroute_types::RejectionKind;
+use enroute_types::attribute::MQTT_QOS;
 use enroute_wire::session_name::shared_queue_name;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::packet::Publish;
 use crate::quotas::InFlight;
-use enroute_session::memory::Lease;
-use enroute_session::{ClientError, Publication};
+use enroute_client_core::memory::Lease;
+use enroute_client_core::{ClientError, Publication};
 use futures::FutureExt;
 use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
@@ -105,9 +105,9 @@ impl Queue {
 mod tests {
     use super::*;
     use crate::mqtt::packet::QoS;
+    use enroute_client_core::memory::{Inlet, STEP_BYTES};
     use enroute_node::replication::ReplicatedStorage;
     use enroute_node::{Event, Mode, Node};
-    use enroute_session::memory::{Inlet, STEP_BYTES};
 
     #[tokio::test]
     async fn a_retained_message_that_waits_for_the_disk_keeps_only_its_own_lease() {

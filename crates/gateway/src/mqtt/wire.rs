@@ -4,7 +4,7 @@ use super::packet::{Codec, EncodeError, Malformed, Packet, Publish, announced_le
 use crate::quotas::Permit;
 use crate::tls::Bytestream;
 use bytes::{Buf, Bytes, BytesMut};
-use enroute_session::memory::{Account, Inlet, Lease, WINDOW_BYTES};
+use enroute_client_core::memory::{Account, Inlet, Lease, WINDOW_BYTES};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;

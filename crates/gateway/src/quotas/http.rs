@@ -6,7 +6,7 @@ use crate::config::HttpLimits;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_session::descriptors::{BUDGET, Kind};
+use enroute_client_core::descriptors::{BUDGET, Kind};
 use std::num::NonZeroUsize;
 
 /// The lower bounds of the defaults.

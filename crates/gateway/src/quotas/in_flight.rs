@@ -3,7 +3,7 @@
 //! They wait in their user's session while its rate or the disk holds them up. All of them share one part of
 //! `memory_limit`.
 
-use enroute_session::memory::{Account, Charge, STEP_BYTES};
+use enroute_client_core::memory::{Account, Charge, STEP_BYTES};
 use std::sync::Arc;
 
 pub(crate) struct InFlight {

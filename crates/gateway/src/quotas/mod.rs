@@ -8,7 +8,7 @@ pub(crate) use http::{HttpQuotas, StreamKind, StreamPermit};
 pub(crate) use in_flight::InFlight;
 pub(crate) use users::UserQuotas;
 
-use enroute_protocol::Problem;
+use enroute_types::Problem;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use crate::mqtt::client::{Client, message, will};
 use crate::publish::{everything, next};
 use crate::site::{Site, Stream, soon};
+use enroute_client_core::live::ask_filter;
 use enroute_node::{AccessRules, Node};
-use enroute_session::live::ask_filter;
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{Connect, Packet, PublishAckReason};
 use std::sync::{Arc, Mutex};

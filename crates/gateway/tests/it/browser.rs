@@ -329,7 +329,7 @@ async fn the_fleet_is_sorted_and_an_absent_site_stays_on_the_map() {
 
 /// The dashboard must hide the same entries as the command line.
 async fn check_rules_for_internals(browser: &mut Browser) {
-    use enroute_protocol::diagnostics::{is_internal_client, is_internal_filter, is_internal_group};
+    use enroute_types::diagnostics::{is_internal_client, is_internal_filter, is_internal_group};
     let texts = "follows revocations|http gateway|http trace|http observer|http publisher ann|http observer ::1 curl|\
         http publisher 127.0.0.1|mqtt $SYS|mqtt shared|mqtt retained messages|mqtt5 shared|enroute.revocations|\
         enroute.revocation IS NOT NULL|enroute.revocations IS NOT NULL|enroute.revocations_for = 'a'|\

@@ -2,8 +2,8 @@
 
 use enroute_filter::{Event, Filter};
 use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions};
-use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::{Random, seed};
+use enroute_types::{BrokerId, EventId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

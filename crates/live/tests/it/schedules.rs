@@ -6,8 +6,8 @@
 
 use enroute_filter::{Event, Filter, Value};
 use enroute_live::{Change, Entry, LeaveReason, Page, Query, Reader, ReaderId, Reply, Request, Table, TableOptions};
-use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::{Random, seed, size};
+use enroute_types::{BrokerId, EventId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

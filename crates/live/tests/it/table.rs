@@ -2,8 +2,8 @@
 
 use enroute_filter::{Event, Filter, Limits};
 use enroute_live::{Block, Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions, Warning};
-use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::Random;
+use enroute_types::{BrokerId, EventId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

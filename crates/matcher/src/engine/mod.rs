@@ -31,7 +31,7 @@
 //! - **The sparse case.** In a small index, an event that has the attributes of very few entries finds them without
 //!   keys ([`sparse`]). If there are many attributes, a [name filter](event::name_filter) rejects the names that no
 //!   entry uses.
-//! - **No rebuilds.** Tables, arenas and lists grow incrementally ([`enroute_tables`]), and removal fills a gap with
+//! - **No rebuilds.** Tables, arenas and lists grow incrementally ([`enroute_collections`]), and removal fills a gap with
 //!   the last entry. When the histograms no longer fit the events, or a small index has grown fourfold, a new
 //!   generation starts. Each insertion then reposts a few entries ([`placement`]).
 //! - **Batches.** A caller with many filters or events can [`prefetch`](mod@prefetch) for them first, so that their
@@ -60,9 +60,9 @@ mod text;
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
+use enroute_collections::{Directory, Order, hash_number, prefetch};
 use enroute_filter::keys::{Search, entries};
 use enroute_filter::{Conjunction, Event, Filter};
-use enroute_tables::{Directory, Order, hash_number, prefetch};
 pub(crate) use event::EventState;
 use event::Generations;
 pub(crate) use event::evaluator::Evaluator;

@@ -19,7 +19,7 @@ use super::statistics::{Histogram, MIN_SAMPLE};
 use super::subscribers::variants::Variants;
 use super::text::NODES_PER_ROW;
 use super::{Enindex, PerPredicate, is_same};
-use enroute_tables::hash_number;
+use enroute_collections::hash_number;
 use std::sync::PoisonError;
 
 /// During a change of generation, an insertion reposts this many entries, plus the remaining entries of the last

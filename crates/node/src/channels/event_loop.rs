@@ -8,8 +8,8 @@ use enroute_broker::{
     BrokerId, ClientId, Command, EventFrame, Input, Interested, LinkId, Membership, Message, Purpose, RequestId,
     StatusExt, StoredMemory, Trace,
 };
+use enroute_client_core::NodeStatus;
 use enroute_filter::{Event, Filter};
-use enroute_session::NodeStatus;
 use libp2p::PeerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::config::peers::ConfiguredPeer;
 use enroute_broker::BrokerId;
 use enroute_broker::mesh::Member;
-use enroute_session::{LinkReason, MemberStatus, PeerStatus};
+use enroute_client_core::{LinkReason, MemberStatus, PeerStatus};
 use libp2p::{Multiaddr, PeerId};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;

@@ -4,8 +4,8 @@ use crate::channels::event_loop::ControlInput;
 use crate::clients::ClientContext;
 use crate::endpoints::client::ClientEntry;
 use enroute_broker::RequestId;
+use enroute_client_core::StatusReport;
 use enroute_filter::Event;
-use enroute_session::StatusReport;
 use enroute_wire::{MAX_STATUS, ServerFrame};
 use std::io;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl io::Write for PausingWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_session::{ClientStatus, NodeStatus};
+    use enroute_client_core::{ClientStatus, NodeStatus};
 
     #[test]
     fn an_oversized_status_counts_the_omitted_entries() {

@@ -2,7 +2,7 @@
 
 use crate::endpoints::client::ClientEntry;
 use bytes::BytesMut;
-use enroute_session::in_process::{BrokerQueue, DirectInbox, SharedDelivery};
+use enroute_client_core::in_process::{BrokerQueue, DirectInbox, SharedDelivery};
 use enroute_wire::Goodbye;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::queues::outbox::Outbox;
     use enroute_broker::{ClientId, Reply, RequestId};
-    use enroute_session::SlowSubscriber;
+    use enroute_client_core::SlowSubscriber;
     use enroute_wire::ServerFrame;
 
     #[test]

@@ -25,10 +25,10 @@ use crate::status::StatusReporter;
 use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
-use enroute_session::descriptors::{self, BUDGET};
-use enroute_session::memory::Account;
-use enroute_session::rate::Rate;
-use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, ProgressCounter, SlowSubscriber};
+use enroute_client_core::descriptors::{self, BUDGET};
+use enroute_client_core::memory::Account;
+use enroute_client_core::rate::Rate;
+use enroute_client_core::{Client, ClientError, IdleTimeout, Keepalive, Options, ProgressCounter, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,

@@ -1,7 +1,7 @@
 //! Addresses, peer ids and other values in the forms that people write.
 
 use crate::NodeConfig;
-use enroute_session::SlowSubscriber;
+use enroute_client_core::SlowSubscriber;
 use enroute_transport::{AddressError, parse_address, parse_peer_id};
 use libp2p::{Multiaddr, PeerId};
 use serde::de::value::{SeqAccessDeserializer, StrDeserializer};

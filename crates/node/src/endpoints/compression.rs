@@ -1,7 +1,7 @@
 //! The mode and the counters of a link's [compression](enroute_link::compression).
 
 use crate::config::links::Compression;
-use enroute_session::LinkCompression;
+use enroute_client_core::LinkCompression;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The negotiated mode of a link, and the bytes that went through compression.

@@ -6,7 +6,7 @@ use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Tr
 use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::link::Link;
 use enroute_broker::{BrokerId, Input, LeafMessage, LinkId, Message, Role};
-use enroute_session::NodeStatus;
+use enroute_client_core::NodeStatus;
 use enroute_wire::placement_of;
 use std::ops::Bound;
 use std::sync::Arc;

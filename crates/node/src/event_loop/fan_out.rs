@@ -7,7 +7,7 @@ use crate::endpoints::client::ClientEntry;
 use crate::queues::backlog::{Queued, Room};
 use crate::queues::shared_queue::SharedQueue;
 use enroute_broker::ClientId;
-use enroute_session::in_process::SharedDelivery;
+use enroute_client_core::in_process::SharedDelivery;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
@@ -142,7 +142,7 @@ impl Hasher for IdHasher {
     }
 
     fn write_u64(&mut self, number: u64) {
-        self.0 = enroute_tables::hash_number(number, self.0);
+        self.0 = enroute_collections::hash_number(number, self.0);
     }
 
     fn finish(&self) -> u64 {

@@ -7,9 +7,9 @@ use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
 use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply};
-use enroute_session::consumer::PublishTime;
-use enroute_session::in_process::SharedEvent;
-use enroute_session::memory::Untaken;
+use enroute_client_core::consumer::PublishTime;
+use enroute_client_core::in_process::SharedEvent;
+use enroute_client_core::memory::Untaken;
 use enroute_wire::{Goodbye, ServerFrame};
 use std::sync::Arc;
 

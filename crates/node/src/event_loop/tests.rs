@@ -9,8 +9,8 @@ use enroute_broker::{
     Command, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SessionChange,
     SessionCommand, SetCommand,
 };
+use enroute_client_core::SlowSubscriber;
 use enroute_filter::Event;
-use enroute_session::SlowSubscriber;
 use futures::FutureExt;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;

@@ -4,7 +4,7 @@ mod link_frames;
 
 use crate::endpoints::link::Link;
 use crate::frames::link_frames::LinkFrames;
-use enroute_session::memory::{Account, Inlet, STEP_BYTES};
+use enroute_client_core::memory::{Account, Inlet, STEP_BYTES};
 use enroute_wire::{Frame, FrameReader, Kind, Traffic, WireError};
 use futures::FutureExt;
 use std::future::poll_fn;

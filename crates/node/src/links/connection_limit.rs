@@ -1,7 +1,7 @@
 //! Charges libp2p's inbound connections to the process's budget of file descriptors.
 
 use crate::open_files::raise_open_file_limit;
-use enroute_session::descriptors::{BUDGET, Kind, Permit};
+use enroute_client_core::descriptors::{BUDGET, Kind, Permit};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{

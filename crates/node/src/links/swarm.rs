@@ -14,7 +14,7 @@ use crate::run_clock::RunClock;
 use crate::status::remote_addresses::RemoteAddresses;
 use enroute_broker::BrokerId;
 use enroute_broker::mesh::{Action, Member, Purpose};
-use enroute_session::LinkReason;
+use enroute_client_core::LinkReason;
 use enroute_transport::FailedPeers;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;

@@ -19,7 +19,7 @@ use address_book::{AddressBook, AddressScope, usable_addresses};
 use enroute_broker::mesh::{Action, Demands, LinkLimits, Member, Purpose, Reason, SwapDecision, View};
 use enroute_broker::mesh::{decide, decide_swap, reason_after};
 use enroute_broker::{BrokerId, LinkState, cost_of};
-use enroute_session::{LinkReason, MemberStatus};
+use enroute_client_core::{LinkReason, MemberStatus};
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
 use rand::rngs::StdRng;

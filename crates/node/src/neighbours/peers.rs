@@ -2,7 +2,7 @@
 
 use crate::channels::swarm::LinkLoss;
 use crate::config::peers::ConfiguredPeer;
-use enroute_session::PeerStatus;
+use enroute_client_core::PeerStatus;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};

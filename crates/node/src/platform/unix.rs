@@ -1,6 +1,6 @@
 //! Linux, macOS and other Unix systems.
 
-use enroute_session::DiskUsage;
+use enroute_client_core::DiskUsage;
 use rustix::fs::{Access, AtFlags, CWD, accessat, statvfs};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

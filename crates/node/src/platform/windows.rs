@@ -1,6 +1,6 @@
 //! Windows, where a file inherits its access rights from its directory. `unix.rs` documents the functions.
 
-use enroute_session::DiskUsage;
+use enroute_client_core::DiskUsage;
 use std::path::Path;
 
 pub(crate) fn host_name() -> String {

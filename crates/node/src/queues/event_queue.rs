@@ -14,8 +14,8 @@ use crate::queues::frame_queue::Chunk;
 use crate::queues::leaf_overflow::LeafOverflow;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{EventFrame, Lane, Role, is_housekeeping, is_recoverable, is_urgent};
+use enroute_client_core::SlowSubscriber;
 use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
-use enroute_session::SlowSubscriber;
 use enroute_wire::{
     DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, encode_event_frame, event_frame_size,
     first_frame_size,

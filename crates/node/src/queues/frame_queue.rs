@@ -2,7 +2,7 @@
 //! a writer takes a whole write without touching individual frames.
 
 use bytes::{Buf, BytesMut};
-use enroute_tables::prefetch_all;
+use enroute_collections::prefetch_all;
 use enroute_wire::{WireError, first_frame_size};
 use std::collections::VecDeque;
 

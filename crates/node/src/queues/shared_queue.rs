@@ -3,8 +3,8 @@
 
 use bytes::BytesMut;
 use enroute_broker::{EventId, MatchedSubscriptions};
+use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
 use enroute_filter::Event;
-use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
 use std::collections::VecDeque;
 use std::sync::Arc;

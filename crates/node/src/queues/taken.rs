@@ -1,7 +1,7 @@
 //! Collects the tokens of the deliveries that clients have taken, so that the core can read further ahead of them.
 
 use enroute_broker::DeliveryToken;
-use enroute_session::memory::Untaken;
+use enroute_client_core::memory::Untaken;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
 //! Remembers refused peers and rejected messages, for the status and to keep repetitions out of the log.
 
 use crate::log_throttle::LogThrottle;
-use enroute_session::{NodeStatus, RefusedStatus};
+use enroute_client_core::{NodeStatus, RefusedStatus};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,7 +6,7 @@ use crate::log_throttle::LogThrottle;
 use crate::run_clock::RunClock;
 use crate::status::old_brokers::{OldBroker, OldBrokers};
 use enroute_broker::{Problem, StatusExt};
-use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
+use enroute_client_core::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use crate::status::health::HealthTracker;
 use crate::status::remote_addresses::RemoteAddresses;
 use crate::status::resources::ResourceMeter;
 use enroute_broker::{ClientId, StatusExt};
-use enroute_session::{NodeStatus, StatusReport};
+use enroute_client_core::{NodeStatus, StatusReport};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -41,9 +41,9 @@ pub(crate) struct StatusReporter {
     pub(crate) resources: ResourceMeter,
     pub(crate) memory: Arc<Memory>,
     /// The source of the MQTT clients.
-    pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
+    pub(crate) devices: Mutex<Option<Arc<dyn enroute_client_core::DeviceDirectory>>>,
     /// The source of the replicas.
-    pub(crate) replicas: OnceLock<Box<dyn Fn() -> enroute_session::ReplicaSetStatus + Send + Sync>>,
+    pub(crate) replicas: OnceLock<Box<dyn Fn() -> enroute_client_core::ReplicaSetStatus + Send + Sync>>,
 }
 
 impl StatusReporter {
@@ -52,7 +52,7 @@ impl StatusReporter {
         let mut status = self.core.query(ControlInput::StatusExt).await?;
         status.problems.extend(self.problems.all());
         status.counters.stored_rows_evicted = self.problems.evicted_rows.lock().iter().map(|source| source()).sum();
-        status.problems.extend(enroute_session::descriptors::BUDGET.problem());
+        status.problems.extend(enroute_client_core::descriptors::BUDGET.problem());
         status.problems.extend(self.memory.problems(&self.core).await);
         Some(status)
     }

@@ -4,7 +4,7 @@ use crate::clock::unix_seconds;
 use crate::memory::resident_memory;
 use crate::storage::LOG_DIRECTORY;
 use crate::storage::space::file_system;
-use enroute_session::{DiskUsage, Resources};
+use enroute_client_core::{DiskUsage, Resources};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl ResourceMeter {
         }
         resources.start_time_seconds = self.start_time_seconds;
         resources.uptime_seconds = self.started.elapsed().as_secs();
-        resources.connections_turned_away = enroute_session::descriptors::BUDGET.turned_away();
+        resources.connections_turned_away = enroute_client_core::descriptors::BUDGET.turned_away();
         resources.cpu_time_us = crate::platform::cpu_time().and_then(|time| time.as_micros().try_into().ok());
         resources.memory_bytes = resident_memory();
         resources

@@ -5,8 +5,8 @@
 use super::LOG_DIRECTORY;
 use super::retention::Limits;
 use crate::platform::disk_usage;
+use enroute_client_core::DiskUsage;
 use enroute_log::Log;
-use enroute_session::DiskUsage;
 use std::path::Path;
 
 /// The reserve is half a usual segment, which is at most 32 MiB, but no more than this fraction of the disk.

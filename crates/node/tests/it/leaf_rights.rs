@@ -3,8 +3,8 @@
 use crate::support::{
     Rules, address, client, directory, event, filter, now, number, plain, refusal_of, start, take, until, within,
 };
+use enroute_client_core::consumer::Consumer;
 use enroute_node::{Client, Invitation, Invited, Keypair, LinkProfile, Mode, Node, NodeBuilder, Options, Settings};
-use enroute_session::consumer::Consumer;
 use std::time::{Duration, Instant};
 
 /// A network's key, and the key of a site.

@@ -216,7 +216,8 @@ async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
 async fn closing_counts_an_attempt_for_each_held_message_and_none_for_prefetched_ones() {
     let node = Rules::new(RULES).node("closing").await;
     let own = client(&node).await;
-    let (jobs, mut options) = (own.durable_handle("jobs").await.unwrap(), enroute_session::DurableOptions::default());
+    let (jobs, mut options) =
+        (own.durable_handle("jobs").await.unwrap(), enroute_client_core::DurableOptions::default());
     options.max_attempts = Some(1);
     jobs.create(filter("n > 0"), Default::default(), options).await.unwrap();
     for n in 1..=4 {

@@ -3,8 +3,8 @@
 use crate::support::{
     Rules, address, client, directory, event, event_with_payload, filter, linked, number, plain, start, within,
 };
+use enroute_client_core::{OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession};
 use enroute_node::{Client, ClientError, Mode, Options, RejectionKind};
-use enroute_session::{OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession};
 
 fn change(build: impl FnOnce(&mut SessionChange)) -> SessionChange {
     let mut change = SessionChange::default();

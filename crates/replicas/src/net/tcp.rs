@@ -5,7 +5,7 @@
 
 use super::dialer::CONNECT_TIMEOUT;
 use super::{Dialer, Endpoint, Stream};
-use enroute_session::descriptors::{BUDGET, Kind};
+use enroute_client_core::descriptors::{BUDGET, Kind};
 use enroute_transport::{SameKeyTls, bind_tcp};
 use futures::future::select_ok;
 use futures::{FutureExt, StreamExt};

@@ -5,7 +5,7 @@ use super::view::{Leader, send_beacons};
 use super::{Incoming, Shared};
 use crate::net::protocol::{HELLO_TIMEOUT, read_json, write_json};
 use crate::net::{Purpose, Stream, accept};
-use enroute_session::descriptors::{BUDGET, Permit};
+use enroute_client_core::descriptors::{BUDGET, Permit};
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::io;

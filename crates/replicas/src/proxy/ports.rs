@@ -1,7 +1,7 @@
 //! The public ports of a replica, and the addresses at which clients reach those of the others.
 
+use enroute_client_core::descriptors::Kind;
 use enroute_node::NodeError;
-use enroute_session::descriptors::Kind;
 use enroute_transport::{bind_tcp, is_websocket};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;

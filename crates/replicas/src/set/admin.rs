@@ -6,7 +6,7 @@ use super::status;
 use super::view::ask_all;
 use crate::Error;
 use crate::net::Dialer;
-use enroute_session::ReplicaSetStatus;
+use enroute_client_core::ReplicaSetStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use crate::ReplicaId;
 use crate::machine::Members;
 use crate::store::Fault;
 use crate::types::Types;
-use enroute_session::ReplicaRole;
+use enroute_client_core::ReplicaRole;
 use openraft::{Instant as _, RaftMetrics};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 
 use crate::lineage::Lineage;
 use crate::types::{LogEnd, ReplicaId};
-use enroute_session::ReplicaRole;
+use enroute_client_core::ReplicaRole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

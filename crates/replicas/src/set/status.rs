@@ -3,9 +3,9 @@
 use super::file::SetFile;
 use super::plan;
 use super::report::{self, Report, Reports, Stage};
+use enroute_client_core::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use enroute_node::Problem;
 use enroute_node::replication::{OLDEST_RELEASE, is_too_old};
-use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use std::collections::BTreeSet;
 
 /// Every kind of problem that [`of_set`] reports.

@@ -16,7 +16,7 @@ mod quoting;
 #[cfg(test)]
 mod tests;
 
-use enroute_protocol::session_name::{SCHEME, is_digest, is_of_client};
+use enroute_types::session_name::{SCHEME, is_digest, is_of_client};
 use quoting::{Quoted, unquote};
 use sha2::{Digest, Sha256};
 

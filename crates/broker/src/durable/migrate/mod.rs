@@ -9,7 +9,7 @@ use crate::journal::{Journal, KeyRecord};
 use crate::{Attachment, FilterChange, Gap};
 use enroute_covering::filter_covers;
 use enroute_filter::{Filter, Limits};
-use enroute_protocol::rights::{guard_read, guard_unseen, is_guarded};
+use enroute_types::rights::{guard_read, guard_unseen, is_guarded};
 
 /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
 /// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.

@@ -5,7 +5,7 @@ use super::{FetchResponse, FetchStatus, StreamMessage, max_event_bytes, micros};
 use crate::Position;
 use crate::envelope::reserved::stream_kind::{SHARED_FEED_EVENTS, SHARED_REPLAY_RESPONSES};
 use bytes::Bytes;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use smallvec::{SmallVec, smallvec};
 use std::time::Duration;
 

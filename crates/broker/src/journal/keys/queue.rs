@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 const CHUNK_KEYS: usize = 512;
-/// Numbers wrap around within this mask, because a [`Directory`](enroute_tables::Directory) cannot hold `u32::MAX`.
+/// Numbers wrap around within this mask, because a [`Directory`](enroute_collections::Directory) cannot hold `u32::MAX`.
 const NUMBER_MASK: u32 = u32::MAX >> 1;
 
 pub(super) type Chunk = Arc<VecDeque<KeyEntry>>;

@@ -8,7 +8,7 @@ use super::super::entry::{decode, encode};
 use super::message::level_names;
 use bytes::Bytes;
 use enroute_filter::{Event, Limits, ValueRef};
-use enroute_protocol::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_CLIENT, MQTT_QOS, MQTT_RETAIN, TTL};
+use enroute_types::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_CLIENT, MQTT_QOS, MQTT_RETAIN, TTL};
 use smallvec::SmallVec;
 
 /// The integer attributes, in the order of an event. Each has the flag with its index.

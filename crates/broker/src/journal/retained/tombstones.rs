@@ -10,7 +10,7 @@ use super::packed::{Packed, pack};
 use crate::Position;
 use crate::common::Deferred;
 use bytes::Bytes;
-use enroute_tables::{Directory, Pages, hash_number};
+use enroute_collections::{Directory, Pages, hash_number};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

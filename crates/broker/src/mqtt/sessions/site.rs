@@ -8,7 +8,7 @@
 use crate::context::Context;
 use crate::journal::Journal;
 use crate::{BrokerId, ClientIds, Problem, Time};
-use enroute_protocol::session_name::is_of_client;
+use enroute_types::session_name::is_of_client;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -28,7 +28,7 @@ pub use demands::Demands;
 pub use view::{Member, Reason, View};
 
 use crate::BrokerId;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::cmp::Reverse;
 
 /// The expected number of brokers in a partition that dial unreachable members at the same time.

@@ -10,7 +10,7 @@
 
 use super::{Action, Member, Purpose, Random, Reason, View, is_healer, sample};
 use crate::BrokerId;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::BTreeMap;
 
 const GATEWAYS: usize = 2;

@@ -14,7 +14,7 @@ use super::surcharges::Surcharge;
 use crate::context::Context;
 use crate::output::Output;
 use crate::{BrokerId, CloseReason, LinkEnd, LinkId, LinkStatus, Message, Neighbour, RecordVersions, Version};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,7 @@ use super::links::{LONG_WAY, Link};
 use super::{AbsentBroker, Router};
 use crate::context::Context;
 use crate::{BrokerId, LinkId, Placement, RegionStatus};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

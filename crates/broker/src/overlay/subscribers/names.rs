@@ -1,7 +1,7 @@
 //! An index of one client's subscriptions by name.
 
 use super::index::{Slot, SubscriptionIndex};
-use enroute_tables::{Directory, Pages};
+use enroute_collections::{Directory, Pages};
 
 /// Marks the entry of a removed subscription.
 const VACANT: u32 = u32::MAX;

@@ -8,9 +8,9 @@
 use super::index::{Slot, Subscription};
 use crate::context::Receiver;
 use crate::{ClientId, Handles, MatchedSubscriptions, Time};
+use enroute_collections::{Order, Pages, prefetch};
 use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{Order, Pages, prefetch};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -4,7 +4,7 @@ use super::{Destination, Flow, Pacer};
 use crate::Position;
 use crate::envelope::{LagReport, Origin, Signal, StreamMessage};
 use crate::overlay::interest::Network;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::time::Duration;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use crate::envelope::{FetchResponse, Origin, StreamMessage, max_event_bytes};
 use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position};
 use bytes::Bytes;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 use crate::BrokerId;
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn is_member(id: BrokerId, journal: &Journal, net: &Network) -> bool {

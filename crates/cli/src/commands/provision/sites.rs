@@ -69,7 +69,7 @@ pub(crate) struct Options {
 /// Parses a size as the configuration file does, and rounds it down to whole mebibytes.
 fn mebibytes(text: &str, min: u64) -> Result<u64, String> {
     let bytes: u64 =
-        enroute_session::units::size(toml::Value::from(text)).map_err(|error| error.message().to_owned())?;
+        enroute_client_core::units::size(toml::Value::from(text)).map_err(|error| error.message().to_owned())?;
     Some(bytes >> 20)
         .filter(|mib| *mib >= min)
         .ok_or_else(|| format!("that is {bytes} bytes, but it must be at least {min}MiB"))

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use clap::Args;
-use enroute_session::units;
+use enroute_client_core::units;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! A two-level B-tree of blocks, sorted by their first keys. Inserting a block moves only the blocks of one page.
 
 use super::{Key, Postings};
-use enroute_tables::prefetch_all;
+use enroute_collections::prefetch_all;
 use std::ops::RangeInclusive;
 
 /// A page with more blocks is split in half. It is small in tests, so that they see several pages.

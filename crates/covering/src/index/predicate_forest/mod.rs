@@ -21,7 +21,7 @@ mod blocks;
 use crate::index::span::{Code, Group, Keys};
 pub(crate) use blocks::{BlockPosition, NO_HINT};
 use blocks::{Blocks, is_next_of_its_key, rank};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 

@@ -47,7 +47,7 @@ impl Cache {
 
     /// Evicts arbitrary automata. Evicting the oldest would keep none that is needed if the expressions take turns.
     fn evict(&self, seed: u64) {
-        let from = enroute_tables::hash_number(self.bytes.load(Relaxed) as u64, seed);
+        let from = enroute_collections::hash_number(self.bytes.load(Relaxed) as u64, seed);
         let expressions = lock(&self.expressions);
         for (_, idle) in expressions.range(from..).chain(expressions.range(..from)).take_while(|_| self.is_full()) {
             *lock(idle) = Vec::new();

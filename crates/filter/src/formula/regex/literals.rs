@@ -3,7 +3,7 @@
 
 use super::syntax::{Gap, Syntax, sequence};
 use crate::keys::{END, Form, Literal, Needed, START, Tree};
-use enroute_tables::Order;
+use enroute_collections::Order;
 use regex_syntax::hir::{Class, Hir, HirKind, Look, Repetition};
 
 /// Stands for `\b` in a string under construction. UTF-8 never uses this byte.

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
     use crate::Test;
     use crate::formula::{Check, CheckKind, eval::StackValue};
-    use enroute_tables::hash_number;
+    use enroute_collections::hash_number;
 
     #[test]
     fn literals_groups_and_alternatives_are_kept() {

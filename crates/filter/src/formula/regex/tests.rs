@@ -3,7 +3,7 @@
 use super::automaton::Automaton;
 use super::*;
 use crate::keys::Tree;
-use enroute_tables::hash_number;
+use enroute_collections::hash_number;
 
 #[cfg(not(enroute_small))]
 fn show(tree: &Tree) -> String {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{JsonEvents, Limits};
-use enroute_tables::hash_number;
+use enroute_collections::hash_number;
 
 /// Keys without their quotes. Some collide after flattening or unescaping.
 const KEYS: [&str; 18] = [

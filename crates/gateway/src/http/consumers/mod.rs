@@ -33,7 +33,7 @@ use axum::http::header::{LOCATION, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::{Event, JsonEvents, JsonReader};
-use enroute_protocol::Retry;
+use enroute_types::Retry;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;

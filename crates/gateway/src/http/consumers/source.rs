@@ -6,9 +6,9 @@ use crate::http::filters::{BoundFilter, Params, PartJson};
 use crate::http::input::{Count, check_name, count, duration};
 use crate::http::output::View;
 use crate::problem::Problem;
+use enroute_client_core::consumer::Consumer;
+use enroute_client_core::{Client, Subscribed};
 use enroute_filter::Filter;
-use enroute_session::consumer::Consumer;
-use enroute_session::{Client, Subscribed};
 use serde::Deserialize;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use super::state::{Consumer, Fetch, Fetched, Settled, Settlement};
 use crate::access::ended_by_rules;
 use crate::problem::Problem;
 use crate::quotas::StreamPermit;
-use enroute_session::ClientError;
+use enroute_client_core::ClientError;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};

@@ -78,7 +78,7 @@ impl Part {
         let (text, params) = match json {
             PartJson::Text(text) => (text.clone(), None),
             PartJson::WithParams(Object(part)) => (part.text.clone(), part.params.as_ref()),
-            PartJson::Topic(Object(part)) => (format!("{:#}", enroute_session::topic::filter(&part.topic)?), None),
+            PartJson::Topic(Object(part)) => (format!("{:#}", enroute_client_core::topic::filter(&part.topic)?), None),
         };
         Ok(Part { text, bindings: params::of_json(params)?.into(), is_topic: matches!(json, PartJson::Topic(_)) })
     }

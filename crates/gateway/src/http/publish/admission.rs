@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use axum::body::{Body, Bytes, HttpBody};
-use enroute_session::memory::{Inlet, Lease, STEP_BYTES};
+use enroute_client_core::memory::{Inlet, Lease, STEP_BYTES};
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use std::pin::Pin;

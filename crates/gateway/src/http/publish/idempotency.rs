@@ -9,8 +9,8 @@
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
+use enroute_client_core::{Client, ClientError, KeyedReceipt, chain_digest};
 use enroute_filter::Event;
-use enroute_session::{Client, ClientError, KeyedReceipt, chain_digest};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

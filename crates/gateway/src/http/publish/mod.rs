@@ -31,10 +31,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use batch::Batch;
+use enroute_client_core::conversion::clearing_mark;
+use enroute_client_core::{Mode, chain_digest};
 use enroute_filter::{Event, Limit};
-use enroute_protocol::attribute::{MQTT_AT, MQTT_QOS, MQTT_RETAIN};
-use enroute_session::conversion::clearing_mark;
-use enroute_session::{Mode, chain_digest};
+use enroute_types::attribute::{MQTT_AT, MQTT_QOS, MQTT_RETAIN};
 use reader::{Parsed, Reader};
 use records::{Record, Records};
 

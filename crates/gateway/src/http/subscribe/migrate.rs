@@ -1,6 +1,6 @@
 //! Reads the ids of server-sent events that clients have kept from earlier releases.
 
-use enroute_session::ResumeToken;
+use enroute_client_core::ResumeToken;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Such an id holds the time at which it was written, and so misses the events that were in flight.

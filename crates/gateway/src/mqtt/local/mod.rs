@@ -13,9 +13,11 @@ use crate::app::App;
 use crate::mqtt::feed::Arrival;
 use crate::mqtt::stored::{ClientEntry, SUBSCRIPTION};
 use bytes::Bytes;
+use enroute_client_core::{
+    Client, ClientError, Mode, OpenMode, OpenSession, SessionChange, SessionEvent, SessionState,
+};
 use enroute_filter::Event;
-use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, Mode, OpenMode, OpenSession, SessionChange, SessionEvent, SessionState};
+use enroute_types::Refusal;
 use futures::future::{BoxFuture, poll_fn};
 use parking_lot::Mutex;
 use queue::{Queue, Source};

@@ -3,8 +3,8 @@
 use super::{Api, listed, site, values};
 use crate::site::{Site, soon, user};
 use enroute_node::{AccessRules, Node};
-use enroute_protocol::{guard_arrays, guard_dead_letters, guard_tables};
 use enroute_testkit::TempDir;
+use enroute_types::{guard_arrays, guard_dead_letters, guard_tables};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 

@@ -2,11 +2,11 @@
 
 use super::client::{Client, id, message, persistent, will, with_qos};
 use crate::site::{FrozenClock, Site, Stream, soon};
+use enroute_client_core::MemoryUsage;
+use enroute_client_core::live::TableOptions;
+use enroute_client_core::memory::{Charge, Inlet};
 use enroute_filter::Event;
 use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
-use enroute_session::MemoryUsage;
-use enroute_session::live::TableOptions;
-use enroute_session::memory::{Charge, Inlet};
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Packet};

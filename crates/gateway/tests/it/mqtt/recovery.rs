@@ -2,9 +2,9 @@
 
 use super::client::{Client, ack, id, message, persistent, release, subscription, will, with_qos};
 use crate::site::Site;
+use enroute_client_core::Mode;
 use enroute_filter::Event;
 use enroute_node::Node;
-use enroute_session::Mode;
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::RetainHandling::NoAtSubscribe;

@@ -2,9 +2,9 @@
 
 use super::client::{Client, id, message, with_qos};
 use crate::site::{Site, Stream, soon, user};
+use enroute_client_core::{OpenMode, OpenSession, SessionEntry, SessionEvent};
 use enroute_filter::Event;
 use enroute_node::{AccessRules, Node, NodeBuilder};
-use enroute_session::{OpenMode, OpenSession, SessionEntry, SessionEvent};
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet, Subscribe, SubscribeAckReason};

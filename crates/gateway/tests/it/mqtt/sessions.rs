@@ -2,8 +2,8 @@
 
 use super::client::{Client, ack, id, message, persistent, will, with_qos};
 use crate::site::{Site, soon};
+use enroute_client_core::{OpenSession, SessionChange, SessionEntry};
 use enroute_node::{Node, NodeBuilder};
-use enroute_session::{OpenSession, SessionChange, SessionEntry};
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, PublishProperties, Unsubscribe};

@@ -119,7 +119,7 @@ async fn a_stored_will_ends_with_the_revocation_of_its_token_but_not_with_a_rota
     let admin = site.node.client().await.unwrap();
     crate::site::soon(async {
         let released =
-            |page: enroute_session::SessionPage| page.sessions.iter().filter(|it| it.holder.is_none()).count();
+            |page: enroute_client_core::SessionPage| page.sessions.iter().filter(|it| it.holder.is_none()).count();
         while released(admin.list_sessions(None).await.unwrap()) < sessions.len() {}
     })
     .await;

@@ -22,7 +22,7 @@ use super::predicates::slots::Slots;
 use super::rows::Rows;
 use super::simd::{set_bits, vectorised};
 use super::subscribers::owner_tag::OwnerTag;
-use enroute_tables::Order;
+use enroute_collections::Order;
 use record::{BANDS, Buckets, EventBuckets, MAX_VIEWS, Record, band};
 use smallvec::SmallVec;
 use tile::{ScanBuffers, TILE, Tile};

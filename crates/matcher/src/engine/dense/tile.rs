@@ -4,7 +4,7 @@ use super::record::{BANDS, EventBuckets, MAX_VIEWS, Record};
 use crate::engine::event::EventState;
 use crate::engine::simd::{STRIP, set_bits, union_into};
 use crate::engine::subscribers::owner_tag::OwnerTag;
-use enroute_tables::{Pages, prefetch};
+use enroute_collections::{Pages, prefetch};
 
 /// The entries per tile: enough for long sequential reads, and few enough that an update touches few memory pages. It
 /// is lower in unit tests.

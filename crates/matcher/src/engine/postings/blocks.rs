@@ -2,7 +2,7 @@
 
 use crate::engine::simd::{Entries, LANES};
 use crate::engine::subscribers::owner_tag::OwnerTag;
-use enroute_tables::{prefetch, prefetch_all};
+use enroute_collections::{prefetch, prefetch_all};
 use std::mem::size_of;
 
 /// The most entries in a block, a power of two.

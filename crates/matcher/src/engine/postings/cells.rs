@@ -12,9 +12,9 @@ use crate::engine::predicates::sets::Sets;
 use crate::engine::predicates::slots::Aspect;
 use crate::engine::rows::{Kind, Predicate};
 use crate::engine::statistics::Histogram;
+use enroute_collections::Multimap;
 use enroute_filter::keys::{Cell, Grids, cells};
 use enroute_filter::{Test, ValueRef};
-use enroute_tables::Multimap;
 use smallvec::{SmallVec, smallvec};
 
 /// A range of more codes is left to the histogram. These are about 1 % of a number, or 20 hours.

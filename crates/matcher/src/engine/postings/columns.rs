@@ -16,7 +16,7 @@ use crate::engine::event::EventState;
 use crate::engine::predicates::codes::code_of;
 use crate::engine::simd::Probe;
 use crate::engine::subscribers::owner_tag::OwnerTag;
-use enroute_tables::{Order, prefetch_all};
+use enroute_collections::{Order, prefetch_all};
 use smallvec::SmallVec;
 use std::mem::size_of;
 

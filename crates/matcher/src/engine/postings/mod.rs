@@ -16,7 +16,7 @@ use super::event::EventState;
 use super::rows::{Header, Rows};
 use super::subscribers::owner_tag::OwnerTag;
 use columns::Group;
-use enroute_tables::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
+use enroute_collections::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
 use keys::{ALWAYS, passes};
 use scans::BlockScans;
 use shapes::{Form, Shape};

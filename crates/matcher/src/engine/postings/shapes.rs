@@ -5,7 +5,7 @@ use super::keys::{ALWAYS, ALWAYS_INSIDE, RatedPredicate};
 use super::ungrouped::{UNKNOWN_SHAPE, WORDS};
 use crate::engine::PerPredicate;
 use crate::engine::rows::Kind;
-use enroute_tables::hash_number;
+use enroute_collections::hash_number;
 
 /// The most predicates of an entry that are stored in columns. The rest are tested in the row.
 pub(crate) const MAX_COLUMNS: usize = 6;

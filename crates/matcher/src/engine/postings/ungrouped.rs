@@ -13,7 +13,7 @@ use super::keys::{ALWAYS_INSIDE, is_strictly_inside, passes};
 use crate::engine::event::EventState;
 use crate::engine::simd::find_passing;
 use crate::engine::subscribers::owner_tag::OwnerTag;
-use enroute_tables::{prefetch, prefetch_all};
+use enroute_collections::{prefetch, prefetch_all};
 
 /// There are three columns with one word per entry: the first two predicates and the shape.
 const COLUMNS: usize = 3;

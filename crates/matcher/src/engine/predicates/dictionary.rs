@@ -4,8 +4,8 @@
 //! Most such strings are short and are stored in the hash table itself, so a lookup takes one memory access.
 
 use crate::engine::random_secrets;
+use enroute_collections::{Flat, Item, Pages, fold, prefetch};
 use enroute_filter::RawText;
-use enroute_tables::{Flat, Item, Pages, fold, prefetch};
 use std::hash::BuildHasher;
 use std::mem::size_of;
 

@@ -5,8 +5,8 @@
 //! itself is never evaluated. A list of values is a [search](crate::engine::text). Other tests on arrays are
 //! [quantifiers](crate::engine::quantifiers) or [formulas](super::formulas).
 
+use enroute_collections::Order;
 use enroute_filter::{Number, ValueRef};
-use enroute_tables::Order;
 
 /// The first byte of an element's text if it is not a string. UTF-8 never uses these bytes.
 const BOOL: u8 = 0xFC;

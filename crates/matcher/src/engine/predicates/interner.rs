@@ -1,6 +1,6 @@
 //! Stores equal values once, with a reference count, so that rows can refer to them by number.
 
-use enroute_tables::{Directory, Pages};
+use enroute_collections::{Directory, Pages};
 use std::hash::Hash;
 
 /// A set of reference-counted values. A released value stays in memory until its number is reused.

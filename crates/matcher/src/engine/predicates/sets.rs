@@ -5,8 +5,8 @@ use super::formulas::Formulas;
 use super::slots::Slots;
 use crate::engine::quantifiers::{Quantifiers, as_quantifier};
 use crate::engine::text::{Rating, Searches};
+use enroute_collections::{Directory, Pages};
 use enroute_filter::{Constraint, Test};
-use enroute_tables::{Directory, Pages};
 
 /// A constraint that predicates refer to by number.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ mod header;
 
 use super::predicates::codes::{implied_key, with_low};
 use super::simd::LINE;
-use enroute_tables::prefetch;
+use enroute_collections::prefetch;
 pub(super) use header::{Header, HeaderMut};
 use std::mem::size_of;
 

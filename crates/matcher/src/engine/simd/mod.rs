@@ -46,7 +46,7 @@ mod tests;
 
 use super::postings::keys::passes;
 use crate::SubscriptionId;
-use enroute_tables::prefetch;
+use enroute_collections::prefetch;
 
 /// The number of entries that are compared together. Columns are padded to a multiple of it.
 pub(super) const LANES: usize = 32;

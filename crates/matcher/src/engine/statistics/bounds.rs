@@ -1,7 +1,7 @@
 //! The bucket boundaries of a histogram, laid out so that a search reads only two cache lines.
 
 use crate::engine::simd::{LINE, count_up_to};
-use enroute_tables::prefetch;
+use enroute_collections::prefetch;
 
 /// The most boundaries that one index line and its leaf lines can hold.
 const MAX_BOUNDS: usize = LINE * LINE;

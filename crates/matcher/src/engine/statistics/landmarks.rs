@@ -3,7 +3,7 @@
 //! Alerts have their thresholds beyond the usual values. With bounds from the sample alone, all of those would share
 //! one position, and an unusual event would be compared with each of them.
 
-use enroute_tables::Order;
+use enroute_collections::Order;
 use std::iter::successors;
 use std::ops::RangeInclusive;
 

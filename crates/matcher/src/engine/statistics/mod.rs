@@ -5,8 +5,8 @@ mod landmarks;
 
 use super::predicates::codes::{code_of, implied_key};
 use bounds::Bounds;
+use enroute_collections::{Order, hash_number, prefetch};
 use enroute_filter::keys::Grids;
-use enroute_tables::{Order, hash_number, prefetch};
 use landmarks::landmarks;
 use std::cmp::Ordering;
 use std::mem::size_of;

@@ -9,7 +9,7 @@ use super::rows::Rows;
 use super::simd::take_ids;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
-use enroute_tables::{Directory, Pages, prefetch};
+use enroute_collections::{Directory, Pages, prefetch};
 use position_index::PositionIndex;
 use std::collections::BTreeMap;
 use std::mem::size_of;

@@ -1,7 +1,7 @@
 //! Finds the position of a member in a long list, so that removing it needs no linear search.
 
 use crate::engine::random_secrets;
-use enroute_tables::{Flat, hash_number};
+use enroute_collections::{Flat, hash_number};
 use std::mem::size_of;
 
 /// Shorter lists are searched linearly.

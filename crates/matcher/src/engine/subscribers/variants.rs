@@ -7,8 +7,8 @@ use crate::engine::predicates::formulas::{Formulas, Passing};
 use crate::engine::predicates::inputs::InputValues;
 use crate::engine::simd::set_bits;
 use crate::scratch::Marks;
+use enroute_collections::prefetch;
 use enroute_filter::{Constants, OutlineScratch};
-use enroute_tables::prefetch;
 use std::mem::size_of;
 
 /// The most members that are kept sorted, because an insertion shifts all later ones.

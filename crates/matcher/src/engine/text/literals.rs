@@ -11,8 +11,8 @@ use super::gram_filter::GramFilter;
 use crate::engine::random_secrets;
 use crate::engine::simd::grams::{GROUP_BYTES, GramHasher};
 use crate::engine::simd::{set_bits, vectorised};
+use enroute_collections::{Directory, Pages};
 use enroute_filter::keys::{Form, Literal, Scope, frames};
-use enroute_tables::{Directory, Pages};
 use smallvec::SmallVec;
 
 /// Each length that is in use costs a probe at every position.

@@ -11,9 +11,9 @@ mod program;
 mod tests;
 
 use super::predicates::slots::Slots;
+use enroute_collections::{Directory, Order, Pages};
 use enroute_filter::StringSet;
 use enroute_filter::keys::Search;
-use enroute_tables::{Directory, Order, Pages};
 use literals::{Found, Literals, Posting};
 use program::Node;
 use smallvec::SmallVec;

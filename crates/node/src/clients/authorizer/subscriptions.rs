@@ -1,7 +1,7 @@
 //! A client's subscriptions, kept so that they can be rechecked when the rules change.
 
+use enroute_collections::{Directory, Pages};
 use enroute_filter::Filter;
-use enroute_tables::{Directory, Pages};
 use std::sync::Arc;
 
 /// The kind of a subscription. The core ends subscriptions of the same name in this order.

@@ -4,7 +4,7 @@ use super::replies::{QueuedFrame, ReplyQueue};
 use super::{Receipts, State};
 use crate::queues::backlog::Backlog;
 use crate::queues::frame_queue::CHUNK_BYTES;
-use enroute_session::in_process::DirectInbox;
+use enroute_client_core::in_process::DirectInbox;
 use enroute_wire::{Goodbye, ServerFrame, ShortText};
 use std::sync::Arc;
 use std::task::Waker;

@@ -15,11 +15,11 @@ use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
 use enroute_broker::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
+use enroute_client_core::SlowSubscriber;
+use enroute_client_core::consumer::PublishTime;
+use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
+use enroute_client_core::memory::Untaken;
 use enroute_filter::{Event, Limits};
-use enroute_session::SlowSubscriber;
-use enroute_session::consumer::PublishTime;
-use enroute_session::in_process::{SharedDelivery, SharedEvent};
-use enroute_session::memory::Untaken;
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ShortText, WireError, encode_age, encode_delivery,
     encode_handle_delivery, handle_delivery_size,

@@ -9,7 +9,7 @@
 use super::replies::{QueuedFrame, ReplyQueue};
 use crate::queues::backlog::Amount;
 use bytes::Bytes;
-use enroute_session::memory;
+use enroute_client_core::memory;
 use enroute_wire::ServerFrame;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};

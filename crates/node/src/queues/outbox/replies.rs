@@ -2,7 +2,7 @@
 
 use super::{INTERNAL_REQUEST, WriteBatch};
 use enroute_broker::{Receipt, RequestId};
-use enroute_session::memory::{IDLE_CAPACITY, Untaken};
+use enroute_client_core::memory::{IDLE_CAPACITY, Untaken};
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;

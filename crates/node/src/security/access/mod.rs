@@ -24,7 +24,7 @@ pub use rules::{AccessRules, parse_who};
 use crate::{Invitation, NodeConfig, NodeError, Settings};
 use audit::Audit;
 use enroute_broker::Bound;
-use enroute_session::AccessStatus;
+use enroute_client_core::AccessStatus;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! The limit on the number of events that a client or leaf broker may publish per second.
 
-use enroute_session::rate::Rate;
+use enroute_client_core::rate::Rate;
 use std::sync::Arc;
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use crate::set::view::View;
 use crate::set::{SetFile, admin};
 use crate::store::{Directory, TestDisk};
 use crate::{Error, ReplicaId};
-use enroute_session::{ReplicaRole, ReplicaSetStatus};
+use enroute_client_core::{ReplicaRole, ReplicaSetStatus};
 use enroute_testkit::Random;
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use super::cluster::{ADDRESSES, Cluster, EPOCH, pass, seeds};
 use crate::set::report::Stage;
-use enroute_session::ReplicaRole;
+use enroute_client_core::ReplicaRole;
 use enroute_testkit::size;
 use std::time::Duration;
 

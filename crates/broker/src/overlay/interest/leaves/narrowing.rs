@@ -10,7 +10,7 @@ use crate::envelope::{has_group_marker, with_marks};
 use crate::overlay::interest::sync::receiver::{Changes, FilterSet, Step};
 use enroute_covering::covers;
 use enroute_filter::{Conjunction, Constraint, Filter, Limits, Test};
-use enroute_protocol::attribute::ORIGINAL_PREFIX;
+use enroute_types::attribute::ORIGINAL_PREFIX;
 use std::collections::BTreeMap;
 
 /// A larger right is widened, because each narrowed filter repeats it.
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use crate::envelope::restore_tests;
     use enroute_matcher::SubscriptionId;
-    use enroute_protocol::rights::guard_read;
+    use enroute_types::rights::guard_read;
 
     fn parse(text: &str) -> Filter {
         Filter::parse(text).expect("a filter")

@@ -7,7 +7,7 @@
 use crate::http::publish::admission::Room;
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_session::rate::{Prepayment, Rate};
+use enroute_client_core::rate::{Prepayment, Rate};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
