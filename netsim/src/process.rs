@@ -1,7 +1,8 @@
 //! A broker's core with the clock of its process, which starts at zero as that of a node does.
 
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, Input, Time};
+use enroute_broker::{Broker, Input};
+use enroute_types::Time;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 

@@ -119,13 +119,19 @@ mod stream_dispatch;
 mod streams;
 mod trace;
 
+use enroute_types::*;
+
+// A driver needs at least these types of the messages, as the README's example shows.
+pub use enroute_types::{
+    BrokerId, ClientId, Command, LinkId, Message, Payload, RequestId, Role, Routed, RoutedBody, Time, start_nonce,
+};
+
 pub use broker::Broker;
 pub use common::{Bound, CleanupBudget, is_revocation};
 #[doc(hidden)]
 pub use common::{DeliveryToken, is_window_full};
 pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, RetentionPolicy, RunConfig};
 pub use enroute_covering::{Budget, MergingConfig};
-pub use enroute_types::*;
 #[doc(hidden)]
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{

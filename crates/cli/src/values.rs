@@ -1,9 +1,9 @@
 //! Parsers for the values of options.
 
-use enroute_broker::EventId;
 use enroute_client::{ResumeToken, StartPosition, Timestamp};
 use enroute_client_core::units;
 use enroute_node::{Multiaddr, PeerId, parse_address, parse_peer_id};
+use enroute_types::EventId;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Durations are capped at about 1,000 years, so that adding one to a time cannot overflow.

@@ -2,8 +2,8 @@
 
 use crate::channels::event_loop::ControlInput;
 use crate::{Client, ClientError, Interested, Node, Publication};
-use enroute_broker::Receipt;
 use enroute_filter::{Event, Filter};
+use enroute_types::Receipt;
 use tokio::sync::watch;
 
 /// The name of the advertisement in its session, where it is the only one.

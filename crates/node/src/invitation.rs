@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use enroute_broker::rights::{guard_publish, guard_read};
-use enroute_broker::{Bound, RevocationInfo};
+use enroute_broker::Bound;
 use enroute_filter::Filter;
+use enroute_types::RevocationInfo;
+use enroute_types::rights::{guard_publish, guard_read};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
 use serde::de::DeserializeOwned;
@@ -25,7 +26,7 @@ pub(crate) const DAY: u64 = 86_400;
 const WARNING_PERIOD: u64 = 14 * DAY;
 
 /// The attribute that carries a revocation from [`revoke`].
-pub const REVOCATION: &str = enroute_broker::attribute::REVOCATION;
+pub const REVOCATION: &str = enroute_types::attribute::REVOCATION;
 
 /// The role that an invitation grants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

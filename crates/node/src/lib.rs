@@ -94,12 +94,7 @@ pub use config::links::{Compression, Signatures};
 pub use config::memory_limit::MemoryLimit;
 pub use config::settings::{RetainedMessages, Settings};
 pub use config::{FullLink, LinkProfile, NodeConfig};
-pub use enroute_broker::RevocationInfo;
-pub use enroute_broker::{
-    BrokerId, ClientIds, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
-    RetentionPolicy, Right, StatusExt,
-};
-pub use enroute_broker::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use enroute_broker::{ClientIds, Interested, RetentionPolicy};
 pub use enroute_client_core::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
     ConnectionStatus, Delivery, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice,
@@ -119,6 +114,11 @@ pub use enroute_filter::{
     ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
+pub use enroute_types::RevocationInfo;
+pub use enroute_types::{
+    BrokerId, Denial, EventId, Gap, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind, Right, StatusExt,
+};
+pub use enroute_types::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use error::NodeError;
 pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, read_revocation, revoke};
 pub use libp2p::identity::Keypair;

@@ -1,6 +1,6 @@
 //! The conditions that make a node degraded, as its tasks report them.
 
-use enroute_broker::Problem;
+use enroute_types::Problem;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 

@@ -1,6 +1,6 @@
 //! The releases that this one works with, as neighbours and as members of a replica set.
 
-use enroute_broker::software::Software;
+use enroute_types::software::Software;
 use enroute_wire::Hello;
 
 /// The oldest release that this one works with.

@@ -17,9 +17,9 @@ use crate::membership::revocations::to_text;
 use crate::security::access::Principal;
 use crate::storage::file_writer::FileWriter;
 use data_encoding::HEXLOWER;
-use enroute_broker::attribute::{REVOCATION, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use enroute_client_core::{Client, ClientError, Delivery, Options};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
+use enroute_types::attribute::{REVOCATION, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use libp2p::PeerId;
@@ -86,7 +86,7 @@ impl RevocationClient<'_> {
     async fn advertise(&self) -> Result<(), ClientError> {
         let filter = || {
             let events = any_of([REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT].map(present));
-            enroute_broker::attribute::internal_only(events)
+            enroute_types::attribute::internal_only(events)
         };
         let advertise = || async { self.client.advertise("revocations", filter()).await.map(drop) };
         self.advertised.get_or_try_init(advertise).await.copied()

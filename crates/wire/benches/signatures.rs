@@ -3,11 +3,11 @@
 
 use bytes::BytesMut;
 use ed25519_dalek::{Signature, Signer, SigningKey, Verifier};
-use enroute_broker::{
+use enroute_filter::Filter;
+use enroute_types::{
     AnnouncedFilter, BrokerId, BrokerIncarnation, LinkEnd, LinkState, Message, Routed, RoutedBody, Scope, ScopeRecord,
     Version,
 };
-use enroute_filter::Filter;
 use enroute_wire::{Claim, ControlFrame, FrameReader, Traffic, encode_message, mac_input, seal_link_state, seal_scope};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

@@ -1,8 +1,8 @@
 //! Records the ages that deliveries state. Tests ask for this, because a wrong wall clock may distort an age.
 
 use crate::World;
-use enroute_broker::Time;
 use enroute_broker::output::Output;
+use enroute_types::Time;
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -55,8 +55,8 @@ mod tests {
     use super::*;
     use crate::Settings;
     use crate::world::storage::UNSET_CLOCK_S;
-    use enroute_broker::Mode;
     use enroute_filter::{Event, Filter};
+    use enroute_types::Mode;
 
     const HUB: usize = 0;
     const FAR_HUB: usize = 1;

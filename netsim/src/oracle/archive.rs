@@ -5,8 +5,8 @@
 
 use super::loss::{Log, covers, ends_with};
 use super::reliable::ReliableEvent;
-use enroute_broker::{BrokerId, Gap};
 use enroute_filter::Event;
+use enroute_types::{BrokerId, Gap};
 
 /// The first byte of an entry of the archive.
 pub(super) const ARCHIVED_TAG: u8 = 33;

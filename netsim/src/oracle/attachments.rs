@@ -7,7 +7,8 @@
 //! 2. The leaf has had only cut-off hubs for more than a day after the event, and no earlier event of that source.
 
 use super::reliable::ReliableEvent;
-use enroute_broker::{BrokerId, EventFrame, Time, announced_run, invites_to, invites_to_durable};
+use enroute_broker::{announced_run, invites_to, invites_to_durable};
+use enroute_types::{BrokerId, EventFrame, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

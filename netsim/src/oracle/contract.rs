@@ -22,7 +22,7 @@
 use super::gaps::ReportedGaps;
 use super::reliable::ReliableEvent;
 use super::{Checked, require};
-use enroute_broker::{BrokerId, EventId, Position};
+use enroute_types::{BrokerId, EventId, Position};
 use std::collections::BTreeMap;
 
 /// The state of a publication that a reader has received.

@@ -6,7 +6,7 @@
 
 use crate::World;
 use crate::wire::Volume;
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::time::Duration;
 
 /// A message that occupies its link for this long is part of a download, and not of a loop of messages.

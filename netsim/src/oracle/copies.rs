@@ -1,7 +1,7 @@
 //! Tracks the location of every copy of an event. In the core, the copy for each destination is in exactly one
 //! location. A parent sends an event to a leaf at most once between two of its restarts.
 
-use enroute_broker::{BrokerId, EventFrame, EventId};
+use enroute_types::{BrokerId, EventFrame, EventId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The location of an event's copy for one destination.

@@ -7,11 +7,12 @@
 //!   replicated broker has no home.
 
 use crate::World;
+use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Attachment, ClientId, Command, DurableCommand, EventId, Input, Mode, Purpose, Refusal, Reply, RequestId, Time,
-};
 use enroute_filter::{Event, Filter};
+use enroute_types::{
+    Attachment, ClientId, Command, DurableCommand, EventId, Mode, Purpose, Refusal, Reply, RequestId, Time,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

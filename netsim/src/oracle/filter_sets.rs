@@ -11,8 +11,8 @@
 
 use super::reliable::ReliableEvent;
 use super::{Checked, require};
-use enroute_broker::Position;
 use enroute_filter::{Event, Filter};
+use enroute_types::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Compares a network with a freshly built one that has the same links and subscriptions.
 
 use crate::{Settings, World, read_filter};
-use enroute_broker::{Config, Counters, DurableSubscriptionStatus, NO_PUBLISHERS, ReliableStatus, Status};
+use enroute_broker::Config;
 use enroute_filter::Event;
+use enroute_types::{Counters, DurableSubscriptionStatus, NO_PUBLISHERS, ReliableStatus, Status};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

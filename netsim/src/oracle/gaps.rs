@@ -11,7 +11,7 @@
 
 use super::reliable::{ReliableEvent, ReliableOracle};
 use crate::World;
-use enroute_broker::{BrokerId, ClientId, EventId, Gap, Position, Time};
+use enroute_types::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,7 +2,8 @@
 
 use super::Oracle;
 
-use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_control};
+use enroute_broker::{is_about_request, is_control};
+use enroute_types::{EventFrame, EventId, Time};
 
 impl Oracle {
     /// Records that an event is sent from a leaf to its parent, or the other way.

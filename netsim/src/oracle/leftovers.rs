@@ -3,7 +3,7 @@
 
 use crate::World;
 use crate::world::network::link::EndState;
-use enroute_broker::{BrokerId, ClientId, Counters, Time};
+use enroute_types::{BrokerId, ClientId, Counters, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ impl World {
 mod tests {
     use super::*;
     use crate::Settings;
-    use enroute_broker::{EventFrame, EventId};
+    use enroute_types::{EventFrame, EventId};
 
     /// Two brokers and a link.
     fn pair() -> World {

@@ -6,7 +6,8 @@
 
 use crate::World;
 use crate::oracle::paths::Graph;
-use enroute_broker::{BrokerId, CloseReason, Delivery, EventFrame, EventId, Input, Time};
+use enroute_broker::Input;
+use enroute_types::{BrokerId, CloseReason, Delivery, EventFrame, EventId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -18,8 +18,9 @@ use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
 use bytes::Bytes;
-use enroute_broker::{BrokerId, Gap, LogEntry, Position};
+use enroute_broker::LogEntry;
 use enroute_filter::{Event, Limits};
+use enroute_types::{BrokerId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a log has lost an entry.

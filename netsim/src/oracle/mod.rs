@@ -61,10 +61,9 @@ use crate::oracle::reliable::{Home, Recipient, ReliableEvent, ReliableOracle};
 use crate::oracle::replays::Replays;
 use crate::oracle::requests::Requests;
 use crate::world::restrictions::is_permitted;
-use enroute_broker::{
-    BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time, invites_to, is_about_request, is_control,
-};
+use enroute_broker::{invites_to, is_about_request, is_control};
 use enroute_filter::{Event, Limits};
+use enroute_types::{BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

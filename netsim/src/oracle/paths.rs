@@ -1,6 +1,6 @@
 //! The true network: reachability over time, and shortest paths.
 
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 

@@ -10,9 +10,10 @@
 //! one further copy. An uplink carries two copies for each leaf beyond it, or three for a nested leaf or below an archive.
 
 use crate::World;
+use enroute_broker::event_of;
 use enroute_broker::output::Output;
-use enroute_broker::{EventFrame, Time, event_of};
 use enroute_filter::{Event, Limits};
+use enroute_types::{EventFrame, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -17,9 +17,9 @@ use crate::oracle::history::{History, Subscription};
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::oracle::undetectable::Undetectable;
 use crate::world::restrictions::is_permitted;
-use enroute_broker::attribute::TTL;
-use enroute_broker::{BrokerId, Delivery, EventId, Gap, Time};
 use enroute_filter::Event;
+use enroute_types::attribute::TTL;
+use enroute_types::{BrokerId, Delivery, EventId, Gap, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -18,8 +18,8 @@ use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::undetectable::Undetectable;
 use crate::oracle::unjudged::Awaited;
 use crate::world::clients::PendingRequest;
-use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
+use enroute_types::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

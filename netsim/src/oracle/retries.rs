@@ -6,7 +6,7 @@
 
 use super::{Checked, require};
 use crate::Random;
-use enroute_broker::{Position, Retry, Time};
+use enroute_types::{Position, Retry, Time};
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;

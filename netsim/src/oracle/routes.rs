@@ -5,7 +5,8 @@ use crate::oracle::EventPath;
 use crate::oracle::paths::{Graph, links_in_tree};
 use crate::world::Host;
 use crate::world::network::link::Connection;
-use enroute_broker::{BrokerId, LONG_WAY, LinkId, LinkStatus, NO_PUBLISHERS, Status};
+use enroute_broker::LONG_WAY;
+use enroute_types::{BrokerId, LinkId, LinkStatus, NO_PUBLISHERS, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most paths to check. In a larger network, only the paths from an evenly spaced sample of brokers are checked.

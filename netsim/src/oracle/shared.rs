@@ -6,8 +6,8 @@ use crate::oracle::durable::{Attempt, DurableId};
 use crate::world::SimEvent;
 use crate::world::clients::PendingRequest;
 use crate::world::clients::consumer::DurableRequest;
-use enroute_broker::{ClientId, Command, Delivery, Position};
 use enroute_filter::{Event, Limits};
+use enroute_types::{ClientId, Command, Delivery, Position};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

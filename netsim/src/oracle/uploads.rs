@@ -25,7 +25,8 @@ use super::durable::DurableId;
 use super::reliable::ReliableEvent;
 use crate::World;
 use crate::world::restrictions::is_permitted;
-use enroute_broker::{LogEntry, Position, Time};
+use enroute_broker::LogEntry;
+use enroute_types::{Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! Its outages are then part of the workload, and so are the connections that follow them. The [period](super::period)
 //! does not apply: the rate of each link has all bytes and all time since the workload began.
 
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
 //! The faults of a run, with the losses and the outage that each caused.
 
-use enroute_broker::Time;
+use enroute_types::Time;
 use serde::{Deserialize, Serialize};
 
 /// The most incidents to record. Later losses are attributed to the last one.

@@ -1,8 +1,8 @@
 //! The latency from publication to delivery.
 
 use crate::oracle::history::number_of;
-use enroute_broker::{Delivery, EventId, Time};
 use enroute_filter::{Event, Limits};
+use enroute_types::{Delivery, EventId, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

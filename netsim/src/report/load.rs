@@ -1,6 +1,6 @@
 //! The traffic of each link over time.
 
-use enroute_broker::Time;
+use enroute_types::Time;
 
 /// The limits on intervals per link. Long runs and networks with very many links get longer intervals.
 const MAX_INTERVALS: usize = 60;

@@ -9,10 +9,9 @@ use crate::oracle::history::number_of;
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
-use enroute_broker::{
-    Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time, TrafficKind, event_of, is_control,
-};
+use enroute_broker::{TrafficKind, event_of, is_control};
 use enroute_filter::{Event, Limits};
+use enroute_types::{Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;

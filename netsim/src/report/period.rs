@@ -6,7 +6,7 @@
 //! which keeps the interval of a periodic workload. The rest of them counts only if publishing resumes and the pause has
 //! had no fault or repair.
 
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The actions that a scenario's steps expand to.
 
 use crate::World;
-use enroute_broker::Mode;
 use enroute_filter::{Event, Filter};
+use enroute_types::Mode;
 use std::time::Duration;
 
 /// An operation on a simulated network.

@@ -5,8 +5,8 @@ use super::link_plan::MAX_DELAY_US;
 use crate::scenario::Step;
 use crate::world::network::mesh::MeshPlan;
 use crate::{Names, Scenario, ScenarioError, Settings};
-use enroute_broker::Placement;
 use enroute_broker::mesh::LinkLimits;
+use enroute_types::Placement;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan of a scenario that begins with that step.

@@ -2,8 +2,8 @@
 
 use super::error::ensure;
 use crate::ScenarioError;
-use enroute_broker::Mode;
 use enroute_filter::{Event, Timestamp, ValueRef};
+use enroute_types::Mode;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

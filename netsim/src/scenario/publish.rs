@@ -4,7 +4,7 @@ use super::error::ensure;
 use crate::scenario::playback::Playback;
 use crate::scenario::recording::Recording;
 use crate::{Action, Actions, ScenarioError, Script, Stream, read_event, seeded};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 use std::collections::btree_map::Entry;
 use std::time::Duration;

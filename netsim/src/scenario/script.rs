@@ -20,8 +20,8 @@ use crate::{
     read_filter, seeded,
 };
 use enroute_broker::MAX_FIXED_COST;
-use enroute_broker::attribute::TTL;
 use enroute_filter::{Event, Filter};
+use enroute_types::attribute::TTL;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;

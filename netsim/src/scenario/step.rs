@@ -1,7 +1,8 @@
 //! The steps of a scenario.
 
 use crate::{Chaos, Rate, ReaderKind};
-use enroute_broker::{Mode, RetentionPolicy};
+use enroute_broker::RetentionPolicy;
+use enroute_types::Mode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

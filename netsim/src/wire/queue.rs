@@ -1,8 +1,9 @@
 //! The events that wait for a link. As in the node, their [lanes](Lane) take turns while the link is slow, and
 //! [urgent](is_urgent) frames get every second write.
 
-use enroute_broker::{EventFrame, Lane, Time, is_urgent};
+use enroute_broker::{Lane, is_urgent};
 use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
+use enroute_types::{EventFrame, Time};
 use enroute_wire::{MAX_BLOCK_BYTES, event_frame_size};
 use std::collections::VecDeque;
 
@@ -79,7 +80,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_broker::{BrokerId, EventId};
+    use enroute_types::{BrokerId, EventId};
 
     #[test]
     fn urgent_frames_get_every_second_write() {

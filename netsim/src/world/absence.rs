@@ -11,7 +11,8 @@
 use crate::World;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
-use enroute_broker::{BrokerId, ClientId, Command, Gap, Input, Time};
+use enroute_broker::Input;
+use enroute_types::{BrokerId, ClientId, Command, Gap, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
 use crate::world::Host;
 use crate::world::network::Network;
 use crate::{Ticket, World};
-use enroute_broker::{BrokerId, Time};
+use enroute_types::{BrokerId, Time};
 
 use std::time::Duration;
 
@@ -84,11 +84,7 @@ impl World {
     ///
     /// # Errors
     /// [`Unsettled`] if there is no reply within `bound`.
-    pub fn await_answer(
-        &mut self,
-        ticket: Ticket,
-        bound: Duration,
-    ) -> Result<Option<enroute_broker::Reply>, Unsettled> {
+    pub fn await_answer(&mut self, ticket: Ticket, bound: Duration) -> Result<Option<enroute_types::Reply>, Unsettled> {
         let deadline = self.now + bound;
         while self.clients.open.contains_key(&ticket) {
             if self.now > deadline {

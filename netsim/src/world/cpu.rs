@@ -2,7 +2,7 @@
 
 use crate::scenario::error::ensure;
 use crate::{ScenarioError, World};
-use enroute_broker::Time;
+use enroute_types::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

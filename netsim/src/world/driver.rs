@@ -10,11 +10,10 @@ use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState, Transmission, draw};
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
-use enroute_broker::Reply;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Overflow, Position,
-    Time, TrafficKind,
+use enroute_broker::{Input, Notice, Overflow, TrafficKind};
+use enroute_types::{
+    ClientId, CloseReason, EventFrame, EventId, Gap, LeafMessage, LinkId, Message, Position, Reply, Time,
 };
 use rand::RngExt;
 use std::time::Duration;

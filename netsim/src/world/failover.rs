@@ -12,7 +12,8 @@ use crate::world::SimEvent;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::storage::segments::Segments;
 use enroute_broker::output::Output;
-use enroute_broker::{Input, LinkId, Time, group_event_of, is_control};
+use enroute_broker::{Input, group_event_of, is_control};
+use enroute_types::{LinkId, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

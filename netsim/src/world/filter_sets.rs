@@ -6,12 +6,13 @@ use crate::oracle::filter_sets::SetOracle;
 use crate::oracle::history::number_of;
 use crate::oracle::require;
 use crate::oracle::retries::{Retries, draw_retry};
+use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input, Nack, NameHash,
+use enroute_filter::{Event, Filter, Limits};
+use enroute_types::{
+    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Nack, NameHash,
     NamedFilter, Position, Refusal, Reply, RequestId, SetCommand,
 };
-use enroute_filter::{Event, Filter, Limits};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -2,8 +2,9 @@
 //! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive.
 
 use crate::World;
-use enroute_broker::{Bound, Input, LinkId};
+use enroute_broker::{Bound, Input};
 use enroute_filter::Event;
+use enroute_types::LinkId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

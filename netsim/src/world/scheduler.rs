@@ -3,7 +3,7 @@
 use super::network::impairments::Flap;
 use crate::Order;
 use crate::wire::Channel;
-use enroute_broker::{ClientId, EventId, Time};
+use enroute_types::{ClientId, EventId, Time};
 use std::collections::BTreeMap;
 
 /// A scheduled event of the simulation.

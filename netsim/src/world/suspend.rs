@@ -5,7 +5,7 @@
 use super::SimEvent;
 use crate::report::cycles::Part;
 use crate::{Order, World};
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::time::Duration;
 
 /// The state of a suspended machine.

@@ -11,7 +11,8 @@
 use crate::World;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState};
-use enroute_broker::{Broker, BrokerId, ControlBatch, Input, LinkId, Members, Message, Neighbour, Version};
+use enroute_broker::{Broker, Input, Members, Neighbour};
+use enroute_types::{BrokerId, ControlBatch, LinkId, Message, Version};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;

@@ -8,12 +8,13 @@ use crate::World;
 use crate::oracle::history::number_of;
 use crate::oracle::require;
 use crate::oracle::retries::{Retries, draw_retry};
+use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Attachment, ClientId, Command, ConsumerLimits, DurableCommand, DurableOptions, Input, Nack, Position, Reply,
-    RequestId, Retry, SetCommand, StartPosition, Time,
-};
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::{
+    Attachment, ClientId, Command, ConsumerLimits, DurableCommand, DurableOptions, Nack, Position, Reply, RequestId,
+    Retry, SetCommand, StartPosition, Time,
+};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! A delivery states how long its event has waited.
 
 use crate::{filter, network_with_leaves, numbered, settle};
-use enroute_broker::Mode;
 use enroute_netsim::{LinkSettings, Shape};
+use enroute_types::Mode;
 use std::time::Duration;
 
 /// A leaf that has kept running pushes its event, and one that has crashed lets the readers fetch it.

@@ -1,8 +1,8 @@
 //! An event that is published after a subscription's confirmation is never missed.
 
 use crate::{REPLY_TIMEOUT, assert_good, filter, network, numbered, settle};
-use enroute_broker::Reply;
 use enroute_testkit::size;
+use enroute_types::Reply;
 
 use enroute_netsim::{LinkSettings, Shape};
 use std::time::Duration;

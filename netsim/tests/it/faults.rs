@@ -1,9 +1,9 @@
 //! Single faults: healing partitions, restarts and flapping links. These cover invariants 4, 6 and 8.
 
 use crate::{REPLY_TIMEOUT, assert_good, double_dialled, filter, network, settle};
-use enroute_broker::Reply;
 use enroute_filter::Event;
 use enroute_netsim::{LinkSettings, Shape, World};
+use enroute_types::Reply;
 use std::time::Duration;
 
 fn event() -> Event {

@@ -3,8 +3,8 @@
 use crate::{
     REPLY_TIMEOUT, check_with_faults, check_without_faults, filter, network_with_leaves, numbered, run_clean, settle,
 };
-use enroute_broker::Reply;
 use enroute_testkit::size;
+use enroute_types::Reply;
 
 use enroute_netsim::{Chaos, Leaves, LinkSettings, Shape, World, seeded};
 use rand::RngExt;

@@ -5,6 +5,7 @@ use crate::support::peers::link_state;
 use crate::support::{SECOND, World, durable_subscription, event, parse, replay_command};
 use enroute_broker::output::Output;
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use crate::support::{Inbox, SECOND, World, event, parse, with_leaves};
 use enroute_broker::*;
 use enroute_filter::{Event, Filter};
+use enroute_types::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use crate::support::peers::{data, join_mute, link_mute, link_state, mute_link_state, neighbour};
 use crate::support::{DELAY, SECOND, World, event, identity, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 use crate::support::{Inbox, SECOND, World, event, int, parse, with_leaves};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const TOKEN: u64 = 0x7000_0000_0000_0007;

@@ -9,6 +9,7 @@ mod sweep;
 use crate::support::{HOUR, SECOND, World, decode, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder, Filter};
+use enroute_types::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

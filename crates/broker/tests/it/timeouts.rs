@@ -2,6 +2,7 @@
 
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -2,6 +2,7 @@
 
 use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 
 fn verdict(wants: bool, filter: &str, fails: &[&str]) -> Verdict {
     Verdict { wants, filter: Some(filter.into()), fails: fails.iter().map(ToString::to_string).collect() }

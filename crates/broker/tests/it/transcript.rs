@@ -6,6 +6,7 @@
 
 use crate::support::{Disk, HOUR, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;

@@ -3,8 +3,8 @@
 use crate::failure::{Context, Failure};
 use crate::output::{print, tell};
 use clap::Args;
-use enroute_broker::BrokerId;
 use enroute_node::{DataDir, Keypair, read_keypair};
+use enroute_types::BrokerId;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -8,9 +8,9 @@ use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use crate::values;
 use clap::{ArgGroup, Args};
-use enroute_broker::attribute::internal_only;
 use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter, page_filter};
 use enroute_client::{Client, ClientError, Refusal};
+use enroute_types::attribute::internal_only;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,8 @@ use crate::failure::Failure;
 use crate::output::print;
 use crate::table::counted;
 use clap::Subcommand;
-use enroute_broker::Position;
 use enroute_node::{LogReport, NodeError, check_log, repair_log};
+use enroute_types::Position;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

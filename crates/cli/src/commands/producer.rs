@@ -7,8 +7,8 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::table::printable;
 use crate::values;
 use clap::{Args, Subcommand};
-use enroute_broker::Refusal;
 use enroute_client::{Client, ClientError};
+use enroute_types::Refusal;
 use serde_json::json;
 
 #[derive(Subcommand)]

@@ -8,10 +8,10 @@ use crate::input::json_argument;
 use crate::output::Output;
 use crate::table::{Table, count, counted, printable};
 use clap::Args;
-use enroute_broker::diagnostics::{is_internal_client, is_internal_filter};
 use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use enroute_client::{BrokerTrace, Client, NodeStatus, Refusal, StatusReport, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
+use enroute_types::diagnostics::{is_internal_client, is_internal_filter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

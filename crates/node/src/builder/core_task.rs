@@ -34,7 +34,7 @@ impl Run {
     }
 
     pub(super) fn without_log() -> Run {
-        Run::new(unix_milliseconds(), enroute_broker::start_nonce(rand::random()))
+        Run::new(unix_milliseconds(), enroute_types::start_nonce(rand::random()))
     }
 }
 

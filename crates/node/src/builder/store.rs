@@ -43,13 +43,13 @@ impl Store {
         match self {
             Store::None => Run::without_log(),
             Store::Local { log, .. } => {
-                let mut run = Run::new(log.incarnation(), enroute_broker::start_nonce(rand::random()));
+                let mut run = Run::new(log.incarnation(), enroute_types::start_nonce(rand::random()));
                 run.config.is_downtime_unknown = log.is_downtime_unknown();
                 run.config.is_restored = log.has_lost_tail();
                 run
             }
             Store::Replicated(storage) => {
-                let mut run = Run::new(storage.incarnation, enroute_broker::replicated_start_nonce(rand::random()));
+                let mut run = Run::new(storage.incarnation, enroute_types::replicated_start_nonce(rand::random()));
                 run.config.is_restored = storage.has_lost_tail();
                 run
             }

@@ -4,12 +4,10 @@ use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::mesh::Member;
-use enroute_broker::{
-    BrokerId, ClientId, Command, EventFrame, Input, Interested, LinkId, Membership, Message, Purpose, RequestId,
-    StatusExt, StoredMemory, Trace,
-};
+use enroute_broker::{Input, Interested, Membership, StoredMemory};
 use enroute_client_core::NodeStatus;
 use enroute_filter::{Event, Filter};
+use enroute_types::{BrokerId, ClientId, Command, EventFrame, LinkId, Message, Purpose, RequestId, StatusExt, Trace};
 use libp2p::PeerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

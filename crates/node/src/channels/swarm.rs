@@ -1,9 +1,9 @@
 //! The commands of the swarm task.
 
 use crate::config::peers::ConfiguredPeer;
-use enroute_broker::BrokerId;
 use enroute_broker::mesh::Member;
 use enroute_client_core::{LinkReason, MemberStatus, PeerStatus};
+use enroute_types::BrokerId;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;

@@ -2,7 +2,7 @@
 
 use crate::endpoints::client::ClientEntry;
 use crate::status::StatusReporter;
-use enroute_broker::{Command, RejectionKind, Reply, RequestId};
+use enroute_types::{Command, RejectionKind, Reply, RequestId};
 use enroute_wire::ServerFrame;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;

@@ -3,9 +3,9 @@
 use crate::channels::event_loop::ControlInput;
 use crate::clients::ClientContext;
 use crate::endpoints::client::ClientEntry;
-use enroute_broker::RequestId;
 use enroute_client_core::StatusReport;
 use enroute_filter::Event;
+use enroute_types::RequestId;
 use enroute_wire::{MAX_STATUS, ServerFrame};
 use std::io;
 use std::sync::Arc;

@@ -70,8 +70,8 @@ impl Drop for FinishOnDrop<'_> {
 mod tests {
     use super::*;
     use crate::queues::outbox::Outbox;
-    use enroute_broker::{ClientId, Reply, RequestId};
     use enroute_client_core::SlowSubscriber;
+    use enroute_types::{ClientId, Reply, RequestId};
     use enroute_wire::ServerFrame;
 
     #[test]

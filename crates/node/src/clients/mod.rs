@@ -323,7 +323,7 @@ async fn greet<S: AsyncWrite>(context: &ClientContext, is_remote: bool, writer: 
         software: context.local.software.clone(),
     };
     let mut bytes = BytesMut::new();
-    let encoded = if is_remote && enroute_broker::is_replicated(context.local.start_nonce) {
+    let encoded = if is_remote && enroute_types::is_replicated(context.local.start_nonce) {
         ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.local.announced_addresses()).encode(&hello, &mut bytes)
     } else {
         ServerFrame::Hello(hello).encode(&mut bytes)

@@ -8,9 +8,9 @@ use crate::frames::{FramedReader, ReadError};
 use crate::queues::batches::new_batch;
 use crate::queues::long_filters::LONG_COMMAND_BYTES;
 use bytes::Bytes;
-use enroute_broker::{ClientId, Command, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
 use enroute_client_core::{IdleTimeout, KEEP_ALIVE_RANGE};
 use enroute_filter::Event;
+use enroute_types::{ClientId, Command, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
 use enroute_wire::{ClientFrame, Frame, FrameReader, Kind, NOTIFICATION};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -127,7 +127,7 @@ impl<'a> RequestReader<'a> {
             if let Some(intervals) = &mut intervals
                 && intervals.has_changed().unwrap_or(false)
             {
-                let is_replicated = enroute_broker::is_replicated(self.context.local.start_nonce);
+                let is_replicated = enroute_types::is_replicated(self.context.local.start_nonce);
                 let least = if is_replicated { MIN_REPLICATED_INTERVAL } else { Duration::ZERO };
                 idle_timeout.set_interval(least.max(*intervals.borrow_and_update()));
             }

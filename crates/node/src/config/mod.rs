@@ -11,10 +11,11 @@ pub(crate) mod validator;
 pub(crate) use enroute_client_core::units;
 
 use crate::{NodeError, Settings};
-use enroute_broker::{Budget, MergingConfig, Role};
+use enroute_broker::{Budget, MergingConfig};
 use enroute_client_core::SlowSubscriber;
 use enroute_link::keep_alive::{self, DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, LONG_KEEP_ALIVE};
 use enroute_transport::{AddressError, check_address, parse_address};
+use enroute_types::Role;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};

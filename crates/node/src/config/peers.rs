@@ -1,8 +1,9 @@
 //! The configured peers with their fixed costs, and the broker's region.
 
 use crate::{NodeConfig, NodeError, Settings};
-use enroute_broker::{MAX_FIXED_COST, Placement};
+use enroute_broker::MAX_FIXED_COST;
 use enroute_transport::parse_address;
+use enroute_types::Placement;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 use std::collections::BTreeMap;

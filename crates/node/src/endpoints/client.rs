@@ -2,8 +2,8 @@
 
 use crate::queues::batches::BatchSizer;
 use crate::queues::outbox::Outbox;
-use enroute_broker::ClientId;
 use enroute_client_core::{ClientStatus, SlowSubscriber};
+use enroute_types::ClientId;
 use enroute_wire::{Goodbye, ShortText};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

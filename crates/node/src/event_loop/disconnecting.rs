@@ -1,7 +1,8 @@
 //! Ends links and evicts peers, and gives the core the events that a link has not sent.
 
 use super::EventLoop;
-use enroute_broker::{BrokerId, CloseReason, Input, LinkId};
+use enroute_broker::Input;
+use enroute_types::{BrokerId, CloseReason, LinkId};
 use enroute_wire::{Goodbye, ShortText};
 
 /// The reason that a peer receives when it is evicted.

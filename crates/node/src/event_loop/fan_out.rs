@@ -6,8 +6,8 @@
 use crate::endpoints::client::ClientEntry;
 use crate::queues::backlog::{Queued, Room};
 use crate::queues::shared_queue::SharedQueue;
-use enroute_broker::ClientId;
 use enroute_client_core::in_process::SharedDelivery;
+use enroute_types::ClientId;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;

@@ -3,7 +3,8 @@
 use super::EventLoop;
 use super::match_cost::SAMPLE_EVENTS;
 use crate::channels::event_loop::{ClientRequest, ControlInput, Traffic};
-use enroute_broker::{Command, Input, Mode, Purpose};
+use enroute_broker::Input;
+use enroute_types::{Command, Mode, Purpose};
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;

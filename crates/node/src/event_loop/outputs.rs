@@ -6,10 +6,10 @@ use crate::queues::outbox::{Outbox, Receipts};
 use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply};
 use enroute_client_core::consumer::PublishTime;
 use enroute_client_core::in_process::SharedEvent;
 use enroute_client_core::memory::Untaken;
+use enroute_types::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply};
 use enroute_wire::{Goodbye, ServerFrame};
 use std::sync::Arc;
 

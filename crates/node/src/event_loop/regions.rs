@@ -3,7 +3,7 @@
 use super::EventLoop;
 use crate::endpoints::activity::LinkBytes;
 use crate::endpoints::link::Link;
-use enroute_broker::RegionStatus;
+use enroute_types::RegionStatus;
 use enroute_wire::placement_of;
 use std::collections::BTreeMap;
 use std::sync::Arc;

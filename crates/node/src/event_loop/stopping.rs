@@ -4,7 +4,8 @@
 
 use super::EventLoop;
 use crate::channels::event_loop::{ControlInput, Traffic};
-use enroute_broker::{EventFrame, Input, LinkId, Role, event_of, is_recoverable};
+use enroute_broker::{Input, event_of, is_recoverable};
+use enroute_types::{EventFrame, LinkId, Role};
 use enroute_wire::Goodbye;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;

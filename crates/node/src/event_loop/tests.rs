@@ -5,12 +5,10 @@ use crate::Settings;
 use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::config::NodeConfig;
 use crate::queues::outbox::Outbox;
-use enroute_broker::{
-    Command, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId, SessionChange,
-    SessionCommand, SetCommand,
-};
+use enroute_broker::{Config, Identity, LOG_FORMAT, Recovered};
 use enroute_client_core::SlowSubscriber;
 use enroute_filter::Event;
+use enroute_types::{Command, Mode, NamedFilter, Purpose, RequestId, SessionChange, SessionCommand, SetCommand};
 use futures::FutureExt;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;

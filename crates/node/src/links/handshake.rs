@@ -21,8 +21,9 @@ use crate::membership::roster;
 use crate::releases::old_release_of;
 use crate::status::old_brokers::OldBroker;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{BrokerId, Neighbour, Role};
+use enroute_broker::Neighbour;
 use enroute_transport::ConnectionMeter;
+use enroute_types::{BrokerId, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, Hello, HelloAck,
     HelloRefused, Kind, LinkFeatures, RefusalCode, Traffic, WireError,

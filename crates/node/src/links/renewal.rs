@@ -15,7 +15,7 @@ use crate::links::LinkContext;
 use crate::membership::own_renewal::store_renewal;
 use crate::membership::roster;
 use bytes::Bytes;
-use enroute_broker::Role;
+use enroute_types::Role;
 use enroute_wire::{Goodbye, Hello, LinkFrame, ShortText};
 use futures::future::OptionFuture;
 use libp2p::PeerId;

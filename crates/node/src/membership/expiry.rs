@@ -8,7 +8,7 @@ use crate::invitation::DAY;
 use crate::local::LocalBroker;
 use crate::problems::Problems;
 use crate::security::admission::Admission;
-use enroute_broker::Problem;
+use enroute_types::Problem;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -28,7 +28,7 @@ pub(crate) struct Revocations {
 }
 
 /// Logs and returns the problem of an unattended broker that has started with a damaged file.
-pub(crate) fn damage_problem(file: &Path) -> enroute_broker::Problem {
+pub(crate) fn damage_problem(file: &Path) -> enroute_types::Problem {
     let cause = format!(
         "{} was damaged at the start, so revoked peers may be admitted until another broker has sent its revocations",
         file.display()
@@ -36,7 +36,7 @@ pub(crate) fn damage_problem(file: &Path) -> enroute_broker::Problem {
     tracing::warn!("{cause}");
     let remedy = "restart the broker after it has had a link; if this remains, remove the invalid lines, and the \
                   file only if it has no others";
-    enroute_broker::Problem::new("revocations_damaged", cause, remedy)
+    enroute_types::Problem::new("revocations_damaged", cause, remedy)
 }
 
 impl Revocations {

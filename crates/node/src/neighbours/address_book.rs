@@ -2,7 +2,7 @@
 //! each ending in the peer id.
 
 use crate::neighbours::peers::peer_id_in;
-use enroute_broker::MAX_ADDRESSES;
+use enroute_types::MAX_ADDRESSES;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,7 @@ use crate::problems::Problems;
 use crate::storage::data_dir::{DISCARDED_FILE, PEERS_FILE};
 use crate::storage::file_writer::{FileWriter, read_small_file};
 use crate::storage::replication::ReplicatedFiles;
-use enroute_broker::Problem;
+use enroute_types::Problem;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 use std::path::Path;

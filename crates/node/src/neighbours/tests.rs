@@ -1,7 +1,7 @@
 //! Tests of the state that a broker keeps between decisions.
 
 use super::*;
-use enroute_broker::{LinkEnd, Version};
+use enroute_types::{LinkEnd, Version};
 
 const LIMITS: LinkLimits = LinkLimits { min: 2, max: 4 };
 

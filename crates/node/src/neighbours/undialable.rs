@@ -5,7 +5,7 @@
 
 use super::address_book::is_loopback;
 use crate::channels::swarm::DialWarning;
-use enroute_broker::{BrokerId, StatusExt};
+use enroute_types::{BrokerId, StatusExt};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use crate::queues::frame_queue::{CHUNK_BYTES, Chunk, FrameQueue};
 use crate::queues::shared_queue::{SharedQueue, encode_shared};
 use bytes::BytesMut;
-use enroute_broker::MatchedSubscriptions;
 use enroute_client_core::SlowSubscriber;
 use enroute_client_core::in_process::SharedDelivery;
+use enroute_types::MatchedSubscriptions;
 use enroute_wire::{WireError, keep_definitions};
 use std::ops::AddAssign;
 use tokio::sync::OwnedSemaphorePermit;
@@ -322,7 +322,7 @@ mod tests {
 
     /// Queues an event of `size` bytes plus a header of 13.
     fn put(backlog: &mut Backlog, size: usize) -> Queued {
-        let frame = ClientFrame::Publish { request: enroute_broker::RequestId(1), event: vec![0; size].into() };
+        let frame = ClientFrame::Publish { request: enroute_types::RequestId(1), event: vec![0; size].into() };
         backlog.put(size + 13, |out| frame.encode(out))
     }
 

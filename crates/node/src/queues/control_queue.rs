@@ -1,7 +1,7 @@
 //! The queue of control messages for a neighbour. They are stored encoded and in order, and are never dropped.
 
 use bytes::BytesMut;
-use enroute_broker::Message;
+use enroute_types::Message;
 use enroute_wire::{LinkFrame, WireError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

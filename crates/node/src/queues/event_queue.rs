@@ -13,9 +13,10 @@ use crate::queues::backlog::{Backlog, Queued, WakeUp};
 use crate::queues::frame_queue::Chunk;
 use crate::queues::leaf_overflow::LeafOverflow;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{EventFrame, Lane, Role, is_housekeeping, is_recoverable, is_urgent};
+use enroute_broker::{Lane, is_housekeeping, is_recoverable, is_urgent};
 use enroute_client_core::SlowSubscriber;
 use enroute_link::urgent::{Turns, URGENT_RESERVE_BYTES};
+use enroute_types::{EventFrame, Role};
 use enroute_wire::{
     DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, encode_event_frame, event_frame_size,
     first_frame_size,
@@ -358,7 +359,7 @@ impl EventQueue {
 mod tests {
     use super::*;
     use crate::queues::backlog::PushOutcome;
-    use enroute_broker::{BrokerId, EventId};
+    use enroute_types::{BrokerId, EventId};
 
     fn frame(sequence: u64, size: usize) -> EventFrame {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence };

@@ -140,7 +140,7 @@ mod tests {
 
     /// Queues a frame of 113 bytes with `number` as its request id.
     fn push(encoded: &mut FrameQueue, number: u64) {
-        let request = enroute_broker::RequestId(number);
+        let request = enroute_types::RequestId(number);
         let frame = ClientFrame::Publish { request, event: vec![0; 100].into() };
         encoded.push(113, |out| frame.encode(out)).unwrap();
     }
@@ -180,7 +180,7 @@ mod tests {
     fn chunks_are_not_reallocated() {
         for size in [100, 16_000, 70_000] {
             let mut encoded = FrameQueue::default();
-            let frame = ClientFrame::Publish { request: enroute_broker::RequestId(1), event: vec![0; size].into() };
+            let frame = ClientFrame::Publish { request: enroute_types::RequestId(1), event: vec![0; size].into() };
             let push = |encoded: &mut FrameQueue| encoded.push(size + 13, |out| frame.encode(out)).unwrap();
             while encoded.chunks.len() < 2 {
                 push(&mut encoded);

@@ -3,7 +3,8 @@
 use crate::queues::backlog::{Backlog, PushOutcome, Queued, WakeUp};
 use crate::queues::event_queue::decode;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{DroppedCopies, EventFrame, Overflow, Role, Time};
+use enroute_broker::{DroppedCopies, Overflow};
+use enroute_types::{EventFrame, Role, Time};
 use enroute_wire::{encode_event_frame, event_frame_size, first_frame_size};
 use tokio::time::Instant;
 
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
     use crate::config::FullLink;
     use crate::queues::event_queue::{EventQueue, share_among};
-    use enroute_broker::{BrokerId, EventId};
+    use enroute_types::{BrokerId, EventId};
     use enroute_wire::{FrameReader, Traffic};
 
     /// The kinds of a durable copy, of a signal, and of an event in a feed.

@@ -2,9 +2,9 @@
 //! process takes them as they are.
 
 use bytes::BytesMut;
-use enroute_broker::{EventId, MatchedSubscriptions};
 use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
 use enroute_filter::Event;
+use enroute_types::{EventId, MatchedSubscriptions};
 use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -5,7 +5,8 @@
 use crate::clock::unix_seconds;
 use crate::invitation::{Invitation, Invited, Revocation, read_invitation};
 use bytes::Bytes;
-use enroute_broker::{Bound, BrokerId, RevocationInfo, Role};
+use enroute_broker::Bound;
+use enroute_types::{BrokerId, RevocationInfo, Role};
 use enroute_wire::{HelloRefused, RefusalCode};
 use libp2p::PeerId;
 use parking_lot::Mutex;

@@ -3,7 +3,8 @@
 //! incarnation of another broker.
 
 use crate::local::LocalBroker;
-use enroute_broker::{Broker, ControlBatch, InterestPart, Routed};
+use enroute_broker::Broker;
+use enroute_types::{ControlBatch, InterestPart, Routed};
 use enroute_wire::{hash_of_part, mac_input, verify_mac};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

@@ -4,7 +4,7 @@ use crate::local::LocalBroker;
 use crate::security::admission::{Admission, BoundUpdate};
 use crate::security::refusals::Refusals;
 use bytes::Bytes;
-use enroute_broker::{BrokerId, LinkState, Message, Placement, Role, ScopeRecord};
+use enroute_types::{BrokerId, LinkState, Message, Placement, Role, ScopeRecord};
 use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_placed_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
@@ -163,7 +163,7 @@ fn is_signed(claim: &Claim) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_broker::{Scope, Version};
+    use enroute_types::{Scope, Version};
     use libp2p::identity::Keypair;
 
     /// A link state and a scope, signed with this key.

@@ -1,7 +1,7 @@
 //! The brokers that were recently refused because their releases are too old.
 
 use crate::releases::{OLDEST_RELEASE, OWN_RELEASE};
-use enroute_broker::{BrokerId, Problem};
+use enroute_types::{BrokerId, Problem};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

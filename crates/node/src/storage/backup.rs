@@ -5,8 +5,8 @@ use super::{LOG_DIRECTORY, STATE_FILE, copy_owner_to_all, from_log, log_files, s
 use crate::NodeError;
 use crate::platform::{copy_owner, is_replaceable, make_private};
 use crate::storage::data_dir::{LOCK, create, failed, require_data_dir};
-use enroute_broker::Position;
 use enroute_log::platform::{FileLock, sync_directory};
+use enroute_types::Position;
 use serde::Serialize;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

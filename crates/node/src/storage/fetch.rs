@@ -3,8 +3,9 @@
 use super::summaries::Selection;
 use super::{entry_of, from_log, to_log};
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, Position, ReadFilter, Time};
+use enroute_broker::{After, Fetched, ReadFilter};
 use enroute_log::{Error, Log, ReadResult, SelectiveReader, Selector};
+use enroute_types::{Position, Time};
 
 /// The log reads whole writes of up to twice this size, so the result of a smaller read is cut.
 const SMALL_READ_BYTES: usize = 64 << 10;

@@ -5,7 +5,7 @@
 
 use crate::NodeError;
 use crate::storage::data_dir::{failed, read_if_exists, replace};
-use enroute_broker::Position;
+use enroute_types::Position;
 use std::fs;
 use std::path::Path;
 

@@ -3,8 +3,9 @@
 use super::fetch::{Fetch, align_with_stored};
 use super::{LOG_DAMAGED, StorageContext, from_log};
 use crate::channels::event_loop::ControlInput;
-use enroute_broker::{Fetched, Input, Position, Problem, ReadFilter};
+use enroute_broker::{Fetched, Input, ReadFilter};
 use enroute_log::{Error, SelectiveReader};
+use enroute_types::{Position, Problem};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,8 +6,9 @@
 use super::{entry_of, from_log, to_log};
 use crate::clock::is_downtime_unknown;
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, LogEntry, Position, Recovered, Time};
+use enroute_broker::{Broker, LogEntry, Recovered};
 use enroute_log::{After, Entries, Error, Log};
+use enroute_types::{Position, Time};
 use std::fmt;
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 
 use super::from_log;
 use crate::Settings;
-use enroute_broker::Position;
 use enroute_log::{Log, SegmentInfo};
+use enroute_types::Position;
 use std::collections::VecDeque;
 use std::time::Duration;
 

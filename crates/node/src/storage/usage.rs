@@ -2,8 +2,9 @@
 
 use super::{Recovery, from_log};
 use crate::platform::is_writable;
-use enroute_broker::{LOG_FORMAT, LogEntry, Position, Recovered};
+use enroute_broker::{LOG_FORMAT, LogEntry, Recovered};
 use enroute_log::{Error, LogFiles};
+use enroute_types::Position;
 use std::io::ErrorKind;
 use std::path::Path;
 

@@ -2,9 +2,9 @@
 
 use crate::raw::{RawPeer, client_hello, encode_client, next_frame};
 use crate::support::{Rules, address, client, end_of, event, filter, message, start, take, within};
-use enroute_broker::{Command, Reply, RequestId};
 use enroute_client::{Builder, Client, ClientError, Keypair, Notice};
 use enroute_node::{Denial, Mode, Node, Options, Refusal};
+use enroute_types::{Command, Reply, RequestId};
 use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, FrameReader, ServerFrame, Traffic};
 use std::time::Duration;
 

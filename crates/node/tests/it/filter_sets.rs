@@ -1,8 +1,8 @@
 //! Large filter sets on a real disk.
 
 use crate::support::*;
-use enroute_broker::Mode;
 use enroute_node::{Node, Settings, check_log};
+use enroute_types::Mode;
 
 fn long_names(count: usize) -> Vec<(String, enroute_filter::Filter)> {
     (0..count).map(|number| (format!("{number:0250}"), filter("n > 0"))).collect()

@@ -5,12 +5,12 @@ use crate::support::{
     address, assert_delivers, can_reach, client, event, fast_forward, filter, linked, linked_to, listening, loopback,
     now, plain, refusal_of, start, take, unresponsive, until, within,
 };
-use enroute_broker::{
+use enroute_client::{Builder, ClientError};
+use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings};
+use enroute_types::{
     BrokerId, BrokerIncarnation, CloseReason, ControlBatch, Digest, Interest, InterestPart, LinkEnd, LinkState,
     Message, Payload, Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
-use enroute_client::{Builder, ClientError};
-use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings};
 use enroute_wire::{BROKER_VERSIONS, Goodbye, seal_link_state, seal_scope};
 use libp2p::identity::Keypair;
 use std::sync::Arc;

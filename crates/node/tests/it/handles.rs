@@ -2,8 +2,8 @@
 
 use crate::raw::{RawPeer, client_hello, encode_client, next_frame};
 use crate::support::{address, client, configured, event, filter, listening, number, stalled, until, within};
-use enroute_broker::{Command, RequestId};
 use enroute_node::{NodeConfig, SlowSubscriber};
+use enroute_types::{Command, RequestId};
 use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, FrameReader, HandleDelivery, Kind, Traffic};
 
 /// Each subscription takes the handle of its predecessor, whose deliveries are still queued or have been dropped.

@@ -6,8 +6,8 @@ use crate::raw::{
 use crate::support::{
     address, assert_delivers, client, configured, fast_forward, linked, linked_to, listening, refusal_of, until,
 };
-use enroute_broker::{BrokerId, RequestId};
 use enroute_node::NodeConfig;
+use enroute_types::{BrokerId, RequestId};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, ControlFrame, EVENT_PROTOCOL,
     Goodbye, Hello, RefusalCode, ServerFrame, Traffic, VersionRange,

@@ -5,8 +5,8 @@ use crate::support::{
     address, assert_delivers, can_reach, client, directory, event, filter, linked, linked_to, listening, loopback,
     plain, refusal_of, start, take, until, within, without_peer_id,
 };
-use enroute_broker::{BrokerId, Role};
 use enroute_node::{Node, NodeConfig, StopReason, Subscribed};
+use enroute_types::{BrokerId, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, FrameReader, Hello, HelloAck, RefusalCode, ShortText, Traffic,
     VersionRange,

@@ -1,8 +1,8 @@
 //! Durable subscriptions under access rules: owned names, restricted consumers and dead letters.
 
 use crate::support::{Rules, client, end_of, event, filter, message, number, take, within};
-use enroute_broker::{Attachment, Command, DurableCommand, FilterChange, Reply};
 use enroute_node::{Client, ClientError, Event, Mode, Node, Options, RejectionKind};
+use enroute_types::{Attachment, Command, DurableCommand, FilterChange, Reply};
 use std::time::Duration;
 
 const RULES: &str = r#"
@@ -261,6 +261,6 @@ async fn a_restricted_client_adopts_a_set_replaces_it_at_its_limit_and_fails_a_n
     next().await.nack_names(&["c"], "no address").await.unwrap();
     let retried = next().await;
     assert_eq!(retried.matched(), ["c".into()]);
-    retried.nack_with("later", enroute_broker::Retry::After(std::time::Duration::ZERO)).unwrap();
+    retried.nack_with("later", enroute_types::Retry::After(std::time::Duration::ZERO)).unwrap();
     assert_eq!(next().await.redeliveries(), 3);
 }

@@ -2,7 +2,7 @@
 
 use crate::support::within;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, Message, Role};
+use enroute_types::{BrokerId, Message, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, FrameReader,
     Goodbye, Hello, HelloRefused, Kind, ShortText, Traffic, VersionRange,

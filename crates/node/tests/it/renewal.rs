@@ -4,8 +4,8 @@ use crate::leaf_rights::{Fleet, attached, device};
 use crate::links::of_release;
 use crate::raw::{RawPeer, encode_control, frames_to_the_end, hello_of};
 use crate::support::{address, client, directory, event, filter, now, refusal_of, start, take, until, within};
-use enroute_broker::Role;
 use enroute_node::{Event, Invitation, Invited, LinkProfile, Node, REVOCATION, read_invitation, revoke};
+use enroute_types::Role;
 use enroute_wire::{BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, Hello, HelloRefused, RefusalCode, Traffic};
 use std::path::Path;
 

@@ -5,8 +5,8 @@ use crate::support::{
     address, assert_delivers, client, configured, event_with_payload, filter, linked, loopback, number, start, take,
     until, within,
 };
-use enroute_broker::{Command, RequestId};
 use enroute_node::{Compression, FullLink, Multiaddr, Node, NodeConfig, NodeStatus, Settings, Subscribed};
+use enroute_types::{Command, RequestId};
 use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame};
 use libp2p::multiaddr::Protocol;
 use std::time::Duration;

@@ -208,7 +208,7 @@ impl Machine {
 
     /// All entries in the event log.
     #[cfg(test)]
-    pub(crate) async fn read_all(&self) -> Vec<(enroute_broker::Position, bytes::Bytes)> {
+    pub(crate) async fn read_all(&self) -> Vec<(enroute_types::Position, bytes::Bytes)> {
         let (sender, reader) = oneshot::channel();
         let _ = self.0.jobs.send(Job::Reader(sender));
         let entries = reader.await.expect("the worker runs").entries(enroute_log::After::Position(Default::default()));

@@ -1,9 +1,10 @@
 //! The leader's reads of the event log. They run one at a time on another thread, while the worker applies commands.
 
 use crate::store::{Disk, LogKind};
-use enroute_broker::{Fetched, Position};
+use enroute_broker::Fetched;
 use enroute_log::{Error, Log};
 use enroute_node::replication::{Fetch, from_log};
+use enroute_types::Position;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 

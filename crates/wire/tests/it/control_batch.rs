@@ -1,7 +1,7 @@
 //! A control batch encodes the data that its messages share only once.
 
 use crate::fixtures::{decode_batch, encode_batch, part};
-use enroute_broker::{
+use enroute_types::{
     BrokerId, BrokerIncarnation, Interest, InterestPart, MAX_BATCH_MESSAGES, Payload, Routed, RoutedBody,
 };
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! Values and helpers that several tests share.
 
 use bytes::BytesMut;
-use enroute_broker::{
-    AnnouncedFilter, BrokerId, ControlBatch, Digest, Identity, InterestPart, LinkState, Message, Role, Routed, Version,
+use enroute_broker::Identity;
+use enroute_types::{
+    AnnouncedFilter, BrokerId, ControlBatch, Digest, InterestPart, LinkState, Message, Role, Routed, Version,
 };
 use enroute_wire::{
     ControlFrame, Frame, FrameReader, Hello, Kind, ShortText, Traffic, VersionRange, WireError, encode_message,

@@ -2,9 +2,10 @@
 
 use crate::fixtures::{decode_batch, encode_batch, identity, link_state, part};
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Broker, BrokerId, BrokerIncarnation, Config, ControlBatch, Detach, Input, Interest, InterestPart, LinkEnd, LinkId,
-    LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Payload, Role, Routed, RoutedBody, Time,
+use enroute_broker::{Broker, Config, Input, Neighbour};
+use enroute_types::{
+    BrokerId, BrokerIncarnation, ControlBatch, Detach, Interest, InterestPart, LinkEnd, LinkId, LinkState,
+    MAX_BATCH_MESSAGES, Message, Payload, Role, Routed, RoutedBody, Time,
 };
 use enroute_wire::MAX_CONTROL;
 use proptest::collection::vec;

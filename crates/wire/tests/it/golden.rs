@@ -3,13 +3,13 @@
 use crate::fixtures::{hello, link_state, unhex};
 use crate::sample::{Sample, TRAFFIC};
 use bytes::Bytes;
-use enroute_broker::{
+use enroute_filter::{Event, Filter, Limit, Limits, Value};
+use enroute_types::{
     AnnouncedFilter, Attach, BrokerId, BrokerIncarnation, CloseReason, Command, ConsumerLimits, ControlBatch, Delivery,
     Denial, Detach, Digest, EventFrame, EventId, Gap, Home, Interest, InterestPart, LeafMessage, LinkEnd, LinkState,
     MemberOptions, Message, Mode, Payload, Purpose, Receipt, RecordVersions, Refusal, Reply, RequestId, Right, Role,
     Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
-use enroute_filter::{Event, Filter, Limit, Limits, Value};
 use enroute_wire::{
     ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, Goodbye, Hello, HelloAck, HelloRefused, Kind,
     RefusalCode, SIGNATURE, ServerFrame, ServerHello, ShortText, SlowSubscriber, VersionRange, seal_link_state,

@@ -4,12 +4,12 @@ use crate::fixtures::{self, reader_with};
 use crate::sample::{Sample, TRAFFIC};
 use crate::strategies::sample;
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::{
+use enroute_testkit::allocation::peak_bytes;
+use enroute_testkit::size;
+use enroute_types::{
     BrokerId, CloseReason, Command, Delivery, EventFrame, EventId, LinkState, MAX_ADDRESSES, Message, RequestId,
     Version,
 };
-use enroute_testkit::allocation::peak_bytes;
-use enroute_testkit::size;
 use enroute_wire::{
     ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, Goodbye, Kind, MAX_CONTROL, MAX_DELIVERY_NAMES,
     MAX_DESTINATIONS, MAX_EVENT, MAX_TEXT, ServerFrame, Traffic, WireError, encode_delivery, encode_event_frame,
@@ -360,9 +360,9 @@ fn put_two_byte_varint(out: &mut BytesMut, value: usize) {
     out.put_slice(&[value as u8 & 0x7f | 0x80, u8::try_from(value >> 7).unwrap()]);
 }
 
-fn held() -> enroute_broker::RecordVersions {
+fn held() -> enroute_types::RecordVersions {
     let version = Version { incarnation: u64::MAX, sequence: u64::MAX };
-    enroute_broker::RecordVersions { origin: BrokerId(u64::MAX), links: version, scope: version }
+    enroute_types::RecordVersions { origin: BrokerId(u64::MAX), links: version, scope: version }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::sample::Sample;
 use crate::strategies::{event_frame, message, sample};
 use bytes::BytesMut;
-use enroute_broker::EventFrame;
+use enroute_types::EventFrame;
 use enroute_wire::{
     ControlFrame, DataFrame, FrameReader, Traffic, encode_event_frame, encode_event_header, encode_message,
     event_frame_size, message_size,

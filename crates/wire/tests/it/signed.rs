@@ -2,7 +2,7 @@
 
 use crate::fixtures::{link_state, part, reader_with};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::{
+use enroute_types::{
     AnnouncedFilter, BrokerId, BrokerIncarnation, Interest, LinkState, Message, Payload, Routed, RoutedBody, Scope,
     ScopeRecord, Version,
 };
@@ -62,7 +62,7 @@ fn unknown_signed_fields_are_forwarded() {
 
 #[test]
 fn a_placement_travels_in_the_signed_part_of_a_link_state() {
-    let placement = enroute_broker::Placement { region: Some("eu-west".into()), has_fixed_links: true };
+    let placement = enroute_types::Placement { region: Some("eu-west".into()), has_fixed_links: true };
     let sealed = Message::LinkState(enroute_wire::seal_placed_link_state(&links(), &placement, sign).unwrap().into());
     let Ok(Message::LinkState(arrived)) = forwarded(&sealed) else { panic!("a link state") };
     assert_eq!((enroute_wire::placement_of(&arrived), &arrived.letter_key), (Some(placement), &links().letter_key));

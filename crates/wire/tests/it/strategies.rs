@@ -2,12 +2,12 @@
 
 use crate::sample::Sample;
 use bytes::Bytes;
-use enroute_broker::{
+use enroute_filter::{Filter, Limit, Limits};
+use enroute_types::{
     AnnouncedFilter, Attach, BrokerId, BrokerIncarnation, CloseReason, Command, ControlBatch, Delivery, Detach, Digest,
     EventFrame, EventId, Gap, Interest, InterestPart, LeafMessage, LinkEnd, LinkState, Message, Mode, Payload, Purpose,
     Receipt, RecordVersions, Refusal, Reply, RequestId, Role, Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
-use enroute_filter::{Filter, Limit, Limits};
 use enroute_wire::{
     BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, Goodbye, Hello,
     HelloAck, HelloRefused, RefusalCode, SIGNATURE, ServerFrame, ServerHello, ShortText, SlowSubscriber, VersionRange,

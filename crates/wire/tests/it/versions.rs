@@ -2,7 +2,7 @@
 
 use crate::sample::Sample;
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::BrokerId;
+use enroute_types::BrokerId;
 use enroute_wire::{
     BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ClientHello, ControlFrame, DataFrame, Frame, Hello, HelloAck,
     HelloRefused, Kind, MAX_TEXT, RefusalCode, ServerFrame, ShortText, Traffic, VersionRange, WireError,

@@ -17,7 +17,7 @@ use crate::experiment::study::Figures;
 use crate::report::print::table;
 use crate::scenario::Step;
 use crate::{Report, Run, Scenario, ScenarioError, Settle, Stream, World};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use meter::Meter;
 use replay::Replay;
 use serde::Serialize;

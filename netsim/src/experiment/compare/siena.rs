@@ -6,9 +6,9 @@
 //! pays only for the table entries that change, which is SIENA's best case.
 
 use crate::experiment::compare::workload::{EventTrace, Links};
-use enroute_broker::{AnnouncedFilter, Digest, Interest, InterestPart, LeafMessage, Message};
 use enroute_covering::{Forest, RootChange, RootDifference, overlaps};
 use enroute_filter::{Conjunction, Event, Filter};
+use enroute_types::{AnnouncedFilter, Digest, Interest, InterestPart, LeafMessage, Message};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

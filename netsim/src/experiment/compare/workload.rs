@@ -7,8 +7,8 @@ use crate::world::clients::Client;
 use crate::world::convergence::QUIET_PERIOD;
 use crate::world::network::link::EndState;
 use crate::{Count, World};
-use enroute_broker::{EventFrame, EventId};
 use enroute_filter::{Event, Filter};
+use enroute_types::{EventFrame, EventId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

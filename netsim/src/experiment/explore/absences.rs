@@ -3,7 +3,7 @@
 use super::schedule::{ScheduleBuilder, broker_of};
 use crate::scenario::Step;
 use crate::{Random, Traffic, pick, seeded};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 
 /// The name of the copy of a data directory that has no events.

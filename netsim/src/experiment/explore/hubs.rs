@@ -3,7 +3,7 @@
 
 use crate::scenario::Step;
 use crate::{ClientPlan, LinkPlan, Random, Scenario, seeded};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 use std::collections::BTreeMap;
 

@@ -200,7 +200,7 @@ impl ScheduleBuilder {
             }
             let (client, event) = (Some(client.to_owned()), Some(self.operations.traffic.event().to_json()));
             let gap_us = self.operations.one_of([1_000, 30_000, 200_000]);
-            self.steps.push(Step::Publish { client, event, mode: enroute_broker::Mode::Durable, count: 1, gap_us });
+            self.steps.push(Step::Publish { client, event, mode: enroute_types::Mode::Durable, count: 1, gap_us });
         }
         if isolated_from < count {
             self.steps.push(Step::Crash { broker: broker_of(client) });

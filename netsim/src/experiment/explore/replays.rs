@@ -6,7 +6,7 @@ use super::ordinary::default_configuration;
 use super::slow_links::one_of;
 use crate::scenario::Step;
 use crate::{ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Topology, seeded};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 
 /// Bytes per second, from 256 kbit/s to 1 Mbit/s.

@@ -14,7 +14,7 @@ use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Times, Topology, Traffic,
     pick, seeded,
 };
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

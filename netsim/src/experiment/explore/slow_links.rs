@@ -4,7 +4,8 @@ use super::schedule::schedule;
 use super::small_logs::{BRIEF_CONNECTION_MS, Site, SmallLogs, Strain};
 use crate::scenario::Step;
 use crate::{ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, Scenario, ScenarioError, Shape, Topology, seeded};
-use enroute_broker::{Mode, RetentionPolicy};
+use enroute_broker::RetentionPolicy;
+use enroute_types::Mode;
 use rand::RngExt;
 
 /// Bytes per second: 16, 64 and 256 kbit/s, and 1 Mbit/s.

@@ -5,7 +5,8 @@
 use super::slow_links::one_of;
 use crate::scenario::Step;
 use crate::{ClientPlan, LeafPlan, Random, pick, seeded};
-use enroute_broker::{Mode, RetentionPolicy};
+use enroute_broker::RetentionPolicy;
+use enroute_types::Mode;
 use rand::RngExt;
 use std::num::NonZeroUsize;
 

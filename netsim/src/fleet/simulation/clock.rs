@@ -1,7 +1,7 @@
 //! A broker's wall clock, and the values that the daemon derives from it when it starts.
 
 use crate::fleet::ClockError;
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::time::Duration;
 
 /// The Unix time at which the simulation starts.

@@ -9,13 +9,13 @@ use super::clock::WallClock;
 use crate::fleet::{Ledger, Publication, name};
 use crate::world::mqtt::commands::{acknowledge, in_session, open, subscribe};
 use crate::world::mqtt::messages::{message, retained};
+use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_broker::session_delivery::REDELIVERY;
-use enroute_broker::{
-    ClientId, Command, Input, Mode, OpenMode, Purpose, Reply, RequestId, RetainedQuery, SessionChange, SessionCommand,
-    Time,
-};
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::session_delivery::REDELIVERY;
+use enroute_types::{
+    ClientId, Command, Mode, OpenMode, Purpose, Reply, RequestId, RetainedQuery, SessionChange, SessionCommand, Time,
+};
 use enroute_wire::session_name::SessionName;
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! The invitation of a confined site, as `enroute fleet add` writes it and as the daemons apply it.
 
 use crate::fleet::name;
-use enroute_broker::rights::{guard_publish, guard_read};
-use enroute_broker::{Bound, EventFrame, Input, LeafInvitation, LinkId, Membership, event_of, without_event};
+use enroute_broker::{Bound, Input, LeafInvitation, Membership, event_of, without_event};
 use enroute_filter::{Filter, Limits};
+use enroute_types::rights::{guard_publish, guard_read};
+use enroute_types::{EventFrame, LinkId};
 use std::sync::Arc;
 
 /// A time at which no scenario has ended, in seconds since 1970.

@@ -2,7 +2,8 @@
 
 use super::clock::WallClock;
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time};
+use enroute_broker::{After, Fetched, LogEntry, ReadFilter, Recovered, SummaryBuilder};
+use enroute_types::{Position, Time};
 use std::time::Duration;
 
 /// The real log's headers for each write and each entry.

@@ -5,8 +5,9 @@ use crate::fleet::Plan;
 use crate::fleet::plan::KEEP_ALIVE;
 use crate::wire::{HANDSHAKE, Line, Sent, Sink, Terms, Volume, Wire};
 use crate::{Compression, seeded};
-use enroute_broker::{Time, TrafficKind};
+use enroute_broker::TrafficKind;
 use enroute_link::keep_alive::KeepAlive;
+use enroute_types::Time;
 use enroute_wire::message_size;
 use std::time::Duration;
 

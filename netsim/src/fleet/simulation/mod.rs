@@ -15,7 +15,7 @@ use super::plan::Usage;
 use super::report::Month;
 use super::{Action, DRAIN_TIMEOUT, FleetReport, Measurement, Plan, script};
 use crate::report::usage::HOURS_PER_MONTH;
-use enroute_broker::{EventFrame, Message};
+use enroute_types::{EventFrame, Message};
 use network::Network;
 use std::time::Duration;
 

@@ -11,9 +11,8 @@ use crate::process::Process;
 use crate::wire::Volume;
 use crate::{Random, seeded};
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Broker, BrokerId, CloseReason, EventFrame, Identity, Input, LOG_FORMAT, LinkId, Neighbour, Role, Time, start_nonce,
-};
+use enroute_broker::{Broker, Identity, Input, LOG_FORMAT, Neighbour};
+use enroute_types::{BrokerId, CloseReason, EventFrame, LinkId, Role, Time, start_nonce};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

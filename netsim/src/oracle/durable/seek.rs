@@ -9,7 +9,7 @@
 
 use super::{Cutoff, DurableId, DurableOracle, Subscription};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
-use enroute_broker::{EventId, Position};
+use enroute_types::{EventId, Position};
 use std::cmp::Ordering;
 
 /// The target of a seek, with the broker's state at the request.

@@ -9,9 +9,9 @@ use crate::oracle::durable::DurableId;
 use crate::world::clients::PendingRequest;
 use crate::world::clients::consumer::DurableRequest;
 use crate::{Ticket, World};
-use enroute_broker::{Command, DurableCommand, DurableOptions, FilterChange, StartPosition};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
+use enroute_types::{Command, DurableCommand, DurableOptions, FilterChange, StartPosition};
 
 impl World {
     pub(super) fn administer(

@@ -7,11 +7,12 @@ use crate::oracle::durable::{Attempt, DurableId};
 use crate::oracle::shared::InFlight;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
-use enroute_broker::{
-    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, FilterChange, Input, Position, Refusal,
-    RejectionKind, Reply, Time, is_window_full,
-};
+use enroute_broker::{Input, is_window_full};
 use enroute_filter::Filter;
+use enroute_types::{
+    Attachment, ClientId, Command, ConsumerLimits, Delivery, DurableCommand, FilterChange, Position, Refusal,
+    RejectionKind, Reply, Time,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

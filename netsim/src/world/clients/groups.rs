@@ -3,8 +3,8 @@
 use crate::world::SimEvent;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
-use enroute_broker::{ClientId, Command, Delivery, MemberOptions, Position};
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::{ClientId, Command, Delivery, MemberOptions, Position};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

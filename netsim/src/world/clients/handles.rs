@@ -2,7 +2,7 @@
 
 use crate::World;
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, Delivery, EventId, Handles, MatchedSubscriptions};
+use enroute_types::{ClientId, Delivery, EventId, Handles, MatchedSubscriptions};
 use std::sync::Arc;
 
 /// One connection in this many is that of an older client, which receives only names.

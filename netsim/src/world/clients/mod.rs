@@ -21,10 +21,11 @@ use crate::world::clients::consumer::{Consumer, DurableRequest};
 use crate::world::clients::groups::Memberships;
 use crate::world::clients::producers::Producer;
 use crate::{Verdict, World};
-use enroute_broker::{
-    ClientId, Command, Delivery, EventId, Input, Mode, Purpose, Refusal, RejectionKind, Reply, RequestId, Time,
-};
+use enroute_broker::Input;
 use enroute_filter::{Event, Filter};
+use enroute_types::{
+    ClientId, Command, Delivery, EventId, Mode, Purpose, Refusal, RejectionKind, Reply, RequestId, Time,
+};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;

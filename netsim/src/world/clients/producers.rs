@@ -7,8 +7,8 @@
 use crate::World;
 use crate::oracle::loss::stores;
 use crate::world::clients::PendingRequest;
-use enroute_broker::{Command, Position, Purpose, Refusal, RejectionKind, Reply};
 use enroute_filter::Event;
+use enroute_types::{Command, Position, Purpose, Refusal, RejectionKind, Reply};
 use std::collections::BTreeMap;
 
 /// The producer state of a client.

@@ -7,7 +7,7 @@ use super::consumer::DurableRequest;
 use crate::oracle::durable::DurableId;
 use crate::oracle::durable::seek::Seek;
 use crate::{SeekTarget, World};
-use enroute_broker::{DurableCommand, EventId, Refusal, Reply, StartPosition};
+use enroute_types::{DurableCommand, EventId, Refusal, Reply, StartPosition};
 use std::time::Duration;
 
 /// A seek that the broker has not confirmed.

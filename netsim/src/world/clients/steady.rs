@@ -1,8 +1,8 @@
 //! Publishers that continue while the following steps run.
 
 use crate::World;
-use enroute_broker::Mode;
 use enroute_filter::Event;
+use enroute_types::Mode;
 use std::time::Duration;
 
 impl World {

@@ -12,8 +12,8 @@ use crate::oracle::loss::Cause;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::retained::Map;
 use crate::oracle::{Checked, require};
-use enroute_broker::{ClientId, Command, Reply, RetainedQuery, SessionInfo};
 use enroute_filter::Filter;
+use enroute_types::{ClientId, Command, Reply, RetainedQuery, SessionInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

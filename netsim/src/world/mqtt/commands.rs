@@ -1,7 +1,7 @@
 //! The commands for stored sessions, as the real gateway forms them.
 
-use enroute_broker::{Command, OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry};
 use enroute_filter::Filter;
+use enroute_types::{Command, OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry};
 use std::time::Duration;
 
 /// A command for the only session of a connection.

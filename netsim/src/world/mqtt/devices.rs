@@ -9,9 +9,9 @@ use crate::World;
 use crate::oracle::sessions::{Opening, Queued, SessionModel};
 use crate::oracle::unjudged::Awaited;
 use crate::oracle::wills::Wills;
-use enroute_broker::session_delivery::REDELIVERY;
-use enroute_broker::{ClientId, Delivery, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use enroute_filter::Event;
+use enroute_types::session_delivery::REDELIVERY;
+use enroute_types::{ClientId, Delivery, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@ use crate::oracle::loss::stores;
 use crate::oracle::retained::Map;
 use crate::{ScenarioError, World};
 use bytes::Bytes;
-use enroute_broker::{
+use enroute_filter::{Event, EventBuilder, Filter, Limits};
+use enroute_types::{
     Command, EventId, Mode, Position, RetainedPage, RetainedQuery, SessionChange, SessionCommand, Time,
 };
-use enroute_filter::{Event, EventBuilder, Filter, Limits};
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;

@@ -17,10 +17,9 @@ use super::driver::has_data;
 use crate::World;
 use check::Survey;
 use devices::Device;
+use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    ClientId, Command, Input, Refusal, RejectionKind, Reply, RequestId, SessionCommand, SessionNotice, Time,
-};
+use enroute_types::{ClientId, Command, Refusal, RejectionKind, Reply, RequestId, SessionCommand, SessionNotice, Time};
 use messages::Sent;
 use sites::SiteSettings;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,8 @@
 use super::Mqtt;
 use crate::World;
 use crate::oracle::require;
-use enroute_broker::{ClientIds, Config, Time};
+use enroute_broker::{ClientIds, Config};
+use enroute_types::Time;
 use std::time::Duration;
 
 /// A claim may wait for a stalled connection and for a lower leaf, but not for the timeout of an uplink as well.

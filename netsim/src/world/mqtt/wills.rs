@@ -3,8 +3,8 @@
 use super::Request;
 use super::messages::{message, stored_number};
 use crate::World;
-use enroute_broker::{ClientId, Command, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use enroute_filter::Event;
+use enroute_types::{ClientId, Command, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::World;
 use crate::report::cycles::Part;
 use crate::wire::Channel;
 use crate::world::SimEvent;
-use enroute_broker::Time;
+use enroute_types::Time;
 use std::time::Duration;
 
 /// The current impairments of a link.

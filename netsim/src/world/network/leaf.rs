@@ -3,7 +3,7 @@
 use crate::world::SimEvent;
 
 use crate::{Random, World};
-use enroute_broker::{BrokerId, EventId, Time};
+use enroute_types::{BrokerId, EventId, Time};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

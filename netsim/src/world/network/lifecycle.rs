@@ -10,7 +10,8 @@ use crate::world::network::impairments::Silence;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
 use crate::world::storage::is_clock_set;
-use enroute_broker::{Broker, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_control};
+use enroute_broker::{Broker, Identity, Input, Neighbour, is_control};
+use enroute_types::{EventFrame, Position, Role, Time};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,8 +67,8 @@ impl World {
         let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.invalidate_links();
         let start_nonce = match self.hosts[host].is_replicated {
-            true => enroute_broker::replicated_start_nonce(self.random.next_u64() as u16),
-            false => enroute_broker::start_nonce(self.random.next_u64() as u16),
+            true => enroute_types::replicated_start_nonce(self.random.next_u64() as u16),
+            false => enroute_types::start_nonce(self.random.next_u64() as u16),
         };
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);

@@ -8,7 +8,8 @@ use super::round_trip::round_trip;
 use crate::World;
 use crate::world::SimEvent;
 use enroute_broker::mesh::{self, Action, Demands, LinkLimits, Purpose, Reason, SwapDecision, View};
-use enroute_broker::{BrokerId, Input, Placement, Time, cost_of};
+use enroute_broker::{Input, cost_of};
+use enroute_types::{BrokerId, Placement, Time};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -328,7 +329,7 @@ impl World {
     }
 
     /// Closes a link for the driver. The messages in flight still arrive.
-    pub(crate) fn drop_link(&mut self, host: usize, link: enroute_broker::LinkId) {
+    pub(crate) fn drop_link(&mut self, host: usize, link: enroute_types::LinkId) {
         let (number, side) = Connection::of_link(link);
         self.oracle.disturb();
         self.close_end(number, side, false);

@@ -12,7 +12,8 @@ pub(crate) mod transport;
 
 use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
-use enroute_broker::{EventFrame, LONG_WAY, Overflow, Role, Time};
+use enroute_broker::{LONG_WAY, Overflow};
+use enroute_types::{EventFrame, Role, Time};
 use link::{Connection, Edge, End, EndState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

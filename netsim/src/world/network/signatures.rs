@@ -3,7 +3,8 @@
 
 use crate::World;
 use bytes::BytesMut;
-use enroute_broker::{Broker, BrokerId, ControlBatch, LinkState, Message, Routed};
+use enroute_broker::Broker;
+use enroute_types::{BrokerId, ControlBatch, LinkState, Message, Routed};
 use enroute_wire::{
     Claim, ControlFrame, FrameReader, SIGNATURE, Traffic, check_record, encode_message, hash_of_part, mac_input,
     seal_link_state, seal_scope, verify_mac,

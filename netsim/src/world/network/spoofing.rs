@@ -3,9 +3,10 @@
 use crate::World;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::network::signatures::{compute_mac, sign};
-use enroute_broker::{
-    BrokerIncarnation, ControlBatch, Digest, Input, Interest, InterestPart, LinkState, Message, Payload, Routed,
-    RoutedBody, Scope, ScopeRecord, Version,
+use enroute_broker::Input;
+use enroute_types::{
+    BrokerIncarnation, ControlBatch, Digest, Interest, InterestPart, LinkState, Message, Payload, Routed, RoutedBody,
+    Scope, ScopeRecord, Version,
 };
 use enroute_wire::{seal_link_state, seal_scope};
 use std::sync::Arc;
@@ -87,7 +88,7 @@ impl World {
         let links = LinkState {
             origin,
             peer_id,
-            start_nonce: enroute_broker::start_nonce(1),
+            start_nonce: enroute_types::start_nonce(1),
             version,
             starting: false,
             addresses: Vec::new(),

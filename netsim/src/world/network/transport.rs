@@ -4,8 +4,9 @@ use super::link::{Connection, Edge};
 use crate::wire::{Channel, HANDSHAKE, Line, Sent, Sink, Terms, Wire};
 use crate::world::SimEvent;
 use crate::{Compression, World, seeded};
-use enroute_broker::{Message, Time, TrafficKind};
+use enroute_broker::TrafficKind;
 use enroute_link::keep_alive::{DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, metered_ms};
+use enroute_types::{Message, Time};
 use std::time::Duration;
 
 /// Further links share a compression context, as the leaves of a large hub do. That limits the contexts to 600 MiB.

@@ -6,7 +6,7 @@ use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::undetectable::Undetectable;
 use crate::oracle::{Checked, require};
 use crate::{ReaderKind, World};
-use enroute_broker::{BrokerId, ClientId, EventId, Time};
+use enroute_types::{BrokerId, ClientId, EventId, Time};
 use std::time::Duration;
 
 /// The time that a converged network gets for its slowest retries.

@@ -6,9 +6,10 @@ use crate::ReaderKind;
 use crate::oracle::contract::ReaderModel;
 use crate::oracle::{Checked, Oracle};
 use crate::world::Host;
-use enroute_broker::{
+use enroute_broker::is_window_full;
+use enroute_types::{
     Attachment, BrokerId, ClientId, Command, Delivery, DurableCommand, EventId, Gap, Position, Refusal, RejectionKind,
-    Reply, RequestId, StartPosition, StateBytes, StateCommand, Time, is_window_full,
+    Reply, RequestId, StartPosition, StateBytes, StateCommand, Time,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;

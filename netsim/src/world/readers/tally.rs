@@ -5,7 +5,7 @@ use super::check::is_reported_lost;
 use super::session::Reader;
 use crate::oracle::unjudged::Awaited;
 use crate::{ClientLine, Histogram, Verdict, World};
-use enroute_broker::ClientId;
+use enroute_types::ClientId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -9,9 +9,10 @@
 //! Two brokers share a set only because they have applied the same updates, not because they name the same version. A
 //! broker that has missed an update holds a different set, and forwards and loses events accordingly.
 
-use enroute_broker::{AnnouncedFilter, BrokerId, Changes, CleanupBudget, RemoteFilters, restore_tests};
+use enroute_broker::{Changes, CleanupBudget, RemoteFilters, restore_tests};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_types::{AnnouncedFilter, BrokerId};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

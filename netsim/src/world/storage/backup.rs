@@ -7,7 +7,7 @@ use crate::oracle::replays::ClockJump;
 use crate::oracle::undetectable::Undetectable;
 use crate::world::storage::segments::Segments;
 use crate::{Damage, World, read_filter};
-use enroute_broker::Position;
+use enroute_types::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -4,7 +4,8 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
-use enroute_broker::{Config, Input, Position, RetentionPolicy, Time};
+use enroute_broker::{Config, Input, RetentionPolicy};
+use enroute_types::{Position, Time};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 

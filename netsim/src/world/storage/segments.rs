@@ -1,7 +1,8 @@
 //! The contents of a broker's log: its segments, and the gaps that a repair or a backup has recorded.
 
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, LogEntry, Position, Time};
+use enroute_broker::{After, Fetched, LogEntry};
+use enroute_types::{Position, Time};
 use std::time::Duration;
 
 /// A segment with this many entries is full.

@@ -2,6 +2,7 @@
 
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 /// Several times the number of filters that one cleanup step removes.

@@ -3,6 +3,7 @@
 use crate::support::peers::{link_state, neighbour};
 use crate::support::{SECOND, World, event, identity};
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

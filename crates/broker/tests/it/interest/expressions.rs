@@ -3,6 +3,7 @@
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 
 const EVENTS: i64 = 200;
 const MATCHING: [i64; 2] = [199, 200];

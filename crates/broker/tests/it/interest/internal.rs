@@ -1,9 +1,10 @@
 //! The advertisements of Enroute's own clients.
 
 use crate::support::{SETTLE_TIME, World, parse};
-use enroute_broker::attribute::{REVOCATION, REVOCATION_LIST, internal_only};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::attribute::{REVOCATION, REVOCATION_LIST, internal_only};
+use enroute_types::*;
 
 const INTERNAL: u64 = 7;
 const ALERTS: u64 = 20;

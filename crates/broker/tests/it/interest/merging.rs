@@ -3,6 +3,7 @@
 use crate::support::{World, int};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 
 fn point(d: i64, x: i64) -> Event {
     Event::builder().attribute("d", d).attribute("x", x).build().expect("a small event")

@@ -3,6 +3,7 @@
 use crate::streams::durable::replay;
 use crate::support::{HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

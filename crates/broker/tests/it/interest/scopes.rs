@@ -3,6 +3,7 @@
 use crate::support::peers::{LINK, core_with_fake_leaf, frame, join_mute};
 use crate::support::{DELAY, SECOND, SETTLE_TIME, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 /// Whether a publication's receipt reports a complete view, or `None` if there is no receipt yet.

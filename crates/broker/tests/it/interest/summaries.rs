@@ -2,6 +2,7 @@
 
 use crate::support::{DELAY, SECOND, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 
 fn with_filters(count: i64, limit: Option<usize>) -> (World, [BrokerId; 2]) {
     with_publisher(Role::Core, count, limit)

@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use crate::support::peers::{
 };
 use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 /// The link of a second leaf.

@@ -6,6 +6,7 @@ use crate::support::peers::{
 };
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 /// Any protocol violation closes the leaf's link and removes all its state.

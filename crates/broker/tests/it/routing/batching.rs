@@ -2,6 +2,7 @@
 
 use crate::support::{DELAY, SECOND, World, event};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const PUBLISHERS: usize = 40;

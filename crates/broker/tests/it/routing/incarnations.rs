@@ -4,6 +4,7 @@
 use crate::support::peers::{data, full_interest, link_state, neighbour};
 use crate::support::{SECOND, World, event, identity};
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

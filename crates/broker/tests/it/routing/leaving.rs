@@ -2,6 +2,7 @@
 
 use crate::support::{DELAY, SECOND, SETTLE_TIME, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

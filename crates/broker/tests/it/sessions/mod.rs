@@ -9,6 +9,7 @@ mod transfers;
 use crate::support::{SECOND, World, decode, int, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

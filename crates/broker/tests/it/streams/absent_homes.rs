@@ -3,6 +3,7 @@
 use super::upload::{Reads, Site, start_core};
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 
 /// It matches none of the events that these tests publish, unless they say so.

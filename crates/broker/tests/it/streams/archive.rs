@@ -3,6 +3,7 @@
 use super::retrieval;
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 const CONSUMER: u64 = 2;
 const REPLAYER: u64 = 3;

@@ -4,6 +4,7 @@ use crate::support::*;
 use enroute_broker::*;
 use enroute_filter::Limits;
 use enroute_testkit::{Random, seed};
+use enroute_types::*;
 use std::time::Duration;
 
 const TENANTS: u64 = 12;

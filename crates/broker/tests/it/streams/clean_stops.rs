@@ -2,6 +2,7 @@
 
 use crate::support::{DELAY, HOUR, SECOND, SETTLE_TIME, World};
 use enroute_broker::*;
+use enroute_types::*;
 
 const PLAIN: u64 = 1;
 const DURABLE: u64 = 2;

@@ -3,6 +3,7 @@
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 
 #[test]
 fn a_machine_whose_clocks_have_stood_still_gets_the_events_of_its_pause() {

@@ -2,6 +2,7 @@
 
 use crate::support::{HOUR, SETTLE_TIME, World, durable_subscription, event, parse, replay_command};
 use enroute_broker::*;
+use enroute_types::*;
 use std::sync::Arc;
 
 const MODES: [Mode; 3] = [Mode::BestEffort, Mode::Reliable, Mode::Durable];

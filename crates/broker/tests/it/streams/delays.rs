@@ -3,6 +3,7 @@
 use super::eviction::{evict, seal};
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 const PLAIN: u64 = 2;
 const CONSUMER: u64 = 3;

@@ -3,6 +3,7 @@
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, event, parse, replay_command};
 use enroute_broker::*;
 use enroute_filter::{Event, Limits};
+use enroute_types::*;
 use std::time::Duration;
 
 fn publish_as(world: &mut World, broker: BrokerId, number: Option<u64>, value: i64) -> u64 {

@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 /// Ends the current segment, and returns its last position.
 pub(super) fn seal(world: &mut World, broker: BrokerId) -> Position {

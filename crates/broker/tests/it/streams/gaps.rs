@@ -5,6 +5,7 @@ use super::durable::publish;
 use crate::support::{Disk, HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::time::Duration;
 
 const CONSUMER: u64 = 5;

@@ -3,6 +3,7 @@
 use super::retrieval::{send, subscribe};
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 const READER: u64 = 2;
 const ADMIN: u64 = 3;

@@ -3,6 +3,7 @@
 use crate::support::{SECOND, World};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::time::Duration;
 
 const PUBLISHER: u64 = 1;

@@ -4,6 +4,7 @@ use super::durable::acknowledge_all;
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 
 /// The way in which the events reach the reader.
 #[derive(Clone, Copy, Debug, PartialEq)]

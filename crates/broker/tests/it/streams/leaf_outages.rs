@@ -2,6 +2,7 @@
 
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event};
 use enroute_broker::*;
+use enroute_types::*;
 
 /// Two core brokers and a leaf of the second, which all publish. A leaf of the first has a leaf of its own, and both
 /// have subscribers that have received three events.

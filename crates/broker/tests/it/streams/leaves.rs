@@ -2,6 +2,7 @@
 
 use crate::support::{SETTLE_TIME, World, parse};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 /// Two core brokers, each with a plain and a durable subscription, and a leaf below the first.

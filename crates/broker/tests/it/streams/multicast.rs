@@ -2,6 +2,7 @@
 
 use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 
 /// Publishes 1 to 20 to three readers behind one link. Returns the number of frames with those events on that link.
 fn copies(filters: [&str; 3], mode: Mode) -> usize {

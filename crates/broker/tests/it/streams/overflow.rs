@@ -3,6 +3,7 @@
 use super::retrieval;
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const PLAIN: u64 = 2;

@@ -1,7 +1,8 @@
 //! The fencing of producer ids.
 
 use crate::support::{World, event};
-use enroute_broker::{BrokerId, Command, Input, Position, ProducerClaim, Purpose, Refusal, Reply};
+use enroute_broker::Input;
+use enroute_types::{BrokerId, Command, Position, ProducerClaim, Purpose, Refusal, Reply};
 
 const OLD: u64 = 1;
 const NEW: u64 = 2;
@@ -101,7 +102,7 @@ fn the_digests_of_prefixes_last_until_the_id_is_deleted() {
     home.claim_as_0_1_3(OLD);
     home.publish(OLD, 1..=5).unwrap();
     home.restart(true);
-    let digest = |count| (0..count).fold(0, |it, _| enroute_broker::chain_digest(it, event("x", 1).as_bytes()));
+    let digest = |count| (0..count).fold(0, |it, _| enroute_types::chain_digest(it, event("x", 1).as_bytes()));
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, [1, 2, 4].map(|count| (count, digest(count))));
     assert_eq!(home.world.call(home.id, NEW, Command::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, []);

@@ -6,6 +6,7 @@ use super::eviction::evict;
 use crate::support::*;
 use enroute_broker::*;
 use enroute_testkit::{Random, seed};
+use enroute_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

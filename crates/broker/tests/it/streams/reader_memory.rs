@@ -3,6 +3,7 @@
 use crate::support::*;
 use enroute_broker::*;
 use enroute_filter::Limits;
+use enroute_types::*;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use crate::support::{SETTLE_TIME, World, event};
 use enroute_broker::*;
 use enroute_filter::{Event, Limit};
+use enroute_types::*;
 use std::time::Duration;
 
 fn publish(world: &mut World, broker: BrokerId, value: i64) {

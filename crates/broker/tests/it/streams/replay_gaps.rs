@@ -5,6 +5,7 @@ use super::eviction::{evict, seal};
 use super::gaps::{LAYOUTS, Site};
 use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, parse, replay_command};
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const CLIENT: u64 = 7;

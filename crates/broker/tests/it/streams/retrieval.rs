@@ -3,6 +3,7 @@
 use crate::support::*;
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder};
+use enroute_types::*;
 
 const VALVE: u64 = 2;
 

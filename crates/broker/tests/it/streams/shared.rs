@@ -4,6 +4,7 @@ use super::durable::publish;
 use crate::support::{SECOND, World, decode, int, parse};
 use enroute_broker::*;
 use enroute_filter::ValueRef;
+use enroute_types::*;
 use std::time::Duration;
 
 /// Longer than a disk write, and shorter than the first redelivery delay.

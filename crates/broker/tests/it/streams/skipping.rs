@@ -3,6 +3,7 @@
 use super::durable::{acknowledge_all, replay};
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event, parse};
 use enroute_broker::*;
+use enroute_types::*;
 
 fn publish_all(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
     for value in values {

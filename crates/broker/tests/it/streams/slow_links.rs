@@ -4,6 +4,7 @@ use super::durable::acknowledge_all;
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event, frame_bytes, replay_command};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

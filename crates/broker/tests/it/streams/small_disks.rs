@@ -3,6 +3,7 @@
 use super::eviction::seal;
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::ops::RangeInclusive;
 
 fn site() -> (World, [BrokerId; 2]) {

@@ -4,6 +4,7 @@ use super::upload::{Reads, start_core};
 use crate::support::*;
 use bytes::Bytes;
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);

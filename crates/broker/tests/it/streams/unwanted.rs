@@ -2,6 +2,7 @@
 
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, replay_command};
 use enroute_broker::*;
+use enroute_types::*;
 
 /// Two core brokers, and a leaf below the first. The second has a durable subscription for `x >= 100`.
 fn site() -> (World, [BrokerId; 2], BrokerId) {

@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 fn hub() -> (World, BrokerId) {
     let mut world = World::new();

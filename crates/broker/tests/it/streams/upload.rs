@@ -3,6 +3,7 @@
 use super::eviction::seal;
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::ops::RangeInclusive;
 
 const MINUTE: std::time::Duration = std::time::Duration::from_secs(60);

@@ -3,6 +3,7 @@
 use super::upload::{Reads, Site, start_core};
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 use std::time::Duration;
 
 const POLICIES: [RetentionPolicy; 2] = [RetentionPolicy::Evict, RetentionPolicy::Refuse];

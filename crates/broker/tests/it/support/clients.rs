@@ -3,6 +3,7 @@
 use super::{World, decode, durable_subscription, event, int, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::sync::Arc;
 use std::time::Duration;
 

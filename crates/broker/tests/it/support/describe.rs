@@ -5,6 +5,7 @@ use super::describe_stream::{content, describe_stream_frame, place, position};
 use super::world::is_control;
 use enroute_broker::output::Output;
 use enroute_broker::*;
+use enroute_types::*;
 
 /// Formats an output as one line.
 pub(super) fn describe(world: &World, id: BrokerId, output: &Output) -> String {

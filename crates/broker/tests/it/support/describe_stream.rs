@@ -4,6 +4,7 @@
 use bytes::{Buf, Bytes};
 use enroute_broker::*;
 use enroute_filter::{Event, Limits};
+use enroute_types::*;
 
 const PACKED: [u8; 2] = [128, 129];
 const DURABLE_FLAG: u8 = 16;

@@ -1,7 +1,8 @@
 //! A simulated log.
 
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, LogEntry, Position, ReadFilter, Recovered, Time};
+use enroute_broker::{After, Fetched, LogEntry, ReadFilter, Recovered};
+use enroute_types::{Position, Time};
 use std::time::Duration;
 
 /// A broker's log.

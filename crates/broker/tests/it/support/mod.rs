@@ -11,8 +11,9 @@ pub(crate) use disk::Disk;
 pub(crate) use world::{DELAY, Inbox, Tampering, World, frame_bytes};
 
 use bytes::Bytes;
-use enroute_broker::{BrokerId, Command, EventId, Identity, start_nonce};
+use enroute_broker::Identity;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
+use enroute_types::{BrokerId, Command, EventId, start_nonce};
 use std::time::Duration;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

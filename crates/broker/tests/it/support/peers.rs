@@ -3,6 +3,7 @@
 use super::{World, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::sync::Arc;
 
 pub(crate) const LINK: LinkId = LinkId(500);

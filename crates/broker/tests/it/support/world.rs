@@ -5,6 +5,7 @@ use super::{Disk, SECOND, identity};
 use enroute_broker::output::Output;
 use enroute_broker::*;
 use enroute_filter::Event;
+use enroute_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

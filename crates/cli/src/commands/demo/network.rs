@@ -3,8 +3,9 @@
 use super::expected::{LinkTraffic, Routes};
 use super::scenario::{self, BROKERS, CORE};
 use crate::failure::{Context, Failure};
-use enroute_broker::{Config, Status};
+use enroute_broker::Config;
 use enroute_node::{Client, Multiaddr, Node, NodeConfig, NodeStatus};
+use enroute_types::Status;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

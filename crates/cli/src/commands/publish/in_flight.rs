@@ -1,8 +1,8 @@
 //! Events that have been sent and have no receipt yet.
 
-use enroute_broker::{Mode, Receipt};
 use enroute_client::{Client, ClientError, Publication, Publisher};
 use enroute_filter::Event;
+use enroute_types::{Mode, Receipt};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;

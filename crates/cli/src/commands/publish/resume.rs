@@ -5,9 +5,9 @@ use crate::connection::{BrokerOption, close_session};
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
-use enroute_broker::{BrokerId, Refusal};
 use enroute_client::{Client, ClientError, Publisher};
 use enroute_filter::Event;
+use enroute_types::{BrokerId, Refusal};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use crate::output::tell;
 use crate::table::counted;
-use enroute_broker::{Mode, Receipt};
+use enroute_types::{Mode, Receipt};
 use std::time::Duration;
 
 /// Further warnings are only counted.

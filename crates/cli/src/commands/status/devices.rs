@@ -4,8 +4,8 @@ use super::Names;
 use crate::failure::Failure;
 use crate::output::{Output, tell};
 use crate::table::{Table, count, span};
-use enroute_broker::{DeviceInfo, MqttStatus};
 use enroute_client::Client;
+use enroute_types::{DeviceInfo, MqttStatus};
 
 /// The topic filters that a row of the status shows.
 const SHOWN_SUBSCRIPTIONS: usize = 3;

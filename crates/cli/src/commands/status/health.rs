@@ -2,8 +2,8 @@
 
 use super::names::Names;
 use crate::table::printable;
-use enroute_broker::Problem;
 use enroute_client::Health;
+use enroute_types::Problem;
 
 /// Returns the broker's state, followed by two lines for each problem.
 pub(crate) fn health(health: &Health, names: &Names<'_>) -> String {

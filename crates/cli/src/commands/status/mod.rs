@@ -109,8 +109,8 @@ fn render(report: &StatusReport, details: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_broker::Problem;
     use enroute_client::{ClientStatus, Health, NodeStatus};
+    use enroute_types::Problem;
 
     fn report() -> StatusReport {
         let mut status = NodeStatus { software: "enroute-node 0.2.0 on hub".into(), ..NodeStatus::default() };

@@ -1,7 +1,7 @@
 //! Display names of brokers.
 
-use enroute_broker::software::Software;
 use enroute_client::StatusReport;
+use enroute_types::software::Software;
 use std::collections::BTreeMap;
 
 /// The names of a broker, of its current and past neighbours, and of the fleet in its status, by id.
@@ -34,8 +34,8 @@ impl<'a> Names<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_broker::FleetBroker;
     use enroute_client::NodeStatus;
+    use enroute_types::FleetBroker;
 
     #[test]
     fn a_broker_that_was_never_a_neighbour_has_its_name_from_the_fleet() {

@@ -3,10 +3,10 @@
 use super::names::Names;
 use super::tables::is_hidden;
 use crate::table::{count, counted, printable};
-use enroute_broker::software::Software;
-use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
 use enroute_client::NO_PUBLISHERS;
 use enroute_client::{NodeStatus, StatusReport};
+use enroute_types::software::Software;
+use enroute_types::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
 
 /// Lines with a label and a value.
 #[derive(Default)]

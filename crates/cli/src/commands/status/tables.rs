@@ -3,9 +3,9 @@
 use super::names::Names;
 use super::summary::scope;
 use crate::table::{Table, count, span};
-use enroute_broker::diagnostics::{is_internal_client, is_internal_group};
-use enroute_broker::{BrokerStatus, GroupStatus, PredicateStatus};
 use enroute_client::{ClientStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus, StatusReport};
+use enroute_types::diagnostics::{is_internal_client, is_internal_group};
+use enroute_types::{BrokerStatus, GroupStatus, PredicateStatus};
 use std::cmp::Reverse;
 
 /// The characters of a filter that a table shows.

@@ -7,8 +7,8 @@ use super::{Authorized, ClientAuthorizer};
 use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::clients::authorizer::subscriptions::Kind;
 use crate::security::access::Principal;
-use enroute_broker::{Attachment, Command, DurableCommand, Purpose, Refusal, Reply, RequestId, Right};
 use enroute_filter::Filter;
+use enroute_types::{Attachment, Command, DurableCommand, Purpose, Refusal, Reply, RequestId, Right};
 use std::sync::Arc;
 
 /// Revocations in one reply.
@@ -28,7 +28,7 @@ impl ClientAuthorizer {
         }
         if matches!(command, Command::State(..)) && self.rights.principal != Principal::Own {
             let message = "only the tables of a broker's configuration can be stored";
-            self.refuse(request, enroute_broker::RejectionKind::NotOwner.refusal(message));
+            self.refuse(request, enroute_types::RejectionKind::NotOwner.refusal(message));
             return None;
         }
         if let Command::PublishOnce(keyed) = &mut command {
@@ -127,7 +127,7 @@ impl ClientAuthorizer {
                 if !self.rights.permit.owns(name) && !self.rights.permit.is_unrestricted_admin() {
                     let message =
                         "a client whose invitation has filters may delete only producer ids that its rule owns";
-                    return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
+                    return Err(enroute_types::RejectionKind::NotOwner.refusal(message));
                 }
             }
             Command::ListFleet { .. } if self.rights.permit.owns_fleet_list() => {}
@@ -135,7 +135,7 @@ impl ClientAuthorizer {
                 self.require(Right::Operate)?;
                 if !self.rights.permit.is_unrestricted_admin() {
                     let message = "a client whose invitation has filters may not retire brokers";
-                    return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
+                    return Err(enroute_types::RejectionKind::NotOwner.refusal(message));
                 }
             }
             Command::FindRetained(_) => {

@@ -5,8 +5,8 @@ use super::subscriptions::Kind;
 use crate::channels::event_loop::ClientRequest;
 use crate::queues::outbox::INTERNAL_REQUEST;
 use crate::security::access::foreign_set;
-use enroute_broker::{Command, FilterBatch, NamedFilter, Refusal, Right, SetCommand};
 use enroute_filter::Filter;
+use enroute_types::{Command, FilterBatch, NamedFilter, Refusal, Right, SetCommand};
 use std::sync::Arc;
 
 /// A longer denial omits its filters, because one reply lists all denials of a batch.

@@ -4,7 +4,7 @@
 //! event and the adopted subscriptions. The outbox checks each delivery against the current rule.
 
 use super::ClientAuthorizer;
-use enroute_broker::{Purpose, Refusal, RejectionKind, RequestId, SessionCommand};
+use enroute_types::{Purpose, Refusal, RejectionKind, RequestId, SessionCommand};
 
 impl ClientAuthorizer {
     /// Checks the event that a command publishes, and refuses the request if the client may not publish it.
@@ -17,9 +17,9 @@ impl ClientAuthorizer {
     pub(super) fn authorize_session(&mut self, command: &mut SessionCommand) -> Result<(), Refusal> {
         if let SessionCommand::Open { name, .. } = command {
             // A client without any right could otherwise end the sessions of others.
-            let may_publish = self.rights.permit.require(enroute_broker::Right::Publish).is_ok();
+            let may_publish = self.rights.permit.require(enroute_types::Right::Publish).is_ok();
             if !may_publish && !self.rights.permit.owns(name) {
-                self.require_or_admin(enroute_broker::Right::Subscribe)?;
+                self.require_or_admin(enroute_types::Right::Subscribe)?;
             }
             if !self.rights.permit.owns_group_of(name) {
                 self.check_name(name)?;

@@ -3,7 +3,7 @@
 //! The core defines a handle only once, so a later delivery has to carry the definition. Sending it immediately would
 //! be wrong, because the queued deliveries may use the same handle for an earlier subscription.
 
-use enroute_broker::Handles;
+use enroute_types::Handles;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -14,12 +14,12 @@ pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
-use enroute_broker::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
 use enroute_client_core::SlowSubscriber;
 use enroute_client_core::consumer::PublishTime;
 use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
 use enroute_client_core::memory::Untaken;
 use enroute_filter::{Event, Limits};
+use enroute_types::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ShortText, WireError, encode_age, encode_delivery,
     encode_handle_delivery, handle_delivery_size,
@@ -191,7 +191,7 @@ impl Outbox {
             if !permit.can_read(&delivery.event) {
                 let empty = Event::builder().build().expect("an empty event is within all limits");
                 delivery.event = empty.as_bytes().clone();
-                *tries = enroute_broker::session_delivery::WITHHELD;
+                *tries = enroute_types::session_delivery::WITHHELD;
                 state.deliveries.dropped += 1;
             }
         } else if state.forbids(&frame) {

@@ -230,7 +230,7 @@ impl ReplayQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_broker::{BrokerId, Delivery, EventId, Gap};
+    use enroute_types::{BrokerId, Delivery, EventId, Gap};
     use std::time::Duration;
 
     #[test]

@@ -1,8 +1,8 @@
 //! The frames that a client must receive: replies to its requests, and all others that are never dropped.
 
 use super::{INTERNAL_REQUEST, WriteBatch};
-use enroute_broker::{Receipt, RequestId};
 use enroute_client_core::memory::{IDLE_CAPACITY, Untaken};
+use enroute_types::{Receipt, RequestId};
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;

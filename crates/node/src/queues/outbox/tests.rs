@@ -1,5 +1,5 @@
 use super::*;
-use enroute_broker::{BrokerId, EventId, Receipt};
+use enroute_types::{BrokerId, EventId, Receipt};
 use enroute_wire::{FrameReader, Traffic};
 use futures::FutureExt;
 use tokio::sync::Semaphore;
@@ -24,7 +24,7 @@ fn events_that_must_not_be_dropped_count_as_delivered_too() {
 fn a_large_reply_holds_its_permit_until_it_is_taken() {
     let (outbox, one) = (Outbox::new(SlowSubscriber::DropOldest, 2, 1 << 20), Arc::new(Semaphore::new(1)));
     let permit = Arc::clone(&one).try_acquire_owned().unwrap();
-    let status = ServerFrame::Status { request: enroute_broker::RequestId(1), json: "{}".into() };
+    let status = ServerFrame::Status { request: enroute_types::RequestId(1), json: "{}".into() };
     outbox.push_with_permit(status, permit);
     assert_eq!(one.available_permits(), 0);
     assert_eq!(outbox.take().now_or_never().unwrap().unwrap().unwrap().answered, 1);

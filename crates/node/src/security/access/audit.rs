@@ -1,7 +1,7 @@
 //! The audit log of denied requests.
 
-use enroute_broker::{Denial, Right};
 use enroute_filter::{Event, Filter};
+use enroute_types::{Denial, Right};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

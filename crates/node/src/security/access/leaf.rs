@@ -7,10 +7,11 @@ use super::rights::has_any_right;
 use super::{Access, Permit, Principal, Rights};
 use crate::Invitation;
 use enroute_broker::{
-    Bound, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, response_without_event,
-    without_event, without_retained,
+    Bound, event_of, group_event_of, is_about_request, is_revocation, response_without_event, without_event,
+    without_retained,
 };
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::{EventFrame, Right};
 use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::HashSet;

@@ -1,6 +1,6 @@
 //! Ownership of the names of durable subscriptions, groups and producers.
 
-use enroute_broker::{Refusal, RejectionKind};
+use enroute_types::{Refusal, RejectionKind};
 use enroute_wire::session_name::is_shared_queue_of;
 use serde::{Deserialize, Deserializer, de::Error};
 

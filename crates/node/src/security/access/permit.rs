@@ -3,10 +3,11 @@
 use super::names::{FLEET_LIST, how_to_claim};
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
-use enroute_broker::rights::{may_publish, required_label};
-use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter, names_table};
+use enroute_broker::{Bound, is_revocation};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::rights::{may_publish, required_label};
+use enroute_types::{Denial, Right, is_dead_letter, may_match_dead_letter, names_table};
 use enroute_wire::session_name::SessionName;
 use std::sync::Arc;
 

@@ -2,8 +2,9 @@
 
 use super::rate_limit::RateLimiter;
 use super::{AccessRules, Permit, Principal};
-use enroute_broker::{Bound, Right};
+use enroute_broker::Bound;
 use enroute_filter::Filter;
+use enroute_types::Right;
 use tokio::sync::watch;
 
 /// Keeps a [`Permit`] and a rate up to date with the access rules.

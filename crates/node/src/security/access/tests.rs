@@ -1,6 +1,6 @@
 use super::*;
-use enroute_broker::Right;
 use enroute_filter::{Event, Filter};
+use enroute_types::Right;
 
 const RULES: &str = r#"
 [[access.rule]]
@@ -45,7 +45,7 @@ fn a_wider_alternative_neither_absorbs_nor_widens_a_grant_of_rows() {
         let rules = AccessRules::from_toml(&format!("[[access.rule]]\nname = 'r'\nwho = ['*']\nsubscribe = {right:?}"));
         let permit = rules.unwrap().permit(&[]);
         let pages = permit.subscribe(&filter("enroute.table = 't'")).ok();
-        let label = pages.map(|pages| filter(enroute_broker::rights::required_label(&pages).unwrap()));
+        let label = pages.map(|pages| filter(enroute_types::rights::required_label(&pages).unwrap()));
         assert_eq!(label, rows.map(filter), "{right}");
         assert!(permit.subscribe(&filter("n = 1 AND m = 2")).is_ok(), "{right}");
     }

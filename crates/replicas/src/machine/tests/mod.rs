@@ -10,9 +10,10 @@ use super::*;
 use crate::ReplicaId;
 use crate::store::{Directory, Store, TestDisk};
 use bytes::Bytes;
-use enroute_broker::{Input, Position};
+use enroute_broker::Input;
 use enroute_node::Keypair;
 use enroute_node::replication::LogRequest;
+use enroute_types::Position;
 use std::collections::VecDeque;
 use std::time::Duration;
 

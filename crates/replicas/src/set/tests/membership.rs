@@ -3,9 +3,9 @@
 use super::cluster::{ADDRESSES, Cluster, pass, seeds};
 use crate::set::SetFile;
 use crate::set::report::Stage;
-use enroute_broker::Position;
 use enroute_client_core::ReplicaRole;
 use enroute_log::LogFiles;
+use enroute_types::Position;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,8 +3,9 @@
 use crate::Error;
 use crate::set::Tenure;
 use bytes::Bytes;
-use enroute_broker::{Input, Position};
+use enroute_broker::Input;
 use enroute_node::replication::LogRequest;
+use enroute_types::Position;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

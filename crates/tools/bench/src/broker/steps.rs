@@ -5,11 +5,9 @@
 
 use crate::clock::thread_time;
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, RequestId,
-    Role, Time, start_nonce,
-};
+use enroute_broker::{Broker, Config, Identity, Input, Neighbour};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
+use enroute_types::{BrokerId, ClientId, Command, ControlBatch, LinkId, Message, RequestId, Role, Time, start_nonce};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use super::{FILTERS, SETTLE, client, default_configuration};
 use crate::experiment::explore::slow_links::one_of;
 use crate::scenario::Step;
 use crate::{Random, pick};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 use std::collections::BTreeMap;
 

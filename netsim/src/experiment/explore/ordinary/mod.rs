@@ -14,7 +14,7 @@ use crate::{
     ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Times, Topology, pick, seeded,
 };
 use additions::Additions;
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use long_outage::LongOutage;
 use new_filters::NewFilters;
 use rand::RngExt;

@@ -5,7 +5,7 @@
 use super::{Feature, SETTLE, client, default_configuration, one_of};
 use crate::scenario::Step;
 use crate::{Random, ReaderKind, pick};
-use enroute_broker::Mode;
+use enroute_types::Mode;
 use rand::RngExt;
 
 /// The share of the schedules that have it.

@@ -5,6 +5,7 @@ mod space;
 use crate::support::{SECOND, World, decode, durable_subscription, int, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder};
+use enroute_types::*;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_millis(50);

@@ -7,6 +7,7 @@ mod retries;
 use super::eviction::{evict, seal};
 use crate::support::*;
 use enroute_broker::*;
+use enroute_types::*;
 
 const EDITOR: u64 = 99;
 

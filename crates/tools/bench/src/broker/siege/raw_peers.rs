@@ -2,7 +2,7 @@
 
 use super::Failure;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, LinkEnd, LinkState, Message, RequestId, Role, Scope, ScopeRecord, Version};
+use enroute_types::{BrokerId, LinkEnd, LinkState, Message, RequestId, Role, Scope, ScopeRecord, Version};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, CLIENT_PROTOCOL, ClientFrame, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL,
     FrameReader, Hello, ShortText, Traffic,

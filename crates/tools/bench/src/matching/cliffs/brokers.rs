@@ -4,11 +4,9 @@ use super::Measure;
 use crate::Failure;
 use crate::steps::{Core, link_brokers};
 use enroute_broker::output::Output;
-use enroute_broker::{
-    Attachment, ClientId, Command, DurableCommand, Input, LOG_FORMAT, Mode, NamedFilter, Purpose, Recovered, RequestId,
-    SetCommand,
-};
+use enroute_broker::{Input, LOG_FORMAT, Recovered};
 use enroute_filter::{Event, Filter};
+use enroute_types::{Attachment, ClientId, Command, DurableCommand, Mode, NamedFilter, Purpose, RequestId, SetCommand};
 use std::time::Duration;
 
 const SET: &str = "all";
