@@ -59,7 +59,6 @@ mod world;
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 pub use experiment::fail_each::{Failure, Failures, fail_each};
-#[doc(hidden)]
 pub use experiment::study::{Study, StudyOptions};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
@@ -77,11 +76,9 @@ pub use scenario::action::{Action, Order};
 pub use scenario::chaos::Chaos;
 pub use scenario::compression::Compression;
 pub use scenario::error::ScenarioError;
-#[doc(hidden)]
 pub use scenario::layout;
 pub use scenario::link_plan::LinkPlan;
 pub use scenario::names::Names;
-#[doc(hidden)]
 pub use scenario::parse::parse_with_faults;
 pub use scenario::parse::{Lines, read_text};
 pub use scenario::population::{Population, Topics};
@@ -89,7 +86,6 @@ pub use scenario::rates::Rate;
 pub use scenario::reader::ReaderKind;
 pub use scenario::recording::read_events;
 pub use scenario::run::Run;
-#[doc(hidden)]
 pub use scenario::runner::{Runner, variant_names};
 pub use scenario::script::{Actions, Script};
 pub use scenario::step::{Damage, SeekTarget, Step, Stream};

@@ -43,8 +43,7 @@ impl Broker {
     }
 
     /// As [`Broker::match_batch`], for the first events up to a limit. Returns their number, from which `threads`
-    /// chooses the number of threads. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// chooses the number of threads.
     pub fn match_some(&mut self, inputs: &[Input], limit: usize, threads: impl FnOnce(usize) -> usize) -> usize {
         let coming = self.coming_events(inputs, limit);
         let Broker { net, local, streams, pool, .. } = self;

@@ -75,9 +75,7 @@ impl Broker {
         self.net.router.topology().link_states()
     }
 
-    /// The same brokers, as the [rules for links](crate::overlay::mesh) see them. Only this project's drivers use it, and it may
-    /// change.
-    #[doc(hidden)]
+    /// The same brokers, as the [rules for links](crate::overlay::mesh) see them.
     pub fn mesh_members(&self) -> BTreeMap<BrokerId, Member> {
         Member::all(&self.net.router, &self.net.cx)
     }
@@ -98,9 +96,7 @@ impl Broker {
         self.collect_outputs(now, out, |broker| broker.dispatch(input));
     }
 
-    /// As [`Input::Recovered`], with further entries that need not be in memory together. Only this project's driver uses
-    /// it, and it may change.
-    #[doc(hidden)]
+    /// As [`Input::Recovered`], with further entries that need not be in memory together.
     pub fn recover(
         &mut self,
         recovered: Recovered,
@@ -167,101 +163,80 @@ impl Broker {
         self.local.clients.use_handles(client);
     }
 
-    /// Allows [`Output::FanOut`]. Only this project's driver
-    /// uses it, and it may change.
-    #[doc(hidden)]
+    /// Allows [`Output::FanOut`].
     pub fn use_fan_out(&mut self) {
         self.local.clients.uses_fan_out = true;
     }
 
     /// Uses up event ids, as that many events without a subscriber would. Only netsim uses it, and it may change.
-    #[doc(hidden)]
     pub fn skip_event_ids(&mut self, count: u32) {
         self.net.cx.ids.last_event += u64::from(count);
     }
 
     /// Checks the invariants of the streams and of quenching, and describes the first violation. The time grows with their
     /// state. Only netsim and tests use it, and it may change.
-    #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), String> {
         self.net.interest.leaves.check_invariants()?;
         self.streams.check_invariants(&self.net)
     }
 
-    /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// Whether a client has a replay of this name.
     pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {
         self.streams.has_replay(&(Namespace::of_client(client), name.clone()))
     }
 
-    /// Whether the age in a delivery of the last input is complete, so that the client may be given it. Only this
-    /// project's drivers use it, and it may change.
-    #[doc(hidden)]
+    /// Whether the age in a delivery of the last input is complete, so that the client may be given it.
     #[inline]
     pub fn knows_age(&self, id: crate::EventId) -> bool {
         !self.net.cx.unknown_ages.contains(id)
     }
 
-    /// Estimates the memory of the stored state, in constant time. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// Estimates the memory of the stored state, in constant time.
     pub fn stored_memory(&self) -> crate::StoredMemory {
         self.streams.stored_memory(&self.net)
     }
 
     /// Makes the broker refuse new stored state with an error that names this limit, or with `None` accept it again.
-    /// Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
     pub fn set_reached_memory_limit(&mut self, limit: Option<u64>) {
         self.net.cx.reached_memory_limit = limit;
     }
 
-    /// Exempts some kinds of stored state from [`Broker::set_reached_memory_limit`]. Only this project's driver uses it,
-    /// and it may change.
-    #[doc(hidden)]
+    /// Exempts some kinds of stored state from [`Broker::set_reached_memory_limit`].
     pub fn set_memory_reserve(&mut self, reserve: crate::MemoryReserve) {
         self.net.cx.memory_reserve = reserve;
     }
 
-    /// Changes [`Config::key_bytes`], and evicts the keys beyond it. Only this project's driver uses it, and it may
-    /// change.
-    #[doc(hidden)]
+    /// Changes [`Config::key_bytes`], and evicts the keys beyond it.
     pub fn set_key_bytes(&mut self, bytes: usize) {
         self.net.cx.config.key_bytes = Some(bytes);
         self.streams.journal.limit_keys(Some(bytes));
     }
 
-    /// Whether this broker stores a filter set of this name. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// Whether this broker stores a filter set of this name.
     pub fn has_filter_set(&self, name: &str) -> bool {
         self.streams.journal.is_set(name)
     }
 
     /// The longest time between two records of the running time while nothing is appended, or `None` if they must be
-    /// frequent. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// frequent.
     pub fn idle_record_interval(&mut self, now: Time) -> Option<Duration> {
         self.net.cx.now = self.net.cx.now.max(now);
         self.streams.idle_record_interval(&self.net.cx)
     }
 
     /// Whether so many matches of filter sets wait for the disk that the driver should hold publications back. One
-    /// small event can have megabytes of them. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// small event can have megabytes of them.
     pub fn is_behind_with_matches(&self) -> bool {
         self.streams.is_behind_with_matches(&self.net)
     }
 
     /// The bytes of durable events after which the driver should hold their publishers back until the next commit. The
-    /// event that exceeds them is still accepted. A full disk has no such limit, because it refuses every event. Only
-    /// this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// event that exceeds them is still accepted. A full disk has no such limit, because it refuses every event.
     pub fn room_for_publishers(&self) -> usize {
         self.streams.room_for_publishers(&self.net)
     }
 
-    /// Whether durable consumers wait for a slice of their catch-up, which [`Input::Idle`] would begin. Only this
-    /// project's drivers use it, and it may change.
-    #[doc(hidden)]
+    /// Whether durable consumers wait for a slice of their catch-up, which [`Input::Idle`] would begin.
     pub fn has_idle_work(&self) -> bool {
         self.streams.durables.awaits_slice()
     }
@@ -311,8 +286,7 @@ impl Broker {
     }
 
     /// Reports that the broker could not run for some time up to `now`, as in a suspend. Its links may have died at the
-    /// start of that time. Only this project's drivers use it, and it may change.
-    #[doc(hidden)]
+    /// start of that time.
     pub fn note_suspend(&mut self, length: Duration, now: Time) {
         self.net.cx.now = self.net.cx.now.max(now);
         self.net.cx.note_suspend(length);
@@ -387,7 +361,6 @@ impl Broker {
     }
 
     /// Whether a wide filter may still have to replace those that it covers. This method is internal to Enroute.
-    #[doc(hidden)]
     pub fn postpones_withdrawals(&self) -> bool {
         self.net.interest.local().postpones_withdrawals()
     }

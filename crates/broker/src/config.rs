@@ -122,9 +122,8 @@ pub struct Config {
     pub retention: RetentionPolicy,
     /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
     pub retention_size: Option<u64>,
-    /// The age limit of the log, if it has one. An absent source is expected for that long, and for at least seven days.
-    /// Only this project's drivers set it, and it may change.
-    #[doc(hidden)]
+    /// The age limit of the log, if it has one. An absent source is expected for that long, and for at least seven
+    /// days.
     pub retention_age: Option<Duration>,
     /// The map of retained messages.
     pub retained: RetainedConfig,
@@ -143,36 +142,23 @@ pub struct Config {
     /// Makes a core broker with a log keep a copy of the durable events of all leaves.
     pub archive: Option<ArchiveConfig>,
     /// A monotonic clock that outlasts the process: its id, which is not 0, and its reading at time 0. With it, the
-    /// filters of sets keep their ages across a restart. Only this project's drivers set it, and it may change.
-    #[doc(hidden)]
+    /// filters of sets keep their ages across a restart.
     pub boot_clock: Option<(u64, Duration)>,
-    /// Replaces the limit on the events that wait for the holders of stored sessions without being stored. Only this
-    /// project's driver sets it, and it may change.
-    #[doc(hidden)]
+    /// Replaces the limit on the events that wait for the holders of stored sessions without being stored.
     pub passing_bytes: Option<usize>,
-    /// The most bytes of events that the tombstones of retained messages may have. Only this project's drivers set it,
-    /// and it may change.
-    #[doc(hidden)]
+    /// The most bytes of events that the tombstones of retained messages may have.
     pub tombstone_bytes: Option<usize>,
     /// The most bytes of its latest durable events that a broker keeps in memory, so that readers need not wait for the
-    /// log. Default: [`Config::stream_bytes`]. Only this project's driver sets it, and it
-    /// may change.
-    #[doc(hidden)]
+    /// log. Default: [`Config::stream_bytes`].
     pub durable_cache_bytes: Option<usize>,
-    /// The estimated memory that the filters of other brokers may take. Only this project's drivers set it, and it may
-    /// change.
-    #[doc(hidden)]
+    /// The estimated memory that the filters of other brokers may take.
     pub remote_filter_bytes: Option<usize>,
-    /// The estimated memory that idempotency keys may take. Only this project's drivers set it, and it may change.
-    #[doc(hidden)]
+    /// The estimated memory that idempotency keys may take.
     pub key_bytes: Option<usize>,
-    /// The memory that readers may hold ahead of their receivers, or `usize::MAX` if it is only counted. The driver must
-    /// then answer each [`Token`](crate::output::Output::Token). Only this project's drivers set it, and it may change.
-    #[doc(hidden)]
+    /// The memory that readers may hold ahead of their receivers, or `usize::MAX` if it is only counted. The driver
+    /// must then answer each [`Token`](crate::output::Output::Token).
     pub reader_bytes: Option<usize>,
-    /// The placement that the driver adds to this broker's link state. Only this project's drivers set it, and it may
-    /// change.
-    #[doc(hidden)]
+    /// The placement that the driver adds to this broker's link state.
     pub placement: Placement,
 }
 
@@ -266,9 +252,7 @@ pub struct RunConfig {
     pub is_clock_behind: bool,
     /// Whether the end of the log is known to be lost, as after a restore.
     pub is_restored: bool,
-    /// Whether the wall clock was not set at the last stop or at this start, or has gone back in between. Only this
-    /// project's drivers set it, and it may change.
-    #[doc(hidden)]
+    /// Whether the wall clock was not set at the last stop or at this start, or has gone back in between.
     pub is_downtime_unknown: bool,
 }
 

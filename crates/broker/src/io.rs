@@ -154,8 +154,6 @@ pub enum Input {
         is_restricted: bool,
     },
     /// The filters of a leaf broker's invitation. The leaf may subscribe to more, and is sent nothing for those events.
-    /// Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
     LeafBound {
         /// The link to the leaf broker.
         link: LinkId,
@@ -163,12 +161,10 @@ pub enum Input {
         bound: Arc<Bound>,
     },
     /// Makes a leaf broker keep the events that this bound does not let it publish at its site. The driver sends this
-    /// before the uplink is up. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// before the uplink is up.
     KeepForbiddenLocal(Option<Arc<Bound>>),
-    /// Whether this broker's own invitation has filters. A leaf then shows no filter of another broker. The driver sends
-    /// this before the uplink is up. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// Whether this broker's own invitation has filters. A leaf then shows no filter of another broker. The driver
+    /// sends this before the uplink is up.
     Confined(bool),
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when
     /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
@@ -179,9 +175,11 @@ pub enum Input {
         is_over_size: bool,
     },
     /// The disk is nearly full. As [`Input::RetentionDue`], but under either policy the broker releases the oldest part
-    /// only if no reader needs it. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
-    RoomNeeded { upto: Position },
+    /// only if no reader needs it.
+    RoomNeeded {
+        /// The end of that part.
+        upto: Position,
+    },
     /// Entries of the log are lost, through damage or a restore from a backup. The driver reports each loss after
     /// [`Input::Recovered`]. The broker records it in the log and ignores repetitions.
     LogGap {
@@ -208,30 +206,28 @@ pub enum Input {
     /// them as a reader's trail: it records a gap for whatever its own log lacks, and ignores repetitions. This needs
     /// [`LOG_FORMAT`](crate::LOG_FORMAT).
     LogCopy(Vec<Position>),
-    /// A fact for the roster. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// A fact for the roster.
     Membership(Box<Membership>),
-    /// A message with a link state whose origin has a placement. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
-    PlacedLinkState { link: LinkId, record: Arc<LinkState>, placement: Placement },
-    /// Replaces the fixed costs of the links to neighbours. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// A message with a link state whose origin has a placement.
+    PlacedLinkState {
+        /// The link on which it arrived.
+        link: LinkId,
+        /// The link state.
+        record: Arc<LinkState>,
+        /// The origin's placement.
+        placement: Placement,
+    },
+    /// Replaces the fixed costs of the links to neighbours.
     FixedCosts(BTreeMap<BrokerId, u32>),
     /// The driver has disconnected the clients and is closing the links to leaves. It sends [`Input::Stopping`] when
-    /// the broker has left. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// the broker has left.
     Leaving,
-    /// The driver has time for a slice of the work that the core would otherwise leave to a timer. Only
-    /// this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// The driver has time for a slice of the work that the core would otherwise leave to a timer.
     Idle,
-    /// The driver is ending the connections of these clients, and reports their disconnection next. The events that they
-    /// hold have not failed. Only this project's drivers send it, and it may change.
-    #[doc(hidden)]
+    /// The driver is ending the connections of these clients, and reports their disconnection next. The events that
+    /// they hold have not failed.
     Dismissed(Vec<ClientId>),
-    /// Clients have taken the deliveries of these tokens, or the driver has discarded them. Only this project's drivers
-    /// send it, and it may change.
-    #[doc(hidden)]
+    /// Clients have taken the deliveries of these tokens, or the driver has discarded them.
     Taken(Vec<DeliveryToken>),
     /// Time has passed, typically up to [`Broker::wake_at`](crate::Broker::wake_at).
     Timer,
@@ -352,30 +348,50 @@ pub enum Notice {
     },
 }
 
-/// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and
-/// it may change.
-#[doc(hidden)]
+/// A decision of the driver's admission control. Times are seconds since 1970.
 #[derive(Clone, Debug)]
 pub enum Membership {
     /// The driver sends this after the [`Input::LinkUp`](crate::Input::LinkUp) of a leaf and before any of its
     /// messages, and again if the leaf gets another invitation. It must drop the events that the invitation forbids.
-    Admitted { link: LinkId, invitation: Option<LeafInvitation> },
+    Admitted {
+        /// The leaf's link.
+        link: LinkId,
+        /// Its invitation, if it has presented one.
+        invitation: Option<LeafInvitation>,
+    },
     /// A leaf was refused. The invitation is given only if this network has issued it to that peer.
-    Refused { peer_id: String, name: String, invitation: Option<LeafInvitation>, reason: String },
+    Refused {
+        /// The leaf's peer id.
+        peer_id: String,
+        /// The name that it has stated.
+        name: String,
+        /// Its invitation.
+        invitation: Option<LeafInvitation>,
+        /// The reason, for an operator.
+        reason: String,
+    },
     /// A peer's invitations up to this time are revoked. The driver repeats this after each start.
-    Revoked { peer_id: String, at: u64 },
+    Revoked {
+        /// The peer's id.
+        peer_id: String,
+        /// The time of the revocation.
+        at: u64,
+    },
     /// The renewed invitations that the driver now has for leaves, each with its peer id.
     Renewals(Vec<(String, LeafInvitation)>),
 }
 
-/// The invitation of a leaf, with `None` for a filter that permits everything. Only this project's drivers use it, and
-/// it may change.
-#[doc(hidden)]
+/// The invitation of a leaf, with `None` for a filter that permits everything.
 #[derive(Clone, Debug, Default)]
 pub struct LeafInvitation {
+    /// When it was issued.
     pub issued_at: u64,
+    /// When it expires.
     pub expires_at: u64,
+    /// The leaf's team.
     pub team: Option<String>,
+    /// The events that the leaf may publish.
     pub publish: Option<Filter>,
+    /// The events that it may receive.
     pub subscribe: Option<Filter>,
 }

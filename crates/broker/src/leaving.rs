@@ -23,24 +23,19 @@ const MAX_WAIT_FOR_LEAVES: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Broker {
-    /// Whether the broker has finished leaving, so that the driver can stop it. Only this project's drivers use it, and
-    /// it may change.
-    #[doc(hidden)]
+    /// Whether the broker has finished leaving, so that the driver can stop it.
     pub fn has_left(&self) -> bool {
         self.net.router.leaving_since().is_some() && !self.net.cx.timers.is_running(Timer::CheckDeparture)
     }
 
     /// Whether reliable or durable events that the broker has accepted since its start can still be sent. A broker that
-    /// has some must leave before it stops, even if no other relies on it. Only this project's drivers use it, and it
-    /// may change.
-    #[doc(hidden)]
+    /// has some must leave before it stops, even if no other relies on it.
     pub fn has_events_to_send(&self) -> bool {
         self.streams.has_events_to_send(&self.net)
     }
 
     /// Whether such events wait for [`Input::PeersTried`](crate::Input), so that a driver which stops has to go on
-    /// dialling. Only this project's drivers use it, and it may change.
-    #[doc(hidden)]
+    /// dialling.
     pub fn needs_first_dial(&self) -> bool {
         !self.net.router.has_tried_peers() && self.has_events_to_send()
     }

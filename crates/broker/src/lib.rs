@@ -128,11 +128,9 @@ pub use enroute_types::{
 
 pub use broker::Broker;
 pub use common::{Bound, CleanupBudget, is_revocation};
-#[doc(hidden)]
 pub use common::{DeliveryToken, is_window_full};
 pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, RetentionPolicy, RunConfig};
 pub use enroute_covering::{Budget, MergingConfig};
-#[doc(hidden)]
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{
     Lane, announced_run, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control,
@@ -145,11 +143,9 @@ pub use memory::{MemoryReserve, StoredMemory};
 pub use output::ReadFilter;
 pub use overlay::interest::{Changes, RemoteFilters, WatchId};
 pub use overlay::mesh;
-#[doc(hidden)]
 pub use overlay::routing::MAX_FIXED_COST;
 pub use overlay::routing::{LONG_WAY, Members, cost_of};
 pub use overlay::subscribers::Insertions;
-#[doc(hidden)]
 pub use trace::failed_conditions;
 
 /// Runs the example of the README as a test.

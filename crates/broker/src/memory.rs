@@ -1,7 +1,6 @@
 //! The estimates of memory that the core and its driver exchange.
 
-/// The estimated memory of a broker's stored state, in bytes. Only this project's driver uses it, and it may change.
-#[doc(hidden)]
+/// The estimated memory of a broker's stored state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredMemory {
@@ -32,9 +31,7 @@ impl StoredMemory {
     }
 }
 
-/// The stored state that a broker still accepts when it refuses any other. Only this project's driver uses it, and it may
-/// change.
-#[doc(hidden)]
+/// The stored state that a broker still accepts when it refuses any other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryReserve {

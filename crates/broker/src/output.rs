@@ -52,7 +52,6 @@ pub enum Output {
         handles: Handles,
     },
     /// Deliver one event to several clients, if the driver [has asked for that](crate::Broker::use_fan_out).
-    #[doc(hidden)]
     FanOut {
         /// The event's id.
         id: EventId,
@@ -62,7 +61,6 @@ pub enum Output {
         recipients: Vec<(ClientId, MatchedSubscriptions)>,
     },
     /// As [`Output::FanOut`], for a durable event whose age is known. It may have a single recipient.
-    #[doc(hidden)]
     FanOutWithAge {
         /// The event's id.
         id: EventId,
@@ -92,7 +90,6 @@ pub enum Output {
     },
     /// Keep this token with the [`Output::DeliverDurably`] that follows directly, and return it in [`Input::Taken`].
     /// Only a driver that has set [`Config::reader_bytes`](crate::Config::reader_bytes) gets this.
-    #[doc(hidden)]
     Token(DeliveryToken),
     /// Deliver a reply to a client's request. The driver may drop it only if the client's queue is very long.
     Answer {

@@ -211,9 +211,7 @@ impl<'e> Tracer<'e> {
     }
 }
 
-/// The conditions that an event fails in the closest alternative of a filter, as a trace names them. Only this project's
-/// program uses it, and it may change.
-#[doc(hidden)]
+/// The conditions that an event fails in the closest alternative of a filter, as a trace names them.
 pub fn failed_conditions(filter: &Filter, event: &Event) -> Vec<String> {
     Tracer::new(event, 0).verdict(false, filter.conjunctions().iter().cloned()).1.fails
 }

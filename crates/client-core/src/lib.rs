@@ -18,27 +18,21 @@ mod client;
 mod connection;
 mod consume;
 pub mod consumer;
-#[doc(hidden)]
 pub mod conversion;
-#[doc(hidden)]
 pub mod descriptors;
 mod error;
 pub mod filter_set;
 mod hint;
-#[doc(hidden)]
 pub mod in_process;
 pub mod live;
 mod mailbox;
-#[doc(hidden)]
 pub mod memory;
 mod options;
 mod publish;
-#[doc(hidden)]
 pub mod rate;
 mod status;
 pub mod topic;
 mod trace_context;
-#[doc(hidden)]
 pub mod units;
 
 pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};

@@ -19,7 +19,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        let software = concat!("enroute-client-core ", env!("CARGO_PKG_VERSION")).to_owned();
+        let software = concat!("enroute-client ", env!("CARGO_PKG_VERSION")).to_owned();
         Options { slow_subscriber: None, reconnect: false, delivery_window: 4_096, software }
     }
 }

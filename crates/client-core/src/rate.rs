@@ -95,7 +95,6 @@ impl Rate {
 
     /// Charges events that have waited for their turn, whatever the client has published meanwhile. Only this project's
     /// gateway uses it, and it may change.
-    #[doc(hidden)]
     pub fn prepay_in_turn(&self, events: u64, now: Instant) -> Prepayment<'_> {
         self.add_prepayment(&mut self.0.lock(), events, now)
     }

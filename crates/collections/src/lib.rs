@@ -18,7 +18,6 @@ pub use cache::{prefetch, prefetch_all};
 pub use directory::Directory;
 pub use flat::{Flat, Item};
 pub use hash::{fold, hash_number};
-#[doc(hidden)]
 pub use multimap::Multimap;
 pub use order::Order;
 pub use pages::Pages;

@@ -30,13 +30,11 @@ mod websocket;
 pub use address::{AddressError, check_address, is_websocket, parse_address, parse_peer_id};
 pub use clock::is_clock_set;
 pub use coalescing::CoalescingStream;
-#[doc(hidden)]
 pub use failed_peers::FailedPeers;
 pub use handover::Handover;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
-#[doc(hidden)]
 pub use listen::describe_listen_error;
 pub use listen::{bind_tcp, check_port_is_free, lacks_interface};
 pub use meter::ConnectionMeter;

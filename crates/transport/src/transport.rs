@@ -50,7 +50,6 @@ pub struct TransportOptions {
     /// The source of inbound TCP and WebSocket connections, if the transport is not to bind their ports itself.
     pub handover: Option<Handover>,
     /// The peers to avoid among those of a host name. This is internal to Enroute's crates.
-    #[doc(hidden)]
     pub failed_peers: FailedPeers,
 }
 

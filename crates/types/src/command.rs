@@ -168,20 +168,16 @@ pub enum Command {
     FindRetained(RetainedQuery),
     /// Makes this client's plain subscriptions receive the retained messages that arrive late as copies from other
     /// brokers' maps. A copy has a new id, and can repeat an event. The reply is `Stored`.
-    #[doc(hidden)]
     FollowRetained,
     /// Makes a plain subscription at a leaf receive the MQTT messages with QoS 1 or 2 that it misses during an outage
     /// of the uplink. A gap that names the leaf reports that some are lost. The reply is `Stored`.
-    #[doc(hidden)]
     RetrieveMissed {
         /// The subscription.
         name: Arc<str>,
     },
     /// Operates on the state of the durable subscription with this name.
-    #[doc(hidden)]
     State(Arc<str>, StateCommand),
     /// Asks how long this broker has existed. The reply is `Reply::Age`.
-    #[doc(hidden)]
     Age,
     /// Publishes a durable event with an idempotency key. The reply is `Published`, or [`Reply::Duplicate`].
     PublishOnce(KeyedEvent),
@@ -207,7 +203,6 @@ pub enum Command {
         broker: Arc<str>,
     },
     /// Operates on one filter set of this broker.
-    #[doc(hidden)]
     FilterSet {
         /// The set.
         name: Arc<str>,
@@ -215,7 +210,6 @@ pub enum Command {
         command: Box<SetCommand>,
     },
     /// Like [`Command::Publisher`], with fencing. The reply is `Reply::ProducerClaim`.
-    #[doc(hidden)]
     ClaimProducer {
         /// The producer id.
         name: Arc<str>,
@@ -224,10 +218,8 @@ pub enum Command {
     },
     /// Asks for a [`Reply::SourceComplete`] for the gaps of an earlier connection that began after these events. A
     /// client with a plain subscription gets their loss as a gap instead. The reply is `Stored`.
-    #[doc(hidden)]
     AwaitSources(Vec<crate::EventId>),
     /// Like [`Command::Refuse`], with a choice of the next attempt. The reply is `Stored`.
-    #[doc(hidden)]
     Nack {
         /// The shared subscription or filter set.
         name: Arc<str>,
@@ -235,7 +227,6 @@ pub enum Command {
         nack: Nack,
     },
     /// Waits until the core brokers have stored the durable events that a leaf has accepted. The reply is `Stored`.
-    #[doc(hidden)]
     WaitUploaded {
         /// The time after which the broker refuses with [`RejectionKind::NotUploaded`].
         timeout_ms: u64,
@@ -244,7 +235,6 @@ pub enum Command {
 
 impl Command {
     /// The place of the event that travels in a frame of its own, unless the command is for a stored session.
-    #[doc(hidden)]
     pub fn event_mut(&mut self) -> Option<&mut Option<enroute_filter::Event>> {
         match self {
             Command::PublishOnce(keyed) => Some(&mut keyed.event),

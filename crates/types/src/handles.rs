@@ -18,7 +18,6 @@ pub struct Handles {
 }
 
 /// The subscriptions of one client that an event matches. Only this project's crates use it, and it may change.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MatchedSubscriptions {
     /// Their names, sorted.

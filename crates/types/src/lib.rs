@@ -3,7 +3,6 @@
 //! `enroute-wire` encodes these types. `enroute-broker` implements their behaviour and re-exports them.
 
 mod arrays;
-#[doc(hidden)]
 pub mod attribute;
 mod client;
 mod close_reason;
@@ -11,7 +10,6 @@ mod command;
 mod control_batch;
 mod dead_letter;
 mod denial;
-#[doc(hidden)]
 pub mod diagnostics;
 mod handles;
 mod ids;
@@ -20,11 +18,8 @@ mod live;
 mod message;
 mod placement;
 mod reply;
-#[doc(hidden)]
 pub mod rights;
-#[doc(hidden)]
 pub mod session_name;
-#[doc(hidden)]
 pub mod software;
 mod status;
 mod subjects;
@@ -49,7 +44,6 @@ pub use message::{
     MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, is_replicated,
     replicated_start_nonce, start_nonce,
 };
-#[doc(hidden)]
 pub use placement::Placement;
 pub use reply::Reply;
 pub use status::{
@@ -72,10 +66,8 @@ pub use subjects::{
     SessionState, session_delivery,
 };
 pub use subjects::{RetainedPage, RetainedQuery, RetainedStatus};
-#[doc(hidden)]
 pub use subjects::{StateBytes, StateCommand};
 pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
 
 /// The name of a stored table's durable subscription is this prefix and the table's name.
-#[doc(hidden)]
 pub const TABLE_SUBSCRIPTION_PREFIX: &str = "enroute.table.";

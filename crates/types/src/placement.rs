@@ -6,11 +6,10 @@ use std::sync::Arc;
 /// The most bytes in the name of a region.
 const MAX_REGION_BYTES: usize = 63;
 
-/// Follows the fields of a signed [`LinkState`](crate::LinkState), where earlier releases forward it unread. Only this
-/// project's crates use it, and it may change.
-#[doc(hidden)]
+/// Where a broker stands. It follows the fields of a signed [`LinkState`](crate::LinkState).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
+    /// The name of its region.
     pub region: Option<Arc<str>>,
     /// Whether the broker dials only its configured peers.
     pub has_fixed_links: bool,

@@ -65,10 +65,8 @@ pub enum Reply {
     /// The id of the event that is already stored under an idempotency key.
     Duplicate(crate::EventId),
     /// Blocks of a subscription's state, with their numbers.
-    #[doc(hidden)]
     State(Vec<(u64, StateBytes)>),
     /// The broker's running time plus downtime in milliseconds, and whether its log has entries of earlier runs.
-    #[doc(hidden)]
     Age(u64, bool),
     /// One page of retained messages.
     Retained(RetainedPage),
@@ -77,7 +75,6 @@ pub enum Reply {
     /// One page of the roster. The page after the last one is empty.
     Fleet(Vec<FleetBroker>),
     /// A notification of a replay's position in the archives, which holds after the deliveries before it.
-    #[doc(hidden)]
     Bookmark {
         /// The replay.
         name: Arc<str>,
@@ -87,13 +84,10 @@ pub enum Reply {
         covered: Vec<crate::BrokerId>,
     },
     /// The filters of a batch that a set has not stored.
-    #[doc(hidden)]
     RefusedFilters(Vec<RefusedFilter>),
     /// One page of a set's filters.
-    #[doc(hidden)]
     FilterPage(FilterPage),
     /// One page of the filters of a set that match an event.
-    #[doc(hidden)]
     Matched {
         /// Their names, in order.
         names: Vec<Arc<str>>,
@@ -101,7 +95,6 @@ pub enum Reply {
         has_more: bool,
     },
     /// A producer id that the client now holds.
-    #[doc(hidden)]
     ProducerClaim(Box<ProducerClaim>),
     /// A notification that the client has been sent all events of a source that was
     /// [unreachable](crate::Gap::unreachable), apart from those in other gaps.

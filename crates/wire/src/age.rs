@@ -50,13 +50,11 @@ pub fn decode_age(frame: &Frame) -> Result<Option<(EventId, Duration)>, WireErro
 }
 
 /// The age field of a durable delivery whose age is unknown.
-#[doc(hidden)]
 pub fn mark_unknown_age(measured: Duration) -> Duration {
     measured.saturating_add(UNKNOWN)
 }
 
 /// The inverse of [`mark_unknown_age`]. Returns `None` for a field without the mark.
-#[doc(hidden)]
 pub fn read_unknown_age(field: Duration) -> Option<Duration> {
     field.checked_sub(UNKNOWN)
 }

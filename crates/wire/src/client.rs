@@ -586,7 +586,6 @@ pub fn encode_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), Wi
 ///
 /// # Errors
 /// As [`encode_delivery`].
-#[doc(hidden)]
 pub fn encode_named_delivery(
     id: EventId,
     event: &[u8],

@@ -243,7 +243,6 @@ impl FrameReader {
     }
 
     /// A reader that starts with these bytes, without copying them.
-    #[doc(hidden)]
     pub fn with_bytes(traffic: Traffic, bytes: BytesMut) -> FrameReader {
         FrameReader { buffer: bytes, ..FrameReader::new(traffic) }
     }
@@ -320,14 +319,12 @@ impl FrameReader {
 
     /// The kind and the size of the next frame, which may be incomplete or invalid. Only `enroute-node` uses it, and it
     /// may change.
-    #[doc(hidden)]
     pub fn announced(&self) -> Option<(Kind, usize)> {
         let (length, rest) = self.buffer.split_first_chunk()?;
         Some((Kind::from_byte(*rest.first()?)?, (u32::from_le_bytes(*length) as usize).saturating_add(4)))
     }
 
     /// Gives up the memory that a large frame has needed. Only `enroute-node` uses it, and it may change.
-    #[doc(hidden)]
     pub fn shrink(&mut self) {
         (self.buffer, self.room) = (BytesMut::from(&self.buffer[..]), BytesMut::new());
     }

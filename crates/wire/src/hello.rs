@@ -254,11 +254,10 @@ impl HelloRefused {
         HelloRefused { code, text: ShortText::clip(text) }
     }
 
-    /// Appends the frame, with a renewal. Only this project's node uses it, and it may change.
+    /// Appends the frame, with a renewal.
     ///
     /// # Errors
     /// None at present, because the frame is below its size limit.
-    #[doc(hidden)]
     pub fn encode_with_renewal(&self, renewal: Option<&Bytes>, out: &mut BytesMut) -> Result<(), WireError> {
         put_fields(out, Kind::HelloRefused, |out| {
             self.put(out);
@@ -266,15 +265,13 @@ impl HelloRefused {
         })
     }
 
-    /// The renewal in the frame of a refusal. Only this project's node uses it, and it may change.
-    #[doc(hidden)]
+    /// The renewal in the frame of a refusal.
     pub fn renewal_in(frame: &Frame) -> Option<Bytes> {
         let mut reader = Reader::new(frame.kind, frame.content.clone());
         HelloRefused::read(&mut reader).and_then(|_| read_invitation(&mut reader)).ok()?
     }
 
     /// As [`HelloRefused::encode_with_renewal`], with the revocation of the refused broker.
-    #[doc(hidden)]
     pub fn encode_with_revocation(&self, revocation: &Bytes, out: &mut BytesMut) -> Result<(), WireError> {
         put_fields(out, Kind::HelloRefused, |out| {
             self.put(out);
@@ -283,8 +280,7 @@ impl HelloRefused {
         })
     }
 
-    /// The revocation in the frame of a refusal. Only this project's node uses it, and it may change.
-    #[doc(hidden)]
+    /// The revocation in the frame of a refusal.
     pub fn revocation_in(frame: &Frame) -> Option<Bytes> {
         let mut reader = Reader::new(frame.kind, frame.content.clone());
         HelloRefused::read(&mut reader).ok()?;

@@ -52,7 +52,6 @@ mod mac;
 mod names;
 mod replicas;
 mod requests;
-#[doc(hidden)]
 pub mod session_name;
 mod signed;
 mod text;
@@ -78,7 +77,6 @@ pub use names::Names;
 pub use replicas::ReplicaHello;
 pub use requests::{NOTIFICATION, decode_reply, encode_command};
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
-#[doc(hidden)]
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use too_old::{explain_old_broker, refuse_old_client};

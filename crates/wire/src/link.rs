@@ -38,8 +38,7 @@ impl LinkFeatures {
     pub const COMPRESSION: LinkFeatures = LinkFeatures(2);
     /// The broker asks for compression however fast the link is.
     pub const ALWAYS_COMPRESS: LinkFeatures = LinkFeatures(4);
-    /// The dialler accepts a renewal of its invitation. Only this project's node uses it, and it may change.
-    #[doc(hidden)]
+    /// The dialler accepts a renewal of its invitation.
     pub const RENEWALS: LinkFeatures = LinkFeatures(8);
 
     /// The features that follow the fields of a [`DataHello`] in its frame.
@@ -84,9 +83,7 @@ pub enum LinkFrame {
     },
     /// Compressed event frames, which expand to at most [`MAX_BLOCK_BYTES`]. An event may span several blocks.
     Compressed(Bytes),
-    /// A later invitation of either end, from a parent. The leaf returns its own when it has stored it. Only this
-    /// project's node uses it, and it may change.
-    #[doc(hidden)]
+    /// A later invitation of either end, from a parent. The leaf returns its own when it has stored it.
     Renewal(Bytes),
 }
 

@@ -113,11 +113,10 @@ pub fn seal_link_state(
     seal_placed_link_state(record, &Placement::default(), sign)
 }
 
-/// As [`seal_link_state`], with the broker's placement. Only this project's node uses it, and it may change.
+/// As [`seal_link_state`], with the broker's placement.
 ///
 /// # Errors
 /// The record exceeds the limits.
-#[doc(hidden)]
 pub fn seal_placed_link_state(
     record: &LinkState,
     placement: &Placement,
@@ -133,8 +132,7 @@ pub fn seal_placed_link_state(
     Ok(LinkState { seal: Some(seal(LINK_STATE, &body, sign)), ..record.clone() })
 }
 
-/// The placement in a signed link state, if it has a valid one. Only this project's node uses it, and it may change.
-#[doc(hidden)]
+/// The placement in a signed link state, if it has a valid one.
 pub fn placement_of(record: &LinkState) -> Option<Placement> {
     let (_, rest) = read_released_fields(body(record.seal.as_ref()?).ok()?).ok()?;
     // Later releases may append further fields.

@@ -22,7 +22,6 @@
 mod client;
 mod clock;
 mod faults;
-#[doc(hidden)]
 pub mod fleet;
 mod generated;
 mod log;
@@ -30,7 +29,6 @@ mod mqtt;
 mod namespace;
 mod network;
 mod oracle;
-#[doc(hidden)]
 pub mod ordinary;
 mod platform;
 mod ports;
@@ -46,7 +44,6 @@ mod setup;
 mod status;
 mod trial;
 mod unsupported;
-#[doc(hidden)]
 pub mod up;
 
 pub use log::Reader;
@@ -55,7 +52,6 @@ pub use proxy::{Proxy, ProxyTraffic, Wire};
 pub use random::{Kind, RandomFaults};
 pub use run::{Settings, beside, run};
 pub use trial::{Fault, Trial};
-#[doc(hidden)]
 pub use {platform::StopSignals, run::find_broker, unsupported::warnings};
 
 use enroute_netsim::ScenarioError;

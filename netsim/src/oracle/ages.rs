@@ -15,13 +15,11 @@ pub(super) struct StatedAge {
 
 impl World {
     /// Records the ages of all later deliveries. Only tests use it, and it may change.
-    #[doc(hidden)]
     pub fn record_ages(&mut self) {
         self.oracle.ages = Some(Vec::new());
     }
 
     /// The time and the age of each recorded delivery to a client. Only tests use it, and it may change.
-    #[doc(hidden)]
     pub fn ages(&self, client: usize) -> Vec<(Time, Duration)> {
         self.stated_ages(client).filter_map(|it| Some((it.at, it.age?))).collect()
     }

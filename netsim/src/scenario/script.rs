@@ -124,7 +124,6 @@ impl Script {
     ///
     /// # Errors
     /// If the step is invalid. [`Script::new`] has already validated the scenario's own steps.
-    #[doc(hidden)]
     pub fn expand(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
         let names = &self.names;
         // Most steps name a client, a link or a broker. The others ignore these indices.

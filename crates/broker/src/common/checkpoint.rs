@@ -93,8 +93,7 @@ impl Checkpoint {
         self.stream().collect()
     }
 
-    /// The same pieces, each encoded when it is needed. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// The same pieces, each encoded when it is needed.
     pub fn stream(&self) -> impl Iterator<Item = Bytes> {
         let mark = Bytes::from_static(&[HAS_BLOCKS]);
         let (blocks, places) = self.blocks_after(&[]);
@@ -102,8 +101,7 @@ impl Checkpoint {
         mark.into_iter().chain(blocks).chain(self.ledger.iter().map(Piece::to_bytes)).chain(places)
     }
 
-    /// The size of those pieces, without encoding any. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// The size of those pieces, without encoding any.
     pub fn stream_size(&self) -> usize {
         let (blocks, places) = self.blocks_after(&[]);
         let frame = if self.blocks.is_empty() { 0 } else { size_of_val(&HAS_BLOCKS) + places.len() };
@@ -115,8 +113,7 @@ impl Checkpoint {
     }
 
     /// The first pieces, if it pays to write them while the log continues. A later checkpoint then
-    /// [completes](Checkpoint::complete) them. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// [completes](Checkpoint::complete) them.
     pub fn prefix(&self) -> Option<Vec<Bytes>> {
         let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(self.ledger_size());
         is_large.then(|| [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.blocks.iter().cloned()).collect())
@@ -124,7 +121,6 @@ impl Checkpoint {
 
     /// The pieces that turn an earlier [prefix](Checkpoint::prefix) into this checkpoint. Returns `None` if the unused
     /// blocks would enlarge it by more than a quarter.
-    #[doc(hidden)]
     pub fn complete(&self, prefix: &[Bytes]) -> Option<Vec<Bytes>> {
         let (mut rest, places) = self.blocks_after(prefix.get(1..)?);
         let needed = size_of_all(&self.blocks) + self.ledger_size();

@@ -18,7 +18,6 @@ const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
 /// Whether a consumer with these unacknowledged events and bytes gets no more. The simulator's consumers use it too.
-#[doc(hidden)]
 pub fn is_window_full(events: usize, bytes: usize) -> bool {
     events >= MAX_UNACKNOWLEDGED_EVENTS || bytes >= MAX_UNACKNOWLEDGED_BYTES
 }

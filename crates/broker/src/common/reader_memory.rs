@@ -46,9 +46,7 @@ pub(crate) enum Room {
     Full,
 }
 
-/// Stands for a delivery until the driver returns it in [`Input::Taken`](crate::Input::Taken). Only this project's
-/// drivers use it, and it may change.
-#[doc(hidden)]
+/// Stands for a delivery until the driver returns it in [`Input::Taken`](crate::Input::Taken).
 #[derive(Clone, Debug)]
 pub struct DeliveryToken {
     reader: ReaderId,

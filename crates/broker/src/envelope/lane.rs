@@ -46,14 +46,12 @@ impl Lane {
 }
 
 /// Whether dropping a frame loses no event. Streams, sessions and lookups repeat their messages or report the failure.
-#[doc(hidden)]
 pub fn is_recoverable(frame: &EventFrame) -> bool {
     Lane::of(frame) != Lane::Live || is_urgent(frame)
 }
 
 /// Whether a frame belongs to a lookup or to the channel of stored sessions, which carries their locks. Clients wait for
 /// these frames, so they may overtake all others, also those of their own lane.
-#[doc(hidden)]
 #[inline]
 pub fn is_urgent(frame: &EventFrame) -> bool {
     matches!(frame.event[..], [CONTROL_MARKER, QUERY | ANSWER | SEGMENT | DECLINED, ..])

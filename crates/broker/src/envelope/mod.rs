@@ -146,14 +146,12 @@ pub fn without_event(body: &Bytes) -> Option<Bytes> {
 
 /// The same for a leaf's response to a fetch, and `None` for any other message. Its proxy would take a dropped response
 /// for a lost one, and fetch again.
-#[doc(hidden)]
 pub fn response_without_event(body: &Bytes) -> Option<Bytes> {
     let is_response = matches!(StreamMessage::read(body)?.message, StreamMessage::ReplayResponse(_));
     without_event(body).filter(|_| is_response)
 }
 
 /// The events in a page of an archive, if the body has all of that page. Only the simulator uses it, and it may change.
-#[doc(hidden)]
 pub fn archived_events_of(body: &Bytes) -> Vec<Bytes> {
     let message = StreamMessage::read(body).map(|it| it.message);
     let Some(StreamMessage::Signal(Signal::Archive(message))) = message else { return Vec::new() };

@@ -110,7 +110,6 @@ pub fn is_statement(body: &Bytes) -> bool {
 
 /// Whether a body is a statement or a message of the roster. A network without events has those too, so
 /// they are not counted as events.
-#[doc(hidden)]
 #[inline]
 pub fn is_housekeeping(body: &Bytes) -> bool {
     matches!(body[..], [CONTROL_MARKER, PACKED_DURABLE, kind, ..] | [CONTROL_MARKER, kind, ..]
@@ -125,14 +124,12 @@ pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
 }
 
 /// If a frame is a source's prompt to fetch from a durable stream, returns that source. Only the simulator needs this.
-#[doc(hidden)]
 pub fn invites_to_durable(frame: &EventFrame) -> Option<BrokerId> {
     prompt_in(frame, Stream::Durable).map(|(source, _)| source)
 }
 
-/// If a frame tells a broker of a stream, by a prompt or a leaf's offer, returns the source, its incarnation and whether
-/// the stream is durable. Only this project's simulator uses it, and it may change.
-#[doc(hidden)]
+/// If a frame tells a broker of a stream, by a prompt or a leaf's offer, returns the source, its incarnation and
+/// whether the stream is durable.
 pub fn announced_run(frame: &EventFrame, to: BrokerId) -> Option<(BrokerId, u64, bool)> {
     let StreamEnvelope { stream, named, message } = StreamMessage::read(&frame.event)?;
     let prompt = match message {

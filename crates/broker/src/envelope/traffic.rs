@@ -6,7 +6,6 @@ use crate::{EventFrame, LeafMessage, Message};
 use enroute_filter::Limits;
 
 /// What makes the bytes of a message recur.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrafficKind {
     /// It carries or answers an event.

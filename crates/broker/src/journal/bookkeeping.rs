@@ -10,8 +10,7 @@ use crate::{LogEntry, Recovered};
 use bytes::Bytes;
 
 impl LogEntry {
-    /// Whether these are the bytes of an entry without data of clients. Only this project's driver uses it.
-    #[doc(hidden)]
+    /// Whether these are the bytes of an entry without data of clients.
     pub fn is_bookkeeping(bytes: &Bytes) -> bool {
         let (Some((record, None)) | Some((record @ LogRecord::Cursors(_), _))) = read_entry(bytes) else {
             return false;
@@ -35,8 +34,7 @@ impl LogEntry {
 }
 
 impl Recovered {
-    /// Whether the log has no data of clients. Only this project's driver uses it.
-    #[doc(hidden)]
+    /// Whether the log has no data of clients.
     pub fn is_bookkeeping(&self) -> bool {
         self.entries.iter().all(|entry| LogEntry::is_bookkeeping(&entry.bytes))
             && Ledger::from_checkpoint(&self.checkpoint).is_some_and(|ledger| ledger.is_bookkeeping())

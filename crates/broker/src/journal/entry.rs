@@ -214,8 +214,7 @@ impl Recovered {
     }
 
     /// Whether the checkpoint has a part that this release does not know, to which the same applies. This decodes the
-    /// whole checkpoint. Only this project's driver uses it, and it may change.
-    #[doc(hidden)]
+    /// whole checkpoint.
     pub fn has_unknown_checkpoint(&self) -> bool {
         Ledger::from_checkpoint(&self.checkpoint).is_none()
     }

@@ -21,7 +21,6 @@ pub const WINDOW_BYTES: usize = 64 << 10;
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity that an empty queue of deliveries keeps, so that a reader frees the room of its backlog.
-#[doc(hidden)]
 pub const IDLE_CAPACITY: usize = 32;
 
 /// The largest share of input. Without a limit, each connection has its own, so that none waits for another.
@@ -39,7 +38,6 @@ const FILL_TIME: Duration = Duration::from_millis(12_800);
 const MIN_FREE_DIVISOR: u64 = 32;
 
 /// Stays with a delivery until the application takes it. A broker in this process reads further when it is dropped.
-#[doc(hidden)]
 pub type Untaken = Box<dyn std::fmt::Debug + Send + Sync>;
 
 /// See the [module documentation](self).
@@ -114,7 +112,6 @@ impl Account {
 
     /// The resident memory with what the connections hold now, which can grow a lot between two measurements. It is
     /// `None` without a measurement. Only this project's gateway uses it, and it may change.
-    #[doc(hidden)]
     pub fn estimated_resident(&self) -> Option<u64> {
         let resident = self.resident();
         let buffered_then = self.measured_buffered.load(Ordering::Relaxed) as u64;
@@ -131,7 +128,6 @@ impl Account {
     }
 
     /// Waits for a measurement that exceeds the one before it. Only the `enroute` program uses it, and it may change.
-    #[doc(hidden)]
     pub async fn grown(&self) {
         self.has_grown.notified().await;
     }
@@ -142,7 +138,6 @@ impl Account {
     }
 
     /// The resident memory from which that holds. Only this project's node uses it, and it may change.
-    #[doc(hidden)]
     pub fn shortage_bytes(&self) -> Option<u64> {
         self.limit.map(|limit| limit / 100 * SHORT_PERCENT)
     }

@@ -39,7 +39,6 @@ pub struct ReplicaConfig {
     /// while disks or links are too slow for it.
     pub election_timeout: Duration,
     /// The broker's `memory_limit`, from which the sizes of the buffers follow. Only the `enroute` program uses it.
-    #[doc(hidden)]
     pub memory_limit: Option<MemoryLimit>,
 }
 

@@ -1,5 +1,5 @@
 //! The rules by which a core broker opens and closes links, as a function of its view and of random numbers. The node
-//! and the simulator both apply them. Only this project's drivers use this module, and it may change.
+//! and the simulator both apply them.
 //!
 //! 1. Below the minimum number of links, the broker dials random members that have room. One chosen link is a far link:
 //!    it is purely random and exempt from rule 3, so that nearby brokers do not form an island.

@@ -26,8 +26,7 @@ use std::sync::Arc;
 pub(super) const CROSSING: u32 = 256;
 const STANDBY: u32 = 1_024;
 
-/// The highest fixed cost. Only this project's drivers use it, and it may change.
-#[doc(hidden)]
+/// The highest fixed cost.
 pub const MAX_FIXED_COST: u32 = 10_000;
 
 const UNPLACED: &Placement = &Placement { region: None, has_fixed_links: false };

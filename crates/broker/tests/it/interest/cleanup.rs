@@ -2,7 +2,6 @@
 
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
-use enroute_types::*;
 use std::time::Duration;
 
 /// Several times the number of filters that one cleanup step removes.

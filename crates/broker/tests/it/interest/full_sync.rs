@@ -3,7 +3,6 @@
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
 use enroute_filter::Event;
-use enroute_types::*;
 use std::time::Duration;
 
 /// Enough long filters to fill the window of messages in flight twice.

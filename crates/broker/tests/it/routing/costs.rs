@@ -2,7 +2,6 @@
 
 use crate::support::{SECOND, World};
 use enroute_broker::*;
-use enroute_types::*;
 use std::time::Duration;
 
 /// The interval between two measurements of a link.

@@ -4,7 +4,6 @@ use crate::support::peers::neighbour;
 use crate::support::{SECOND, World, identity};
 use enroute_broker::output::Output;
 use enroute_broker::*;
-use enroute_types::*;
 
 #[test]
 fn a_due_flood_skips_a_link_that_has_just_gone_down() {

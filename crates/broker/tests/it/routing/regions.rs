@@ -2,7 +2,6 @@
 
 use crate::support::{HOUR, SETTLE_TIME, World};
 use enroute_broker::*;
-use enroute_types::*;
 
 fn start_in(world: &mut World, region: &str, name: &str) -> BrokerId {
     world.config.placement.region = Some(region.into());

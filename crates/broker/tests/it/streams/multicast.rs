@@ -1,7 +1,6 @@
 //! A new event crosses a link once, however many readers are behind it.
 
 use crate::support::{SECOND, World, event, parse};
-use enroute_broker::*;
 use enroute_types::*;
 
 /// Publishes 1 to 20 to three readers behind one link. Returns the number of frames with those events on that link.

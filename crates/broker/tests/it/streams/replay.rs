@@ -4,7 +4,6 @@ use super::durable::{acknowledge_all, publish, replay};
 use crate::support::{HOUR, SETTLE_TIME, World};
 use enroute_broker::*;
 use enroute_testkit::Random;
-use enroute_types::*;
 use std::time::Duration;
 
 /// A source, a transit broker, and a broker with a replaying client.
