@@ -89,8 +89,7 @@ pub unsafe extern "C" fn enroute_publish_durable(
 /// Waits until the core brokers have stored all durable events that the client's broker, a leaf, has accepted so far.
 /// After that, the device can be switched off. Events that no core broker wants, and local events, are stored nowhere
 /// else. After ENROUTE_TIMEOUT, enroute_error() names what the leaf was waiting for, and the events stay in its log.
-/// The call returns ENROUTE_REFUSED at a core broker, at a leaf without `data_dir`, and below a hub that is too old to
-/// confirm.
+/// The call returns ENROUTE_REFUSED at a core broker, and at a leaf without `data_dir`.
 ///
 /// # Safety
 /// `client` is a client that has not been closed.

@@ -1,4 +1,4 @@
-//! Runs a gateway in its own process, in front of a remote broker of any release.
+//! Runs a gateway in its own process, in front of a remote broker.
 //!
 //!     cargo run -p enroute-gateway --example remote -- 127.0.0.1:7440 127.0.0.1:1883
 //!

@@ -1,7 +1,7 @@
 //! Retained MQTT messages, whose rows leave when their topics are cleared.
 //!
 //! The message that clears a topic is empty, so a scope that tests the payload misses it. Such a table therefore
-//! subscribes from its start to the messages that are marked with `mqtt.clear`. Native publishers and older gateways
+//! subscribes from its start to the messages that are marked with `mqtt.clear`. Native publishers
 //! set no mark, so a table that has retained rows also subscribes to the retained messages near them that lack the
 //! scope's fields.
 

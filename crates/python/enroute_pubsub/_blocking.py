@@ -412,7 +412,7 @@ class Client(BaseClient):
 
         Raises:
             TimedOutError: Its cause names what the leaf was waiting for. The events stay in the leaf's log.
-            EnrouteError: This is a core broker, a leaf without `data_dir`, or one whose hub is too old to confirm.
+            EnrouteError: This is a core broker, or a leaf without `data_dir`.
         """
         block(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 

@@ -206,8 +206,8 @@ pub(super) const BRIEF_FEED_BIT: u64 = 1 << 62;
 pub(super) const DISPENSABLE: std::time::Duration = std::time::Duration::from_micros(1);
 /// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
 pub(super) const LEASE_SECONDS_SHIFT: u32 = 32;
-/// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A stated
-/// capability would not do, because it can arrive after the scope, which the parent answers with all filters.
+/// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A bit in its
+/// statement would not do, because it can arrive after the scope, which the parent answers with all filters.
 pub(super) const MATCH_ALL_BIT: u64 = 1 << 31;
 /// Marks a lookup by a broker that has the durable subscription.
 pub(super) const HOME_BIT: u64 = 1 << 63;

@@ -1,7 +1,7 @@
 //! The messages with which two brokers [synchronise](crate::mqtt::retained) their retained messages.
 //!
 //! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event, and a
-//! lookup with its topic filter. Earlier releases ignore the numbers that a summary and the end of a lookup have gained.
+//! lookup with its topic filter.
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::retained_kind::{ACK, ANNOUNCE, CHECK, ENTRY, FOUND, LACKING, LOOKUP, OFFER, PULL};

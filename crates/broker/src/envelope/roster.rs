@@ -128,7 +128,7 @@ pub(crate) enum RosterMessage {
     Ack { batch: u64 },
     /// Asks a leaf to release the sessions of a retired broker, which may have been below it.
     Release(BrokerId),
-    /// A leaf has at least this many events to send. This kind and the next need the capability `Profiles`.
+    /// A leaf has at least this many events to send.
     Backlog(u64),
     /// The bound that applies to the following gaps of a source, for a leaf.
     Bound { source: BrokerId, bound: Option<PublishBound> },

@@ -18,7 +18,7 @@
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | cleared | source |
-//! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities; to a leaf, the core broker's time may follow |
+//! | statement | kind and number of an echo that answers no probe; the last hop, the bits of the statement; to a leaf, the core broker's time may follow |
 //! | unknown ages | source, first, last |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |

@@ -88,7 +88,7 @@ impl Base<'_> {
             let requester = &mut LocalFetcher { fetcher, readers };
             sources.begin_response(response, since, &mut Outlets { journal, pacer, requester }, net);
         } else {
-            // Without a prompt, no fetch of a cursor has stated the capabilities, and gaps would lack their lost range.
+            // Without a prompt, no fetch of a cursor has carried the statement, and gaps would lack their lost range.
             if !readers.cursors().get(&origin).is_some_and(|cursor| cursor.prompt().is_entry()) {
                 state_to_peer(proxy, pacer, net);
             }

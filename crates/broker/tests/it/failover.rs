@@ -39,43 +39,36 @@ fn successor(incarnation: u64, is_signed: bool) -> Message {
     Message::LinkState(Arc::new(LinkState { start_nonce, version, seal, ..link_state("set") }))
 }
 
-#[derive(Clone, Debug)]
-enum Request {
-    Plain(Command),
-    Ext(Box<Command>),
-}
-
 /// Builds the requests that a broker can answer from its ledger, none of which writes anything.
-fn reads() -> Vec<Request> {
-    let ext = |command| Request::Ext(Box::new(command));
-    let durable = |name: &str, command| ext(Command::Durable { name: name.into(), command });
+fn reads() -> Vec<Command> {
+    let durable = |name: &str, command| Command::Durable { name: name.into(), command };
     let create = |filter| DurableCommand::Create {
         filter: parse(filter),
         start: StartPosition::End,
         options: DurableOptions::default(),
     };
     vec![
-        Request::Plain(Command::Publisher { name: "meter".into() }),
-        Request::Plain(Command::Publisher { name: "unknown".into() }),
-        Request::Plain(durable_subscription("all", "x > 0")),
-        Request::Plain(durable_subscription("all", "x > 100")),
-        Request::Plain(Command::Forget { name: "unknown".into() }),
-        Request::Plain(Command::Acknowledge { name: "unknown".into(), upto: Position::default() }),
-        Request::Plain(Command::FindDurable { name: "all".into() }),
-        Request::Plain(Command::FindDurable { name: "unknown".into() }),
+        Command::Publisher { name: "meter".into() },
+        Command::Publisher { name: "unknown".into() },
+        durable_subscription("all", "x > 0"),
+        durable_subscription("all", "x > 100"),
+        Command::Forget { name: "unknown".into() },
+        Command::Acknowledge { name: "unknown".into(), upto: Position::default() },
+        Command::FindDurable { name: "all".into() },
+        Command::FindDurable { name: "unknown".into() },
         durable("all", DurableCommand::Show),
         durable("all", DurableCommand::Peek { limit: 1 }),
         durable("all", create("x > 0")),
         durable("all", create("x > 1")),
         durable("unknown", DurableCommand::Show),
         durable("unknown", DurableCommand::Attach(Attachment::default())),
-        ext(Command::ListDurable { after: None }),
-        ext(Command::ListSessions { after: None }),
-        ext(Command::DescribeProducer { name: "meter".into() }),
-        ext(Command::DeleteProducer { name: "unknown".into() }),
-        ext(Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2)))),
-        ext(Command::PublishOnce(KeyedEvent::new("key", 2, event("x", 3)))),
-        ext(Command::FindRetained(RetainedQuery::new(parse("x > 0"), None))),
+        Command::ListDurable { after: None },
+        Command::ListSessions { after: None },
+        Command::DescribeProducer { name: "meter".into() },
+        Command::DeleteProducer { name: "unknown".into() },
+        Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2))),
+        Command::PublishOnce(KeyedEvent::new("key", 2, event("x", 3))),
+        Command::FindRetained(RetainedQuery::new(parse("x > 0"), None)),
     ]
 }
 
@@ -85,7 +78,7 @@ fn fill(world: &mut World, broker: BrokerId) {
     world.disconnect(broker, CONSUMER);
     world.await_command(broker, PRODUCER, Command::Publisher { name: "meter".into() });
     world.publish_as(broker, PRODUCER, Purpose::Numbered(1), event("x", 1));
-    let _ = world.call(broker, PRODUCER, Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2))));
+    world.call(broker, PRODUCER, Command::PublishOnce(KeyedEvent::new("key", 1, event("x", 2))));
     world.advance(SECOND);
 }
 
@@ -98,13 +91,10 @@ fn only_a_leader_that_can_commit_answers_from_its_ledger() {
             fill(&mut world, broker);
             world.disks.get_mut(&broker).unwrap().is_full = !can_commit;
             let (client, request) = (ClientId(ASKER), RequestId(1));
-            match read.clone() {
-                Request::Plain(command) => world.input(broker, Input::Command { client, request, command }),
-                Request::Ext(command) => world.input(broker, Input::Command { client, request, command: *command }),
-            }
+            world.input(broker, Input::Command { client, request, command: read.clone() });
             world.advance(15 * SECOND);
             let inbox = world.inboxes.entry((broker, client)).or_default();
-            let replies = inbox.replies.len() + inbox.replies.len();
+            let replies = inbox.replies.len();
             assert_eq!(replies, usize::from(can_commit || !is_replicated), "{read:?}, {is_replicated}, {can_commit}");
             assert!(replies == 1 || inbox.durable.is_empty(), "a deposed leader delivers after {read:?}");
         }
@@ -157,7 +147,7 @@ fn a_failed_log_refuses_the_requests_that_need_a_fence() {
     let (mut world, [set, _]) = pair();
     world.input(set, Input::StorageFailed { reason: "broken".into() });
     let reply = world.call(set, ASKER, Command::ListDurable { after: None });
-    assert!(matches!(reply, Err(Reply::Refused(Refusal::StorageFailed { .. }))), "{reply:?}");
+    assert!(matches!(reply, Reply::Refused(Refusal::StorageFailed { .. })), "{reply:?}");
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl World {
         let (mut query, mut all) = (RetainedQuery::new(Filter::always(), pattern), BTreeMap::new());
         loop {
             let reply = self.call(broker, 1, Command::FindRetained(query.clone()));
-            let Ok(Reply::Retained(page)) = reply else { panic!("{reply:?}") };
+            let Reply::Retained(page) = reply else { panic!("{reply:?}") };
             for event in page.events.iter().map(decode) {
                 let topic = event.get("topic").and_then(|topic| topic.as_str()).expect("a topic").to_owned();
                 assert_eq!(all.insert(topic, String::from_utf8_lossy(&event.payload()).into_owned()), None);
@@ -134,7 +134,7 @@ fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
     world.start_with_log("a");
     world.input(a, Input::RetentionDue { upto, is_over_size: false });
     assert_eq!(world.disks[&a].released, Position::default());
-    assert_eq!(world.call(a, 1, Command::KeepRetained), Err(Reply::Stored));
+    assert_eq!(world.call(a, 1, Command::KeepRetained), Reply::Stored);
     world.turn_log_over(a);
     assert!(world.disks[&a].released >= upto);
     world.kill(a);
@@ -151,7 +151,7 @@ fn an_offline_leaf_migrates_its_own_log_once() {
         world.advance(SECOND);
         world.kill(leaf);
         world.start_leaf_with_log("leaf");
-        assert_eq!(world.call(leaf, 1, Command::KeepRetained), Err(Reply::Stored));
+        assert_eq!(world.call(leaf, 1, Command::KeepRetained), Reply::Stored);
         assert_eq!(world.retained(leaf), contents(&[("a", "1")]));
         world.disks[&leaf].entries_read.take()
     });
@@ -224,7 +224,7 @@ fn a_new_gateway_downloads_the_map_once_and_then_reports_that_it_has_caught_up()
     let (new, before) = (world.start("new"), world.crossings.len());
     world.link(new, line[1]);
     world.run();
-    assert_eq!(world.call(new, 1, Command::KeepRetained), Err(Reply::Stored));
+    assert_eq!(world.call(new, 1, Command::KeepRetained), Reply::Stored);
     assert_eq!(world.retained(new).len(), 1_000);
     let received = world.crossings[before..].iter().filter(|(_, to, _)| *to == new).count();
     assert!(received < 1_100, "{received} frames");

@@ -19,7 +19,7 @@ fn no_acknowledged_event_is_lost_under_each_kind_of_fault() {
     let logs = ["steps", "0.log", "1.log", "2.log"]
         .map(|name| format!("{name}:\n{}", std::fs::read_to_string(chaos.folder.join(name)).unwrap_or_default()));
     assert!(report.is_good(), "{report}\n{}", logs.join("\n"));
-    for kind in FaultKind::all() {
+    for kind in FaultKind::ALL {
         assert!(report.count(kind) > 0, "no fault of the kind {kind:?}:\n{report}");
     }
 }

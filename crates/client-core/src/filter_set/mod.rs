@@ -40,7 +40,7 @@ const BATCHES_IN_FLIGHT: usize = 4;
 ///
 /// The broker matches each event once, when it stores it. An edit therefore never changes the messages that wait.
 ///
-/// Every method fails with [`ClientError::Refused`] if the broker refuses or is too old, and with
+/// Every method fails with [`ClientError::Refused`] if the broker refuses, and with
 /// [`ClientError::Disconnected`] if the connection is lost. It is safe to repeat an edit then.
 #[derive(Clone, Debug)]
 pub struct FilterSet(DurableHandle);

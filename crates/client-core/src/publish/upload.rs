@@ -32,9 +32,9 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`] after the timeout.
-    /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. A core broker, a leaf
-    /// without a data directory and a leaf whose hub is too old to confirm refuse without waiting for the timeout. The
-    /// client needs the right to publish or the admin right.
+    /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. A core broker and a
+    /// leaf without a data directory refuse without waiting for the timeout. The client needs the right to publish or the
+    /// admin right.
     pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
         let began = Instant::now();
         loop {

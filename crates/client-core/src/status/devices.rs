@@ -18,7 +18,7 @@ impl Client {
     /// clients. Needs the admin right.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] without that right, or if the broker's release has no such extension.
+    /// [`ClientError::Refused`] without that right.
     #[doc(hidden)]
     pub async fn status_ext(&self) -> Result<StatusExt, ClientError> {
         match self.execute(Command::Status).await? {

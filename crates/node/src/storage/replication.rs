@@ -132,10 +132,13 @@ impl ReplicatedStorage {
         let _ = self.requests.send(request);
     }
 
-    /// Receives an input in place of a node, for tests of the storage. Returns `None` after the halt.
+    /// Receives the result of a request in place of a node, for tests of the storage. Returns `None` after the halt.
     pub async fn next_input(&mut self) -> Option<Input> {
         loop {
             match self.halt.run_until_cancelled(self.inputs.recv()).await?? {
+                ControlInput::Storage(
+                    Input::LogFormat(_) | Input::DiskRoom { .. } | Input::RetentionDue { .. } | Input::LogCopy(_),
+                ) => {}
                 ControlInput::Storage(input) => return Some(input),
                 ControlInput::FilterCount(barrier) => _ = barrier.send(0),
                 _ => {}

@@ -71,7 +71,7 @@ def print_filters(options: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--enroute", type=program, default="target/release/enroute", help="the program")
-    parser.add_argument("--brokers", type=program, help="another program for the hubs and sites, from 0.1.5 on")
+    parser.add_argument("--brokers", type=program, help="another program for the hubs and sites, from 0.1.7 on")
     parser.add_argument("--rows", type=rows, default=ROWS, metavar="ROW,...", help="default: all")
     parser.add_argument("--hubs", type=sizes, default=[4, 12, 40], metavar="N,...", help="default: 4,12,40")
     parser.add_argument("--sites", type=positive, default=10, metavar="N", help="for each hub (default: 10)")

@@ -1,6 +1,6 @@
 //! Reasons for a refusal that [`Refusal`] has no variant for.
 //!
-//! A rejection travels as `Refusal::Limit` with a limit of 0 and the text `[code] message`. Clients of every release
+//! A rejection travels as `Refusal::Limit` with a limit of 0 and the text `[code] message`. Every client
 //! can show that, and programs that match on `Refusal` keep compiling.
 
 use crate::Refusal;

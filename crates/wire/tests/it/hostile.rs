@@ -38,7 +38,9 @@ fn decode_everywhere(frame: &Frame) -> Vec<Sample> {
 
 /// Checks that whatever a frame decodes to can be encoded, and then decodes to the same value.
 fn check_stable(frame: &Frame) {
-    for sample in decode_everywhere(frame) {
+    // An unsupported request is a failure to decode, which keeps the number for the refusal.
+    let is_understood = |sample: &Sample| !matches!(sample, Sample::Client(ClientFrame::Unsupported { .. }));
+    for sample in decode_everywhere(frame).into_iter().filter(is_understood) {
         assert_eq!(Sample::from_bytes(sample.traffic(), &sample.to_bytes()), Ok(sample));
     }
 }

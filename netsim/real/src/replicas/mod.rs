@@ -82,16 +82,26 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// The kinds of release 0.1.2. [`FaultKind::all`] also has the later ones.
-    pub const ALL: [FaultKind; 11] = {
-        use FaultKind::*;
-        [Kill, Terminate, Freeze, Isolate, Partition, CutLink, BlockOutbound, BlockInbound, Wipe, FlipBit, Truncate]
-    };
-
     /// All kinds.
-    pub fn all() -> Vec<FaultKind> {
-        [&FaultKind::ALL[..], &[FaultKind::HangDisk, FaultKind::SlowDisks, FaultKind::RollBack]].concat()
-    }
+    pub const ALL: [FaultKind; 14] = {
+        use FaultKind::*;
+        [
+            Kill,
+            Terminate,
+            Freeze,
+            Isolate,
+            Partition,
+            CutLink,
+            BlockOutbound,
+            BlockInbound,
+            Wipe,
+            FlipBit,
+            Truncate,
+            HangDisk,
+            SlowDisks,
+            RollBack,
+        ]
+    };
 
     fn name(self) -> &'static str {
         match self {
@@ -189,10 +199,10 @@ impl Run {
         let (mut producers, mut consumers) = (workload.start_producers_and_auditor(), workload.start_consumers());
         let mut healthy = self.wait_until_healthy(Some(Instant::now())).await?;
 
-        let (mut random, mut deck) = (seeded(chaos.seed, "replica-faults"), FaultKind::all());
+        let (mut random, mut deck) = (seeded(chaos.seed, "replica-faults"), FaultKind::ALL.to_vec());
         deck.shuffle(&mut random);
         while let Some(kind) = deck.pop() {
-            let is_first_round = self.report.outcomes.len() < FaultKind::all().len();
+            let is_first_round = self.report.outcomes.len() < FaultKind::ALL.len();
             if !is_first_round && self.started.elapsed() >= chaos.duration {
                 break;
             }
@@ -201,7 +211,7 @@ impl Run {
             healthy = self.suffer(kind, if is_outage { OUTAGE } else { ordinary }, &healthy, &mut random).await?;
             if deck.is_empty() {
                 // Damage has more cases than the other faults: one for each kind of file.
-                deck = [&FaultKind::all()[..], &[FaultKind::Kill, FaultKind::FlipBit, FaultKind::Truncate]].concat();
+                deck = [&FaultKind::ALL[..], &[FaultKind::Kill, FaultKind::FlipBit, FaultKind::Truncate]].concat();
                 deck.shuffle(&mut random);
             }
         }

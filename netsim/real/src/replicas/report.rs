@@ -58,7 +58,7 @@ impl fmt::Display for ChaosReport {
         writeln!(f, "seed {}: {} faults in {} s\n", self.seed, self.outcomes.len(), self.elapsed.as_secs())?;
         writeln!(f, "{:22}{:>27}  {:>27}", "", "publishing stalled", "publishing stalled")?;
         writeln!(f, "{:22}  leaders    median longest  followers    median longest", "fault")?;
-        for kind in FaultKind::all() {
+        for kind in FaultKind::ALL {
             writeln!(f, "{:22}{}  {}", kind.name(), self.stalls(kind, true), self.stalls(kind, false))?;
         }
         writeln!(f)?;

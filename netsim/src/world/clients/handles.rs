@@ -5,15 +5,15 @@ use enroute_broker::output::Output;
 use enroute_types::{ClientId, Delivery, EventId, Handles, MatchedSubscriptions};
 use std::sync::Arc;
 
-/// One connection in this many is that of an older client, which receives only names.
-const OLD_CLIENT_INTERVAL: u64 = 4;
+/// One connection in this many receives only names, as a client that does not ask for handles.
+const NAMES_INTERVAL: u64 = 4;
 
 impl World {
     /// Starts a client's new connection without any handles.
     pub(super) fn negotiate_handles(&mut self, client: usize, session: ClientId) {
         self.clients[client].handles.clear();
         let core = self.hosts[self.clients[client].host].core.as_mut();
-        if let Some(core) = core.filter(|_| !session.0.is_multiple_of(OLD_CLIENT_INTERVAL)) {
+        if let Some(core) = core.filter(|_| !session.0.is_multiple_of(NAMES_INTERVAL)) {
             core.use_handles(session);
         }
     }

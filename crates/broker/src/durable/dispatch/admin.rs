@@ -1,4 +1,4 @@
-//! The extension commands: administration of durable subscriptions and producer ids.
+//! The administration of durable subscriptions and producer ids.
 
 use super::Durables;
 use super::definitions::{confirm_without_uplink, is_resumed_before_uplink};

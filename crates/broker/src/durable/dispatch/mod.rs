@@ -64,7 +64,7 @@ pub(crate) struct Durables {
     backfills: Backfills,
     counting: Counting,
     retention: Retention,
-    /// The connected clients that have sent an extension command.
+    /// The connected clients that have sent a command of administration.
     clients: BTreeSet<ClientId>,
     /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
     dropped: BTreeMap<BrokerId, Gap>,

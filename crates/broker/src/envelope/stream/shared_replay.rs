@@ -105,7 +105,7 @@ impl SharedReplay {
         MEMBER_BYTES * self.members.len()
     }
 
-    /// The message to send. A single member gets its own, which every release reads.
+    /// The message to send. A single member gets its own.
     pub(crate) fn into_message(mut self) -> StreamMessage {
         if let [only] = self.members[..] {
             return self.message_for(only);

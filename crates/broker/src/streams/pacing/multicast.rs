@@ -1,7 +1,7 @@
 //! Sends a new event to all its readers behind one link in one frame, as a best-effort event is sent.
 //!
 //! 1. Readers that have the same predecessor share an ordinary message. The predecessors of readers with different
-//!    filters are listed in the message, if those readers have that capability.
+//!    filters are listed in the message.
 //! 2. An event that has to wait for one reader's window waits in the outbox of each such reader, with the list of its
 //!    **companions**. The first window that opens sends it for all of them.
 //! 3. A companion may overdraw its window for that, and for its own earlier events.

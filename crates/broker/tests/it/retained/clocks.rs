@@ -68,7 +68,7 @@ fn a_late_message_of_a_slow_site_arrives_once() {
     let (mut world, hub) = hub();
     let site = start_site(&mut world, "site", -HOURS / 2);
     world.advance(60 * SECOND);
-    assert_eq!(world.call(hub, 2, Command::FollowRetained), Err(Reply::Stored));
+    assert_eq!(world.call(hub, 2, Command::FollowRetained), Reply::Stored);
     world.await_subscribe(hub, 2, "mqtt", "topic = 'status'");
     world.advance(SECOND);
     world.retained(hub);

@@ -25,7 +25,7 @@ fn start_site(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
 
 /// Subscribes as a gateway does for a clean session.
 fn subscribe(world: &mut World, broker: BrokerId, filter: &str) {
-    assert_eq!(world.call(broker, 2, Command::FollowRetained), Err(Reply::Stored));
+    assert_eq!(world.call(broker, 2, Command::FollowRetained), Reply::Stored);
     world.subscribe(broker, 2, "mqtt", filter);
 }
 

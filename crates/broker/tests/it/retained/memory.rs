@@ -138,6 +138,6 @@ fn the_map_and_the_durable_stream_share_a_large_message() {
     world.advance(SECOND);
     world.retain(a, "map", &"x".repeat(2_000));
     let reply = world.call(a, 1, Command::FindRetained(RetainedQuery::new(Filter::always(), None)));
-    let Ok(Reply::Retained(page)) = reply else { panic!("{reply:?}") };
+    let Reply::Retained(page) = reply else { panic!("{reply:?}") };
     assert_eq!(world.deliveries(a, 2)[0].1.as_bytes().as_ptr(), page.events[0].as_ptr());
 }

@@ -298,9 +298,7 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
     let mut world = World::new();
     let [home] = cores(&mut world);
     let filters = vec![NamedFilter::new("a", parse(&format!("x = '{}'", "a".repeat(2_000))))];
-    world
-        .call(home, 1, Command::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() })
-        .unwrap();
+    world.demand(home, 1, Command::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() });
     let command = DurableCommand::Create {
         filter: parse("x = 1"),
         start: StartPosition::End,
@@ -319,9 +317,9 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
         call(StateCommand::Commit(number, number))
     };
     holder.update(&mut world, value(2_000));
-    assert!(matches!(replace_rows(&mut world, 1, 6_000), Err(Reply::Refused(Refusal::Limit { .. }))));
-    assert!(matches!(replace_rows(&mut world, 1, 3_000), Ok(Reply::Count(1..600))));
-    assert_eq!(replace_rows(&mut world, 2, 5_000), Ok(Reply::Count(0)));
+    assert!(matches!(replace_rows(&mut world, 1, 6_000), Reply::Refused(Refusal::Limit { .. })));
+    assert!(matches!(replace_rows(&mut world, 1, 3_000), Reply::Count(1..600)));
+    assert_eq!(replace_rows(&mut world, 2, 5_000), Reply::Count(0));
     let reply = holder.call(&mut world, SessionCommand::Update(value(3_000)));
     assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
     _ = world.call(home, 1, Command::Durable { name: "set".into(), command: DurableCommand::Delete });

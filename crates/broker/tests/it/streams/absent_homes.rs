@@ -26,7 +26,7 @@ enum Stored {
 fn put_in_set(world: &mut World, broker: BrokerId, filters: &[String]) {
     let filters: Vec<_> = filters.iter().map(|it| NamedFilter::new(it.as_str(), parse(it))).collect();
     let command = Command::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() };
-    assert_eq!(world.call(broker, 1, command), Ok(Reply::RefusedFilters(Vec::new())));
+    assert_eq!(world.call(broker, 1, command), Reply::RefusedFilters(Vec::new()));
 }
 
 fn open_session(world: &mut World, broker: BrokerId, filter: &str) {
@@ -34,7 +34,7 @@ fn open_session(world: &mut World, broker: BrokerId, filter: &str) {
     options.change.is_persistent = Some(true);
     options.change.put.push(("key".into(), SessionEntry::subscription("", parse(filter), true)));
     let open = SessionCommand::Open { name: "phone".into(), options, clock_ms: 1 };
-    world.call(broker, 1, Command::Session { handle: 1, command: Box::new(open) }).expect("it opens");
+    world.demand(broker, 1, Command::Session { handle: 1, command: Box::new(open) });
 }
 
 impl Site {
@@ -89,7 +89,7 @@ impl Site {
         let (start, options) = (StartPosition::Start, DurableOptions::default());
         let command = DurableCommand::Create { filter: parse(filter), start, options };
         let reply = self.world.call(home, 2, Command::Durable { name: "past".into(), command });
-        assert!(matches!(reply, Err(Reply::InForce { .. } | Reply::Partial { .. })), "{reply:?}");
+        assert!(matches!(reply, Reply::InForce { .. } | Reply::Partial { .. }), "{reply:?}");
         self.world.advance(SECOND);
     }
 

@@ -100,7 +100,7 @@ impl Sides {
 
     fn retire_far(&mut self) {
         let retire = Command::RetireBroker { broker: id("far").to_string().into() };
-        self.world.call(id("near"), ADMIN, retire).expect("a retirement");
+        self.world.demand(id("near"), ADMIN, retire);
         self.world.advance(SETTLE_TIME);
     }
 
@@ -198,7 +198,7 @@ fn a_replay_learns_that_a_source_is_complete_even_on_another_connection() {
         sides.join();
         assert_eq!(sides.completions(REPLAYER), [2]);
         sides.world.command(reader, ADMIN, replay_command(HOUR, Vec::new()));
-        assert_eq!(sides.world.call(reader, ADMIN, Command::AwaitSources(vec![gap.after])), Err(Reply::Stored));
+        assert_eq!(sides.world.call(reader, ADMIN, Command::AwaitSources(vec![gap.after])), Reply::Stored);
         sides.world.advance(SETTLE_TIME);
         assert_eq!(sides.completions(ADMIN), [2]);
     });
@@ -297,7 +297,7 @@ fn the_delay_of_a_plain_subscription_is_a_loss_on_another_connection() {
         let reader = id(sides.reader);
         let [gap] = *sides.world.gaps(reader, PLAIN) else { panic!("no single gap") };
         sides.world.subscribe(reader, LATE, "plain", "x > 0");
-        assert_eq!(sides.world.call(reader, LATE, Command::AwaitSources(vec![gap.after])), Err(Reply::Stored));
+        assert_eq!(sides.world.call(reader, LATE, Command::AwaitSources(vec![gap.after])), Reply::Stored);
         sides.join();
         assert_eq!((sides.are_delays(LATE), sides.completions(LATE)), (vec![false], vec![]));
     });

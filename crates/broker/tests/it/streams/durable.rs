@@ -532,7 +532,7 @@ fn a_list_names_a_home_that_is_down_until_it_counts_as_retired() {
     world.subscribe_durably(home, 1);
     world.advance(10 * 24 * HOUR);
     let absent_homes = |world: &mut World| match world.call(asked, 1, Command::ListDurable { after: None }) {
-        Ok(Reply::DurablePage(page)) => page.absent_homes,
+        Reply::DurablePage(page) => page.absent_homes,
         other => panic!("{other:?}"),
     };
     assert_eq!(absent_homes(&mut world), []);
@@ -551,7 +551,7 @@ fn an_exclusive_consumer_can_limit_its_unacknowledged_events() {
     let mut attachment = Attachment::default();
     (attachment.filter, attachment.max_in_flight) = (Some(parse("x > 0")), Some(2));
     let attach = Command::Durable { name: "all".into(), command: DurableCommand::Attach(attachment) };
-    assert!(matches!(world.call(home, 1, attach), Err(Reply::InForce { .. })));
+    assert!(matches!(world.call(home, 1, attach), Reply::InForce { .. }));
     for value in 1..=5 {
         publish(&mut world, home, value);
     }

@@ -104,6 +104,6 @@ fn an_old_loss_in_a_tables_history_is_no_gap_for_other_subscriptions() {
     world.advance(SETTLE_TIME);
     world.link(home, late);
     world.advance(SETTLE_TIME);
-    let Ok(Reply::Durable(info)) = world.call(home, 2, table(DurableCommand::Show)) else { panic!("no table") };
+    let Reply::Durable(info) = world.call(home, 2, table(DurableCommand::Show)) else { panic!("no table") };
     assert_eq!((info.gaps, info.waiting, world.gaps(home, 1).len()), (1, 1, 0));
 }

@@ -95,7 +95,7 @@ impl Fleet {
 
     fn van_at(&mut self, broker: &str) -> FleetBroker {
         let listed = self.world.call(id(broker), ADMIN, Command::ListFleet { after: None });
-        let Ok(Reply::Fleet(brokers)) = listed else { panic!("{listed:?}") };
+        let Reply::Fleet(brokers) = listed else { panic!("{listed:?}") };
         brokers.into_iter().find(|it| it.id == id("van").to_string()).expect("it is listed")
     }
 
@@ -104,8 +104,8 @@ impl Fleet {
         let reply = self.world.call(id(at), ADMIN, Command::RetireBroker { broker: broker.into() });
         self.world.advance(SETTLE_TIME);
         match reply {
-            Ok(Reply::Fleet(retired)) => Ok(retired[0].is_drained),
-            Err(Reply::Refused(refusal)) => Err(refusal.rejection().expect("a rejection").kind),
+            Reply::Fleet(retired) => Ok(retired[0].is_drained),
+            Reply::Refused(refusal) => Err(refusal.rejection().expect("a rejection").kind),
             other => panic!("{other:?}"),
         }
     }
@@ -442,7 +442,7 @@ fn a_stored_table_learns_how_old_the_events_of_an_absent_site_can_be() {
     let lag = |fleet: &mut Fleet| {
         let _ = fleet.world.call(id("far"), ADMIN, Command::State("rows".into(), StateCommand::Read(0)));
         let show = Command::Durable { name: "rows".into(), command: DurableCommand::Show };
-        let Ok(Reply::Durable(info)) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
+        let Reply::Durable(info) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
         info.source_lag.map(|lag| lag.as_secs() / 3_600)
     };
     for place in PLACES {

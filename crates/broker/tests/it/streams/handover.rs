@@ -35,7 +35,7 @@ fn at_each_home(test: impl Fn(World, BrokerId, BrokerId)) {
 fn create(world: &mut World, home: BrokerId, start: StartPosition) {
     let command = DurableCommand::Create { filter: parse("x > 0"), start, options: DurableOptions::default() };
     let reply = world.call(home, ADMIN, Command::Durable { name: "all".into(), command });
-    assert!(matches!(reply, Err(Reply::InForce { .. } | Reply::Partial { .. })), "{reply:?}");
+    assert!(matches!(reply, Reply::InForce { .. } | Reply::Partial { .. }), "{reply:?}");
     world.subscribe_durably(home, READER);
 }
 
@@ -48,7 +48,7 @@ fn losses(world: &World, home: BrokerId) -> Vec<BrokerId> {
 /// Retires a broker, and returns whether it was drained.
 fn retire(world: &mut World, hub: BrokerId, broker: BrokerId) -> bool {
     match world.call(hub, ADMIN, Command::RetireBroker { broker: broker.to_string().into() }) {
-        Ok(Reply::Fleet(retired)) => retired[0].is_drained,
+        Reply::Fleet(retired) => retired[0].is_drained,
         other => panic!("{other:?}"),
     }
 }

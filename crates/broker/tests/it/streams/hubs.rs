@@ -253,7 +253,7 @@ fn two_regions_recover_on_a_narrow_link_while_publishing_continues() {
 }
 
 fn presence(world: &mut World, hub: BrokerId, leaf: BrokerId) -> Option<Presence> {
-    let Ok(Reply::Fleet(brokers)) = world.call(hub, 4, Command::ListFleet { after: None }) else { panic!() };
+    let Reply::Fleet(brokers) = world.call(hub, 4, Command::ListFleet { after: None }) else { panic!() };
     brokers.into_iter().find(|it| it.id == leaf.to_string()).map(|it| it.state)
 }
 

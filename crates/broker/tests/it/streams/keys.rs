@@ -19,8 +19,8 @@ fn keyed(owner: &str, x: i64, fingerprint: u64) -> Command {
 /// Returns the event's id, and whether the broker already had it.
 fn publish(world: &mut World, broker: BrokerId, command: Command) -> (EventId, bool) {
     match world.call(broker, PUBLISHER, command) {
-        Ok(Reply::Duplicate(id)) => (id, true),
-        Err(Reply::Published(receipt)) => (receipt.id, false),
+        Reply::Duplicate(id) => (id, true),
+        Reply::Published(receipt) => (receipt.id, false),
         other => panic!("{other:?}"),
     }
 }
@@ -69,7 +69,7 @@ fn a_duplicate_is_confirmed_only_when_the_original_is_stored() {
     }
     world.advance(SECOND);
     let inbox = world.inboxes.entry((broker, ClientId(PUBLISHER))).or_default();
-    assert!(inbox.replies.is_empty() && inbox.replies.is_empty());
+    assert!(inbox.replies.is_empty());
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_key_belongs_to_one_owner_and_content_for_ten_minutes_of_running_time() {
     let broker = world.start_with_log("a");
     let (first, _) = publish(&mut world, broker, keyed("ann", 1, 7));
     assert!(!publish(&mut world, broker, keyed("bob", 1, 8)).1);
-    let Err(Reply::Refused(refusal)) = world.call(broker, PUBLISHER, keyed("ann", 1, 8)) else { panic!("accepted") };
+    let Reply::Refused(refusal) = world.call(broker, PUBLISHER, keyed("ann", 1, 8)) else { panic!("accepted") };
     assert_eq!(refusal.rejection().unwrap().kind, RejectionKind::KeyReused);
 
     world.kill(broker);

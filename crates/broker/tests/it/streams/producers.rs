@@ -30,13 +30,13 @@ impl Home {
     }
 
     fn claim(&mut self, client: u64, token: Option<Position>) -> Result<ProducerClaim, Reply> {
-        match self.world.call(self.id, client, Command::ClaimProducer { name: "meter".into(), token })? {
+        match self.world.call(self.id, client, Command::ClaimProducer { name: "meter".into(), token }) {
             Reply::ProducerClaim(claim) => Ok(*claim),
-            reply => panic!("{reply:?}"),
+            refusal => Err(refusal),
         }
     }
 
-    fn claim_as_0_1_3(&mut self, client: u64) {
+    fn claim_without_token(&mut self, client: u64) {
         self.world.await_command(self.id, client, Command::Publisher { name: "meter".into() });
     }
 
@@ -83,27 +83,27 @@ fn a_client_without_tokens_repeats_its_own_events_but_not_those_of_a_successor()
     let mut home = Home::start();
     let token = home.claim(NEW, None).unwrap().token;
     home.publish(NEW, 1..=2).unwrap();
-    home.claim_as_0_1_3(OLD);
+    home.claim_without_token(OLD);
     home.publish(OLD, [3]).unwrap();
     home.restart(false);
     assert_eq!(home.claim(NEW, token), Err(taken_over()));
-    home.claim_as_0_1_3(OLD);
+    home.claim_without_token(OLD);
     home.publish(OLD, 3..=4).unwrap();
 
     home.claim(NEW, None).unwrap();
     home.publish(NEW, [5]).unwrap();
-    home.claim_as_0_1_3(OLD);
+    home.claim_without_token(OLD);
     assert_eq!([5, 6].map(|number| home.publish(OLD, [number])), [Err(taken_over()), Err(taken_over())]);
 }
 
 #[test]
 fn the_digests_of_prefixes_last_until_the_id_is_deleted() {
     let mut home = Home::start();
-    home.claim_as_0_1_3(OLD);
+    home.claim_without_token(OLD);
     home.publish(OLD, 1..=5).unwrap();
     home.restart(true);
     let digest = |count| (0..count).fold(0, |it, _| enroute_types::chain_digest(it, event("x", 1).as_bytes()));
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, [1, 2, 4].map(|count| (count, digest(count))));
-    assert_eq!(home.world.call(home.id, NEW, Command::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
+    assert_eq!(home.world.call(home.id, NEW, Command::DeleteProducer { name: "meter".into() }), Reply::Stored);
     assert_eq!(home.claim(NEW, None).unwrap().prefixes, []);
 }

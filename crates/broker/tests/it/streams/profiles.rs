@@ -131,7 +131,7 @@ impl Fleet {
 
     fn retire(&mut self, hub: &str, leaf: &str) {
         self.world.advance(SECOND);
-        self.world.call(id(hub), ADMIN, Command::RetireBroker { broker: leaf.into() }).expect("it is absent");
+        self.world.demand(id(hub), ADMIN, Command::RetireBroker { broker: leaf.into() });
         self.world.advance(NAP);
     }
 
@@ -142,7 +142,7 @@ impl Fleet {
 
     fn stored_gaps(&mut self, broker: &str, name: &str) -> u64 {
         let show = Command::Durable { name: name.into(), command: DurableCommand::Show };
-        let Ok(Reply::Durable(info)) = self.world.call(id(broker), ADMIN, show) else { panic!("no subscription") };
+        let Reply::Durable(info) = self.world.call(id(broker), ADMIN, show) else { panic!("no subscription") };
         info.gaps
     }
 
@@ -160,7 +160,7 @@ impl Fleet {
     }
 
     fn listed(&mut self, hub: &str, leaf: &str) -> Option<FleetBroker> {
-        let Ok(Reply::Fleet(all)) = self.world.call(id(hub), ADMIN, Command::ListFleet { after: None }) else {
+        let Reply::Fleet(all) = self.world.call(id(hub), ADMIN, Command::ListFleet { after: None }) else {
             panic!("no roster")
         };
         all.into_iter().find(|it| it.id == id(leaf).to_string())
@@ -281,7 +281,7 @@ fn a_table_counts_the_loss_although_its_leaf_restarts_during_the_delay() {
     fleet.world.advance(SETTLE_TIME);
     fleet.world.kill(id("van"));
     fleet.world.advance(SECOND);
-    fleet.world.call(id("a"), ADMIN, Command::RetireBroker { broker: "van".into() }).expect("it is absent");
+    fleet.world.demand(id("a"), ADMIN, Command::RetireBroker { broker: "van".into() });
     while fleet.world.gaps(id("office"), 31).is_empty() {
         fleet.world.advance(Duration::from_millis(1));
     }

@@ -43,8 +43,8 @@ impl Site {
         let mut call = |command: SetCommand| {
             self.world.call(self.leaf, 99, Command::FilterSet { name: "alerts".into(), command: command.into() })
         };
-        assert_eq!(call(SetCommand::Put(filters.into())), Ok(Reply::RefusedFilters(Vec::new())));
-        call(SetCommand::Confirm).unwrap_err()
+        assert_eq!(call(SetCommand::Put(filters.into())), Reply::RefusedFilters(Vec::new()));
+        call(SetCommand::Confirm)
     }
 
     fn publish(&mut self, values: Range<i64>) {

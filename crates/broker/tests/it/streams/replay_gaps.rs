@@ -278,8 +278,8 @@ fn a_new_broker_that_starts_at_the_oldest_event_gets_no_gap_for_earlier_ones() {
             reply
         };
         let (filter, start, options) = (parse("x > 0"), StartPosition::Start, DurableOptions::default());
-        assert!(matches!(call(DurableCommand::Create { filter, start, options }), Err(Reply::InForce { .. })));
-        let Ok(Reply::Durable(info)) = call(DurableCommand::Show) else { panic!("no subscription") };
+        assert!(matches!(call(DurableCommand::Create { filter, start, options }), Reply::InForce { .. }));
+        let Reply::Durable(info) = call(DurableCommand::Show) else { panic!("no subscription") };
         assert_eq!((info.waiting, info.gaps), (1, 0), "{layout:?}");
     }
 }

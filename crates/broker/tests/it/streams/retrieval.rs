@@ -21,9 +21,9 @@ fn site() -> (World, BrokerId, BrokerId) {
 }
 
 pub(super) fn subscribe(world: &mut World, leaf: BrokerId, client: u64, filter: &str) {
-    assert_eq!(world.call(leaf, client, Command::FollowRetained), Err(Reply::Stored));
+    assert_eq!(world.call(leaf, client, Command::FollowRetained), Reply::Stored);
     world.subscribe(leaf, client, "s", filter);
-    assert_eq!(world.call(leaf, client, Command::RetrieveMissed { name: "s".into() }), Err(Reply::Stored));
+    assert_eq!(world.call(leaf, client, Command::RetrieveMissed { name: "s".into() }), Reply::Stored);
 }
 
 fn publish(world: &mut World, broker: BrokerId, event: EventBuilder) {
@@ -235,7 +235,7 @@ fn a_new_leaf_and_a_lower_leaf_retrieve_too() {
 fn the_latest_retained_message_comes_last() {
     for last_qos in [1, 0] {
         let (mut world, hub, leaf) = site();
-        world.call(leaf, VALVE, Command::FindRetained(RetainedQuery::new(parse("x > 0"), Some("t")))).unwrap();
+        world.demand(leaf, VALVE, Command::FindRetained(RetainedQuery::new(parse("x > 0"), Some("t"))));
         world.cut(leaf, hub);
         for (x, qos) in [(2, 1), (3, last_qos)] {
             let event = Event::builder().attribute("x", x).attribute("topic", "t").attribute("topic.l1", "t");

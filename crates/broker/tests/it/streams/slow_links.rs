@@ -318,7 +318,7 @@ fn both_ends_show_a_backlog_until_it_has_arrived() {
         site.world.advance(3 * SETTLE_TIME);
         let shown = |site: &mut Site| {
             let show = Command::Durable { name: "all".into(), command: DurableCommand::Show };
-            let Ok(Reply::Durable(info)) = site.world.call(site.reader, 4, show) else { panic!("no subscription") };
+            let Reply::Durable(info) = site.world.call(site.reader, 4, show) else { panic!("no subscription") };
             let problems = site.world.broker(site.source).status_ext().problems;
             (info.is_catching_up, problems.iter().any(|problem| problem.kind == "uplink_backlog"))
         };

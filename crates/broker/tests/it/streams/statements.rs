@@ -42,7 +42,7 @@ fn site() -> (World, [BrokerId; 3]) {
 }
 
 fn is_uploaded(world: &mut World, leaf: BrokerId) -> bool {
-    let request = world.command_ext(leaf, 7, Command::WaitUploaded { timeout_ms: 30_000 });
+    let request = world.command(leaf, 7, Command::WaitUploaded { timeout_ms: 30_000 });
     world.advance(MINUTE);
     *world.reply(leaf, 7, request).expect("the call has ended") == Reply::Stored
 }
@@ -92,6 +92,10 @@ fn a_path_with_an_old_leaf_is_closed_before_anything_counts_as_uploaded() {
 
     world.tampering.clear();
     world.attach(upper, hub);
+    world.advance(SECOND);
+    // The lower leaf has closed its uplink, which had no path.
+    assert!(!is_attached(&mut world, lower));
+    world.attach(lower, upper);
     assert!(is_uploaded(&mut world, lower));
     assert_eq!(world.consumed(hub, 1), [1]);
     assert_eq!(finding(&mut world, hub), None);

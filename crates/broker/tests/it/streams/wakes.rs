@@ -11,7 +11,7 @@ const CALLER: u64 = 7;
 const STEP: Duration = Duration::from_millis(10);
 
 fn begin_call(world: &mut World, broker: BrokerId, seconds: u64) -> u64 {
-    world.command_ext(broker, CALLER, Command::WaitUploaded { timeout_ms: 1_000 * seconds })
+    world.command(broker, CALLER, Command::WaitUploaded { timeout_ms: 1_000 * seconds })
 }
 
 /// Advances the time until a call has ended, and returns its result and the time that this took.

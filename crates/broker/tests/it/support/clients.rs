@@ -15,28 +15,25 @@ impl World {
         self.last_request
     }
 
-    /// Sends an extension command, and returns the number of its request.
-    pub(crate) fn command_ext(&mut self, broker: BrokerId, client: u64, command: Command) -> u64 {
-        self.last_request += 1;
-        let request = self.last_request;
-        let client = ClientId(client);
-        self.input(broker, Input::Command { client, request: RequestId(request), command });
-        request
-    }
-
-    /// Sends an extension command, and lets time pass until it is answered with data or with a plain reply.
-    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: Command) -> Result<Reply, Reply> {
+    /// Sends a command, and lets time pass until it is answered.
+    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: Command) -> Reply {
         let give_up = self.now + Duration::from_secs(60);
-        let request = self.command_ext(broker, client, command);
+        let request = self.command(broker, client, command);
         let client = ClientId(client);
         loop {
             let inbox = self.inboxes.entry((broker, client)).or_default();
-            if let Some(answer) = inbox.replies.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err)) {
+            if let Some(answer) = inbox.replies.remove(&request) {
                 return answer;
             }
             assert!(self.now < give_up, "request {request} is not answered");
             self.advance(Duration::from_millis(1));
         }
+    }
+
+    /// As [`World::call`], for a command that must not be refused.
+    pub(crate) fn demand(&mut self, broker: BrokerId, client: u64, command: Command) {
+        let reply = self.call(broker, client, command);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
     }
 
     pub(crate) fn subscribe(&mut self, broker: BrokerId, client: u64, name: &str, filter: &str) -> u64 {

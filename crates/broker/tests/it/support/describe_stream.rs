@@ -21,7 +21,7 @@ struct Reader<'a> {
 }
 
 /// Describes a frame with a stream message. Returns `None` for other frames, and for the signals of pacing, the roster
-/// and capabilities.
+/// and statements.
 pub(super) fn describe_stream_frame(frame: &EventFrame, name: &dyn Fn(BrokerId) -> String) -> Option<String> {
     let mut rest = frame.event.clone().split_off(is_control(&frame.event).then_some(1)?);
     let is_packed = PACKED.contains(&rest[0]);

@@ -255,7 +255,7 @@ fn arrivals(output: Output) -> Vec<Input> {
         Output::Send { message, .. } => {
             split_batch(message).into_iter().map(|message| Input::Message { link: LINK, message }).collect()
         }
-        // Brokers state their capabilities in frames.
+        // Brokers send their statements in frames.
         Output::Forward { frame, .. } => vec![Input::Event { link: LINK, frame }],
         _ => Vec::new(),
     }

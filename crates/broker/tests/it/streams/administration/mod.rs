@@ -63,19 +63,19 @@ impl Home {
         self.world.advance(SOON);
     }
 
-    fn call_as(&mut self, client: u64, command: DurableCommand) -> Result<Reply, Reply> {
+    fn call_as(&mut self, client: u64, command: DurableCommand) -> Reply {
         let answer = self.world.call(self.id, client, Command::Durable { name: "orders".into(), command });
         self.world.advance(SOON);
         answer
     }
 
-    fn call(&mut self, command: DurableCommand) -> Result<Reply, Reply> {
+    fn call(&mut self, command: DurableCommand) -> Reply {
         self.call_as(ADMIN, command)
     }
 
     fn create_with(&mut self, text: &str, start: StartPosition, options: DurableOptions) {
         let reply = self.call(DurableCommand::Create { filter: parse(text), start, options });
-        assert!(matches!(reply, Err(Reply::InForce { .. })), "{reply:?}");
+        assert!(matches!(reply, Reply::InForce { .. }), "{reply:?}");
     }
 
     fn create(&mut self, text: &str) {
@@ -85,7 +85,7 @@ impl Home {
     fn attach_with(&mut self, client: u64, change: impl FnOnce(&mut Attachment)) -> Reply {
         let mut attachment = Attachment::default();
         change(&mut attachment);
-        self.call_as(client, DurableCommand::Attach(attachment)).unwrap_err()
+        self.call_as(client, DurableCommand::Attach(attachment))
     }
 
     fn attach(&mut self, client: u64) {
@@ -102,17 +102,17 @@ impl Home {
     }
 
     fn seek(&mut self, to: StartPosition) {
-        assert_eq!(self.call(DurableCommand::Seek { to, force: true }), Err(Reply::Stored));
+        assert_eq!(self.call(DurableCommand::Seek { to, force: true }), Reply::Stored);
         self.world.advance(3 * SECOND);
     }
 
     fn show(&mut self) -> DurableInfo {
-        let Ok(Reply::Durable(info)) = self.call(DurableCommand::Show) else { panic!("no subscription") };
+        let Reply::Durable(info) = self.call(DurableCommand::Show) else { panic!("no subscription") };
         *info
     }
 
     fn peek(&mut self) -> Vec<i64> {
-        let Ok(Reply::Events(events)) = self.call(DurableCommand::Peek { limit: 1_000 }) else { panic!("no events") };
+        let Reply::Events(events) = self.call(DurableCommand::Peek { limit: 1_000 }) else { panic!("no events") };
         events.iter().map(|peeked| number_in(&peeked.event)).collect()
     }
 
@@ -248,7 +248,7 @@ fn seek_and_purge_move_the_cursor_and_survive_a_restart() {
     let ids = home.publish(1..=3);
     home.world.advance(100 * SECOND);
     home.publish(4..=5);
-    assert_eq!(home.call(DurableCommand::Purge), Ok(Reply::Count(5)));
+    assert_eq!(home.call(DurableCommand::Purge), Reply::Count(5));
     for (to, backlog) in [
         (StartPosition::Event(ids[1]), vec![2, 3, 4, 5]),
         (StartPosition::Ago(60 * SECOND), vec![4, 5]),
@@ -261,10 +261,10 @@ fn seek_and_purge_move_the_cursor_and_survive_a_restart() {
         assert_eq!((home.peek(), home.show().waiting), (backlog.clone(), backlog.len() as u64), "{to:?}");
     }
     home.attach(1);
-    let busy = home.call(DurableCommand::Seek { to: StartPosition::End, force: false }).unwrap_err();
+    let busy = home.call(DurableCommand::Seek { to: StartPosition::End, force: false });
     assert_eq!(rejection(&busy), Some(RejectionKind::InUse));
     let to = StartPosition::Event(EventId { sequence: 999, ..ids[0] });
-    let unknown = home.call(DurableCommand::Seek { to, force: true }).unwrap_err();
+    let unknown = home.call(DurableCommand::Seek { to, force: true });
     assert_eq!((rejection(&unknown), home.received(1)), (Some(RejectionKind::InvalidArgument), vec![1, 2, 3, 4, 5]));
 }
 
@@ -464,7 +464,7 @@ fn a_seek_to_an_event_that_another_broker_never_published_is_refused() {
     let id = home.publish_at(other, [order(1)])[0];
     home.world.advance(3 * SECOND);
     let to = StartPosition::Event(EventId { sequence: 9_999, ..id });
-    let refused = home.call(DurableCommand::Seek { to, force: false }).unwrap_err();
+    let refused = home.call(DurableCommand::Seek { to, force: false });
     assert_eq!((rejection(&refused), home.peek()), (Some(RejectionKind::InvalidArgument), vec![1]));
 }
 
@@ -562,11 +562,11 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
     assert_eq!((home.received(1), info.waiting, info.dead_letters), (vec![1, 1], 0, 1));
     home.restart();
     for count in [1, 0] {
-        assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(count)));
+        assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Reply::Count(count));
         home.restart();
         assert_eq!((home.peek(), home.show().waiting, home.show().dead_letters), (vec![1], 1, 0));
     }
-    home.call(DurableCommand::Purge).unwrap();
+    assert!(matches!(home.call(DurableCommand::Purge), Reply::Count(_)));
     home.seek(StartPosition::Start);
     assert_eq!(home.peek(), [1], "a rewind does not bring back the purged redelivery");
     let update = DurableCommand::Update {
@@ -574,7 +574,7 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
         options: options(|it| it.max_attempts = Some(0)),
         change: FilterChange::Safe,
     };
-    assert_eq!(rejection(&home.call(update).unwrap_err()), Some(RejectionKind::InvalidArgument));
+    assert_eq!(rejection(&home.call(update)), Some(RejectionKind::InvalidArgument));
 }
 
 #[test]
@@ -588,7 +588,7 @@ fn a_redelivery_includes_the_dead_letters_that_wait_for_the_disk() {
     while home.world.status(home.id).counters.given_up == 0 {
         home.world.advance(Duration::from_micros(100));
     }
-    assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
+    assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Reply::Count(1));
     assert_eq!(home.received(1), [1, 1]);
 }
 
@@ -612,7 +612,7 @@ fn the_probe_of_a_starting_gateway_does_not_wait_for_a_full_disk() {
     home.world.disks.get_mut(&home.id).unwrap().is_full = true;
     home.restart();
     let answer = home.world.call(home.id, ADMIN, Command::DescribeProducer { name: "".into() });
-    assert_eq!(answer, Ok(Reply::Producer(None)));
+    assert_eq!(answer, Reply::Producer(None));
 }
 
 #[test]
@@ -620,7 +620,7 @@ fn a_producer_leaves_no_hole_unless_it_asks_to() {
     let mut home = Home::new();
     let describe = |home: &mut Home| {
         let answer = home.world.call(home.id, ADMIN, Command::DescribeProducer { name: "meter".into() });
-        let Ok(Reply::Producer(info)) = answer else { panic!("{answer:?}") };
+        let Reply::Producer(info) = answer else { panic!("{answer:?}") };
         info.map(|info| (info.last, info.digest))
     };
     home.world.command(home.id, PRODUCER, Command::Publisher { name: "meter".into() });
@@ -630,9 +630,9 @@ fn a_producer_leaves_no_hole_unless_it_asks_to() {
     let digest = (1..=2).fold(0, |digest, n| chain_digest(digest, order(n).build().unwrap().as_bytes()));
     assert_eq!(describe(&mut home), Some((2, Some(digest))));
     home.world.command(home.id, PRODUCER, Command::Publisher { name: "meter".into() });
-    assert_eq!(home.world.call(home.id, PRODUCER, Command::AllowSequenceGaps), Err(Reply::Stored));
+    assert_eq!(home.world.call(home.id, PRODUCER, Command::AllowSequenceGaps), Reply::Stored);
     assert_eq!((produce(&mut home, 9), describe(&mut home)), (None, Some((9, None))));
-    assert_eq!(home.world.call(home.id, ADMIN, Command::DeleteProducer { name: "meter".into() }), Err(Reply::Stored));
+    assert_eq!(home.world.call(home.id, ADMIN, Command::DeleteProducer { name: "meter".into() }), Reply::Stored);
     home.restart();
     assert_eq!(describe(&mut home), None);
 }
@@ -677,7 +677,7 @@ fn the_list_has_all_subscriptions_in_pages() {
         home.world.command(home.id, 1, command);
     }
     let mut list = |after| match home.world.call(home.id, ADMIN, Command::ListDurable { after }) {
-        Ok(Reply::DurablePage(page)) => page,
+        Reply::DurablePage(page) => page,
         other => panic!("{other:?}"),
     };
     let first = list(None);

@@ -50,7 +50,7 @@ fn messages_keep_their_order_and_their_positions() {
         home.publish(5);
         home.restart(0);
         let peeked = home.manage(EDITOR, DurableCommand::Peek { limit: 9 });
-        assert!(matches!(&peeked, Ok(Reply::Events(it)) if it.len() == 4 && it[1].matched.len() == 1), "{peeked:?}");
+        assert!(matches!(&peeked, Reply::Events(it) if it.len() == 4 && it[1].matched.len() == 1), "{peeked:?}");
         assert_eq!(home.consume(2), ["1 a b", "3 b", "4 a b", "5 a b"]);
         assert_eq!((home.show().waiting, home.show().gaps, home.world.gaps(home.id, 2).len()), (4, 0, 0));
     }

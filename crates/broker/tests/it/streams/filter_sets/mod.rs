@@ -30,17 +30,17 @@ impl Home {
         self.world.advance(SECOND);
     }
 
-    fn call(&mut self, command: SetCommand) -> Result<Reply, Reply> {
+    fn call(&mut self, command: SetCommand) -> Reply {
         self.world.call(self.id, EDITOR, Command::FilterSet { name: "alerts".into(), command: command.into() })
     }
 
-    fn manage(&mut self, client: u64, command: DurableCommand) -> Result<Reply, Reply> {
+    fn manage(&mut self, client: u64, command: DurableCommand) -> Reply {
         self.world.call(self.id, client, Command::Durable { name: "alerts".into(), command })
     }
 
     fn put(&mut self, names: &[impl AsRef<str>], filter: &str) {
         let filters: Vec<_> = names.iter().map(|name| NamedFilter::new(name.as_ref(), parse(filter))).collect();
-        assert_eq!(self.call(SetCommand::Put(filters.into())), Ok(Reply::RefusedFilters(Vec::new())));
+        assert_eq!(self.call(SetCommand::Put(filters.into())), Reply::RefusedFilters(Vec::new()));
         self.world.advance(SECOND);
     }
 
@@ -69,7 +69,7 @@ impl Home {
     fn fail(&mut self, client: u64, at: Position, names: &[&str]) -> Reply {
         let names = names.iter().copied().map(NameHash::of).collect();
         let command = SetCommand::Fail { at, names, reason: "no address".into() }.into();
-        self.world.call(self.id, client, Command::FilterSet { name: "alerts".into(), command }).unwrap_err()
+        self.world.call(self.id, client, Command::FilterSet { name: "alerts".into(), command })
     }
 
     /// All messages that a worker has received.
@@ -80,13 +80,13 @@ impl Home {
     }
 
     fn show(&mut self) -> DurableInfo {
-        let Ok(Reply::Durable(info)) = self.manage(EDITOR, DurableCommand::Show) else { panic!("no set") };
+        let Reply::Durable(info) = self.manage(EDITOR, DurableCommand::Show) else { panic!("no set") };
         *info
     }
 }
 
-fn rejection(answer: Result<Reply, Reply>) -> RejectionKind {
-    let Err(Reply::Refused(refusal)) = answer else { panic!("{answer:?}") };
+fn rejection(answer: Reply) -> RejectionKind {
+    let Reply::Refused(refusal) = answer else { panic!("{answer:?}") };
     refusal.rejection().unwrap().kind
 }
 
@@ -99,7 +99,7 @@ fn an_edit_applies_from_its_position_also_after_a_checkpoint_and_a_restart() {
     seal(&mut home.world, home.id);
     home.put(&["a", "c"], "x < 0");
     home.publish(2);
-    assert_eq!(home.call(SetCommand::Remove { name: "c".into() }), Ok(Reply::Count(1)));
+    assert_eq!(home.call(SetCommand::Remove { name: "c".into() }), Reply::Count(1));
     home.publish(0);
     home.put(&["late"], "x = 0");
     home.restart(0);
@@ -137,7 +137,7 @@ fn a_dead_letter_returns_with_its_names() {
     home.put(&["a"], "x < 0");
     home.restart(0);
     assert_eq!((home.show().dead_letters, home.show().waiting), (1, 0));
-    assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
+    assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Reply::Count(1));
     home.restart(0);
     assert_eq!((home.consume(3), home.show().dead_letters), (vec!["1 a".to_owned()], 0));
 }
@@ -204,7 +204,7 @@ fn a_list_is_paged_within_its_prefix() {
     home.put(&["a", "b/1", "b/2", "b/3", "c"], "x > 0");
     for (after, names, next) in [("", &["b/1", "b/2"][..], Some("b/2")), ("b/2", &["b/3"], None)] {
         let list = SetCommand::List { prefix: "b/".into(), after: Some(after.into()), limit: 2 };
-        let Ok(Reply::FilterPage(page)) = home.call(list) else { panic!("no page") };
+        let Reply::FilterPage(page) = home.call(list) else { panic!("no page") };
         assert_eq!(page.filters.iter().map(|it| &*it.name).collect::<Vec<_>>(), names);
         assert_eq!(page.next.as_deref(), next);
     }
@@ -256,7 +256,7 @@ fn the_size_of_the_log_limits_the_sets() {
     home.restart(0);
     let filters = ["a".repeat(150), "b".repeat(150), "c".into()].map(|name| NamedFilter::new(name, parse("x = 1")));
     let answer = home.call(SetCommand::Put(filters.to_vec().into()));
-    assert!(matches!(&answer, Ok(Reply::RefusedFilters(it)) if it[0].name == filters[1].name), "{answer:?}");
+    assert!(matches!(&answer, Reply::RefusedFilters(it) if it[0].name == filters[1].name), "{answer:?}");
     assert_eq!(home.show().filters, Some(2));
 }
 
@@ -346,7 +346,7 @@ fn only_a_set_without_options_and_filters_is_adopted() {
         seal(&mut home.world, home.id);
         home.restart(0);
         home.consume(1);
-        assert!(matches!(home.call(create("x > 0")), Err(Reply::InForce { .. })));
+        assert!(matches!(home.call(create("x > 0")), Reply::InForce { .. }));
         assert_eq!(rejection(home.call(create("x > 1"))), RejectionKind::AlreadyExists);
         home.put(&["a"], "x = 1");
         home.publish(1);

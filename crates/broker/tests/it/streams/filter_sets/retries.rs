@@ -24,12 +24,12 @@ fn with_message(is_set: bool) -> (Home, Position) {
     (home, at)
 }
 
-fn send(home: &mut Home, client: u64, nack: Nack) -> Result<Reply, Reply> {
+fn send(home: &mut Home, client: u64, nack: Nack) -> Reply {
     home.world.call(home.id, client, Command::Nack { name: "alerts".into(), nack })
 }
 
 fn nack(home: &mut Home, client: u64, at: Position, retry: Retry) {
-    assert_eq!(send(home, client, Nack::new(at, "no", retry)), Err(Reply::Stored));
+    assert_eq!(send(home, client, Nack::new(at, "no", retry)), Reply::Stored);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn giving_up_makes_a_dead_letter_and_frees_the_key() {
         home.ack(1, 1);
         home.restart(0);
         assert_eq!(home.show().waiting, 0);
-        assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Ok(Reply::Count(1)));
+        assert_eq!(home.manage(EDITOR, DurableCommand::RedeliverDeadLetters), Reply::Count(1));
         assert_eq!(home.consume(2).len(), 1);
     }
 }
@@ -102,7 +102,7 @@ fn an_invalid_or_foreign_rejection_changes_nothing() {
     for invalid in [Nack::new(at, "no", Retry::After(Duration::MAX)), give_up.clone().for_names(Vec::new())] {
         assert_eq!(rejection(send(&mut home, 1, invalid)), RejectionKind::InvalidArgument);
     }
-    assert!(matches!(send(&mut home, 2, give_up), Err(Reply::Refused(Refusal::TakenOver { .. }))));
+    assert!(matches!(send(&mut home, 2, give_up), Reply::Refused(Refusal::TakenOver { .. })));
     let mut attachment = Attachment::default();
     attachment.shared = Some(ConsumerLimits::default());
     _ = home.manage(2, DurableCommand::Attach(attachment));

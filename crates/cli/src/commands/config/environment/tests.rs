@@ -158,7 +158,7 @@ fn errors_name_the_variables_that_cause_them_and_no_secret() {
         (&["INVITATION_FILE=/nonexistent"], "ENROUTE_RUN_INVITATION_FILE names this file"),
         (&["PEERS=a:1,b"], "in ENROUTE_RUN_PEERS\n"),
         (&["KEEP_ALIVE=500"], "has no unit"),
-        (&["FULL_LINK=explode"], "expected one of `drop`"),
+        (&["FULL_LINK=explode"], "expected `drop` or `block`"),
         (&["MIN_LINKS=5", "MAX_LINKS=4"], "in ENROUTE_RUN_MAX_LINKS and ENROUTE_RUN_MIN_LINKS\n"),
         (&["PEERS=a:1", "LEAF=b:2"], "in ENROUTE_RUN_LEAF and ENROUTE_RUN_PEERS\n"),
         (&["LOG_DAYS=1"], "ENROUTE_RUN_LOG_DAYS is now called ENROUTE_RUN_RETENTION_AGE"),
