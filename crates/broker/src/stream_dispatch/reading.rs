@@ -61,7 +61,7 @@ impl Streams {
             Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx),
             Stream::Durable => self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx),
         }
-        let Some(is_new) = self.readers.admit_source(origin, proxy, &mut self.journal, net) else { return };
+        let Some(is_new) = self.readers.admit_source(origin, &mut self.journal, net) else { return };
         if origin.1 == Stream::Durable && is_new {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
             self.replays.add_replay_source(origin.0, base!(self), net);

@@ -31,7 +31,7 @@ const REPORT_TIME: Duration = Duration::from_secs(600);
 /// The most unsupported brokers that are remembered.
 const MAX_REPORTED: usize = 64;
 
-const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later; it keeps its events until then";
+const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later";
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
@@ -104,7 +104,9 @@ impl Statements {
         path: Statement,
         net: &mut Network,
     ) -> Result<(), CloseReason> {
-        if !path.is_supported() || net.interest.leaves.leaf_on(link) != Some(hop) {
+        // The frames of a leaf that has moved can still arrive on its old link.
+        let Some(neighbour) = net.interest.leaves.leaf_on(link) else { return Ok(()) };
+        if !path.is_supported() || neighbour != hop {
             return Err(self.refuse(leaf, Sign::StatementOfLeaf, net));
         }
         self.unsupported.remove(&leaf);

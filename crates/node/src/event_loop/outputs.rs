@@ -177,6 +177,7 @@ impl EventLoop {
             Output::Reply { client, request, reply: reply @ Reply::SourceComplete(_) } => {
                 self.enqueue(client, |outbox| outbox.push_notice(ServerFrame::Reply { request, reply }));
             }
+            // These need the checks of `Outbox::send`, such as the filter for the dead letters of a peek.
             Output::Reply { client, request, reply: reply @ (Reply::Events(_) | Reply::SessionNotice(_)) } => {
                 self.answer(client, ServerFrame::Reply { request, reply });
             }

@@ -73,20 +73,7 @@ impl Readers {
     }
 
     /// Records the source of a prompt. Returns whether it is new, or `None` if there are too many sources.
-    pub(crate) fn admit_source(
-        &mut self,
-        origin: Origin,
-        proxy: BrokerId,
-        journal: &mut Journal,
-        net: &mut Network,
-    ) -> Option<bool> {
-        if let Some(cursor) =
-            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && !it.prompt.is_entry())
-            && !net.is_confirmed(proxy)
-        {
-            // This source cannot tell whether the runs that never prompted this broker had any events.
-            cursor.offset = cursor.offset.max(cursor.prompt);
-        }
+    pub(crate) fn admit_source(&mut self, origin: Origin, journal: &mut Journal, net: &mut Network) -> Option<bool> {
         if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return None;
         }

@@ -5,6 +5,7 @@ use crate::support::*;
 use bytes::Bytes;
 use enroute_broker::*;
 use enroute_types::*;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -112,6 +113,30 @@ fn a_path_that_never_brings_a_statement_is_closed() {
     assert!(!is_attached(&mut world, upper));
     assert!(finding(&mut world, hub).is_some_and(|it| it.contains(&format!("leaf {lower} states no release"))));
     assert!(world.consumed(hub, 1).is_empty());
+}
+
+#[test]
+fn a_late_statement_of_a_leaf_that_has_moved_is_no_finding() {
+    static STATED: OnceLock<EventFrame> = OnceLock::new();
+    let mut world = World::new();
+    let (hub, other) = (start_core(&mut world, "hub", Reads::Durably), world.start_with_log("other"));
+    world.link(hub, other);
+    let leaf = world.start_leaf_with_log("leaf");
+    world.tampering.insert([leaf, hub], |frame| {
+        if place_of_bits(&frame).is_some() {
+            STATED.get_or_init(|| frame.clone());
+        }
+        Some(frame)
+    });
+    world.attach(leaf, hub);
+    let link = world.newest_link();
+    world.advance(SETTLE_TIME);
+
+    world.lose(leaf, hub);
+    world.attach(leaf, other);
+    world.advance(SECOND / 10);
+    world.input(hub, Input::Event { link, frame: STATED.get().expect("a statement").clone() });
+    assert_eq!(finding(&mut world, hub), None);
 }
 
 #[test]

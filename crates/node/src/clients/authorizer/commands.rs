@@ -56,7 +56,7 @@ impl ClientAuthorizer {
     fn for_core(&self, request: RequestId, command: Command, readable: Option<Filter>) -> Authorized {
         let (command, readable) =
             if self.is_guarded() { self.with_readable(command, readable) } else { (command, readable) };
-        if shares_batch(&command) {
+        if readable.is_none() && shares_batch(&command) {
             return Authorized::Request(ClientRequest::Command { request, command });
         }
         let unless_set = match &command {
