@@ -207,12 +207,12 @@ const NAMES: &[&str] = &[
     "unattended",
 ];
 
-/// The names that a file may no longer use, each with the present name and an example of its value.
+/// The names that a file may no longer use, each with the present name and the unit that its number had.
 const RENAMED: [(&str, &str, &str); 4] = [
-    ("allow_push_back", "allow_block", "false"),
-    ("log_bytes", "retention_size", "\"4 GiB\""),
-    ("log_days", "retention_age", "\"7d\""),
-    ("keep_alive_ms", "keep_alive", "\"500ms\""),
+    ("allow_push_back", "allow_block", ""),
+    ("log_bytes", "retention_size", " B"),
+    ("log_days", "retention_age", "d"),
+    ("keep_alive_ms", "keep_alive", "ms"),
 ];
 
 impl Settings {
@@ -329,8 +329,19 @@ fn place_of(name: Range<usize>, value: &Spanned<DeValue<'_>>) -> Range<usize> {
 
 /// Refuses the names and values that have been renamed, and a heartbeat interval without a unit.
 fn check_names(table: &DeTable<'_>) -> Result<(), NodeError> {
-    if let Some((old, new, value)) = RENAMED.iter().find(|(old, ..)| table.contains_key(*old)) {
-        return Err(NodeError::Config(format!("`{old}` is now called `{new}`: write it as in {new} = {value}")));
+    let renamed = RENAMED.iter().filter_map(|(old, new, unit)| {
+        let line = match table.get(*old)?.get_ref() {
+            DeValue::Integer(number) if number.radix() == 10 && !unit.is_empty() => {
+                format!(": write {new} = \"{number}{unit}\"")
+            }
+            DeValue::Boolean(value) if unit.is_empty() => format!(": write {new} = {value}"),
+            _ => String::new(),
+        };
+        Some(format!("`{old}` is now called `{new}`{line}"))
+    });
+    let renamed: Vec<String> = renamed.collect();
+    if !renamed.is_empty() {
+        return Err(NodeError::Config(renamed.join("; ")));
     }
     for name in ["full_link", "slow_subscriber"] {
         if table.get(name).and_then(|value| value.get_ref().as_str()) == Some("push_back") {
@@ -383,10 +394,18 @@ mod tests {
     #[test]
     fn a_renamed_setting_is_refused_with_its_present_name() {
         let error = |text: &str| Settings::from_toml(text).unwrap_err().to_string();
-        for (old, new, value) in RENAMED {
-            assert!(error(&format!("{old} = 1")).contains(&format!("`{old}` is now called `{new}`")), "{old}");
-            Settings::from_toml(&format!("{new} = {value}")).unwrap();
+        let lines = [
+            ("allow_push_back = true", "allow_block = true"),
+            ("log_bytes = 50_000_000_000", "retention_size = \"50000000000 B\""),
+            ("log_days = 60", "retention_age = \"60d\""),
+            ("keep_alive_ms = 1500", "keep_alive = \"1500ms\""),
+        ];
+        let all = error(&lines.map(|(old, _)| old).join("\n"));
+        for (old, present) in lines {
+            assert!(error(old).ends_with(&format!("write {present}")) && all.contains(present), "{old}: {all}");
+            Settings::from_toml(present).unwrap();
         }
+        assert!(error("log_days = 'x'").ends_with("`log_days` is now called `retention_age`"));
         for name in ["full_link", "slow_subscriber"] {
             assert!(error(&format!("{name} = 'push_back'")).contains(&format!("write {name} = \"block\"")), "{name}");
         }

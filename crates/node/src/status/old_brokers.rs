@@ -68,7 +68,7 @@ impl OldBrokers {
         }
         let cause = format!("brokers were refused because they are too old to link with release {OWN_RELEASE}: {list}");
         let remedy =
-            format!("upgrade them to {OLDEST_RELEASE} or later; until then, they work as if they were offline");
+            format!("upgrade them to {OLDEST_RELEASE} or later; until then, they can link only with older brokers");
         Some(Problem::new("broker_too_old", cause, remedy))
     }
 }

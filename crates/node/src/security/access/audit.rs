@@ -45,7 +45,7 @@ impl Audit {
         let (count, right) = match denial.right {
             Right::Publish => (&self.publications, "publish"),
             Right::Subscribe => (&self.subscriptions, "subscribe"),
-            _ => (&self.others, "operate"),
+            _ => (&self.others, "admin"),
         };
         count.fetch_add(1, Ordering::Relaxed);
         let Some(times) = self.count_to_log(denial) else { return };
