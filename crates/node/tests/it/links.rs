@@ -8,7 +8,8 @@ use crate::support::{
 use enroute_node::{Node, NodeConfig, StopReason, Subscribed};
 use enroute_types::{BrokerId, Role};
 use enroute_wire::{
-    BROKER_PROTOCOL, ControlFrame, FrameReader, Hello, HelloAck, RefusalCode, ShortText, Traffic, VersionRange,
+    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, FrameReader, Hello, HelloAck, RefusalCode, ShortText, Traffic,
+    VersionRange,
 };
 use futures::{AsyncWriteExt, StreamExt};
 use libp2p::identity::Keypair;
@@ -230,7 +231,7 @@ async fn an_old_dialler_is_refused_and_reported_until_it_is_upgraded() {
         let node = listening().await;
         let key = Keypair::generate_ed25519();
         let mut old = RawPeer::connect_as(key.clone(), address(&node)).await;
-        let hello = of_release("0.1.6", role, hello_of(&old, VersionRange { min: 1, max: 2 }));
+        let hello = of_release("0.1.6", role, hello_of(&old, BROKER_VERSIONS));
         let refused = refused_hello(&mut old, hello).await;
         assert_eq!(refused.code, RefusalCode::Version);
         for part in ["release 0.1.6", env!("CARGO_PKG_VERSION"), "upgrade the broker van", "0.1.7 or later"] {
@@ -262,10 +263,11 @@ async fn a_dialler_of_the_first_protocol_is_told_to_upgrade() {
 async fn the_oldest_supported_release_is_accepted_in_its_own_version() {
     let node = listening().await;
     let mut peer = RawPeer::connect(address(&node)).await;
-    let hello = of_release("0.1.7", Role::Core, hello_of(&peer, VersionRange { min: 1, max: 2 }));
+    let hello = of_release("0.1.7", Role::Core, hello_of(&peer, BROKER_VERSIONS));
     let mut control = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
     let answer = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
-    assert!(matches!(ControlFrame::decode(&answer), Ok(ControlFrame::HelloAck(HelloAck { version: 2, .. }))));
+    // The decoder of this release would expect the highest version that it has in common with the node.
+    assert_eq!((answer.kind, &answer.content[..2]), (enroute_wire::Kind::HelloAck, &2u16.to_le_bytes()[..]));
 }
 
 /// Listens for control streams, without any of a broker's logic.
