@@ -16,7 +16,7 @@ pub struct Home {
     pub addresses: Vec<String>,
 }
 
-/// The flow control limits of one consumer of a shared [durable subscription](Command::SubscribeDurably).
+/// The flow control limits of one consumer of a shared [durable subscription](crate::Command::SubscribeDurably).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerLimits {
     /// The maximum number of unacknowledged events. Use 1 for slow jobs, and more for high throughput.
@@ -32,7 +32,7 @@ impl Default for ConsumerLimits {
     }
 }
 
-/// The options of a member of a [queue group](Command::Join).
+/// The options of a member of a [queue group](crate::Command::Join).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberOptions {
     /// The maximum number of unacknowledged events. Use 1 for slow jobs, and more for high throughput.
@@ -69,7 +69,7 @@ pub enum Mode {
 pub enum Purpose {
     /// An ordinary event with its delivery guarantee.
     Event(Mode),
-    /// A durable event of an [idempotent producer](Command::Publisher), with its sequence number.
+    /// A durable event of an [idempotent producer](crate::Command::Publisher), with its sequence number.
     Numbered(u64),
     /// A request that any recipient may reply to, with a random token.
     Request(u64),
