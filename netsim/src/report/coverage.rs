@@ -1,4 +1,4 @@
-//! What the oracle has checked, and what it has excused.
+//! The counts of the oracle's checks and excused losses.
 
 use crate::oracle::history::History;
 use crate::oracle::undetectable::Excused;

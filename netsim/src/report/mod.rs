@@ -95,7 +95,7 @@ pub struct Report {
     pub overloaded: Vec<String>,
     /// The figures of each link.
     pub links: Vec<LinkLine>,
-    /// What the oracle has checked and excused.
+    /// The oracle's checks and excused losses.
     #[serde(flatten)]
     pub coverage: Coverage,
     /// The deliveries that were lost before the first `settle` and the first fault. The verdicts count them too.

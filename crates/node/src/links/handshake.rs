@@ -464,7 +464,8 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     )))
 }
 
-/// Refuses a broker whose release is too old. It follows admission, so that no stranger can degrade this broker's health.
+/// Refuses a broker whose release is too old. It follows admission, so that an unauthorised peer cannot degrade
+/// this broker's health.
 fn check_release(hello: &Hello) -> Result<(), HandshakeError> {
     let Some(release) = old_release_of(hello) else { return Ok(()) };
     let label = broker_label(hello.broker, hello.software.as_str());

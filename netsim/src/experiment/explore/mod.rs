@@ -92,7 +92,7 @@ pub struct Explored {
     pub virtual_time_us: u64,
     /// The failing seeds, in order.
     pub failures: Vec<Failed>,
-    /// What the oracle has checked and excused in all runs.
+    /// The oracle's checks and excused losses in all runs.
     #[serde(flatten)]
     pub coverage: Coverage,
     /// The failing seeds, by the kind of the schedule that failed.

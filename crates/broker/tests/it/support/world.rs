@@ -140,7 +140,7 @@ pub(crate) struct World {
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
     pub(crate) replicated: BTreeSet<BrokerId>,
-    /// What happens to the event frames on a link, by its ends in the direction of travel.
+    /// The function that changes or drops the event frames on a link, by its ends in the direction of travel.
     pub(crate) tampering: BTreeMap<[BrokerId; 2], Tampering>,
     /// The time that the monotonic clock of each paused machine has missed.
     lags: BTreeMap<BrokerId, Duration>,
