@@ -158,11 +158,12 @@ pub(crate) fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
 }
 
 /// The kind of a stream. Each broker has one stream for each delivery guarantee.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Stream {
     /// Kept in memory, and ends with the broker's incarnation.
     Reliable,
     /// Stored in the log, and continues after a restart.
+    #[default]
     Durable,
 }
 

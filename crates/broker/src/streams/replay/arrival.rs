@@ -1,6 +1,7 @@
 //! Decides whether a replay has the events of a source that was unreachable.
 
-use super::{Barrier, Key, Namespace, Replays};
+use super::source_read::Barrier;
+use super::{Key, Namespace, Replays};
 use crate::envelope::{PositionKind, Stream};
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
@@ -51,7 +52,7 @@ impl Replays {
         self.roll_calls.remove(&Some(leaf));
         for key in self.askers_of(leaf) {
             let progress = self.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&leaf));
-            if let Some(Barrier::Sent(at)) = progress.map(|it| &mut it.barrier) {
+            if let Some(Barrier::Sent(at)) = progress.map(|it| &mut it.read.barrier) {
                 *at = now;
             }
         }

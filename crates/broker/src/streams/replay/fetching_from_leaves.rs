@@ -20,7 +20,7 @@ pub(super) struct FetchingFromLeaves {
 
 /// The progress of a replay in a leaf's stream, if it is still catching up.
 fn catching_up(replay: Option<&Replay>, leaf: BrokerId, now: Time) -> Option<&Progress> {
-    replay?.sources.get(&leaf).filter(|it| !it.is_live && now < it.active_at + STALL_TIMEOUT)
+    replay?.sources.get(&leaf).filter(|it| !it.is_live && now < it.read.active_at + STALL_TIMEOUT)
 }
 
 impl FetchingFromLeaves {
@@ -42,7 +42,7 @@ impl FetchingFromLeaves {
         self.by_leaf.retain(|leaf, keys| {
             // A silent response may still continue, without another fetch that would list its replay again.
             let is_open = |key: &Key| {
-                replays.get(key).and_then(|it| it.sources.get(leaf)).is_some_and(|it| it.fetching.is_open())
+                replays.get(key).and_then(|it| it.sources.get(leaf)).is_some_and(|it| it.read.fetching.is_open())
             };
             keys.retain(|key| is_open(key) || catching_up(replays.get(key), *leaf, now).is_some());
             !keys.is_empty()

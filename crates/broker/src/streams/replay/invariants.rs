@@ -16,7 +16,7 @@ impl Replays {
         for (number, (key, source)) in &self.fetches {
             let progress = self.replays.get(key).and_then(|replay| replay.sources.get(source));
             ensure!(
-                progress.is_some_and(|it| it.fetching.number() == Some(*number)),
+                progress.is_some_and(|it| it.read.fetching.number() == Some(*number)),
                 "{key:?} has forgotten its fetch from {source}"
             );
         }
@@ -38,7 +38,7 @@ impl Replays {
             "{key:?} awaits more acknowledgements than it has sent"
         );
         for (source, progress) in &replay.sources {
-            let fetch = progress.fetching.number().map(|number| self.fetches.get(&number));
+            let fetch = progress.read.fetching.number().map(|number| self.fetches.get(&number));
             ensure!(
                 fetch.is_none_or(|it| it.is_some_and(|(owner, from)| (owner, from) == (key, source))),
                 "{key:?} waits for a fetch from {source} that has been closed"

@@ -25,9 +25,11 @@ mod plain_copies;
 mod read_ahead;
 mod relay;
 mod relaying;
+mod response;
 mod resume;
 mod roll_call;
 mod room;
+mod source_read;
 mod standby;
 mod starts;
 mod status;
@@ -42,14 +44,12 @@ pub(crate) use resume::Reach;
 
 use super::archive::Archive;
 use super::base::Base;
-use super::fetch::Fetch;
 use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
 use super::readers::ReplayLag;
 use super::roster::{concerns, state_bound};
 use super::shared::{gap_of, unknown_age_mark};
-use super::signals::Margin;
-use crate::common::{Backoff, Batch, FilterIndex, PeerFilter, Room, Window};
+use crate::common::{Batch, FilterIndex, PeerFilter, Room, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::event_id;
 use crate::envelope::{
@@ -64,6 +64,7 @@ use enroute_filter::{Event, Filter};
 use fetching_from_leaves::FetchingFromLeaves;
 use read_ahead::ReadAhead;
 use relay::Relays;
+use source_read::SourceRead;
 use standby::Standby;
 use starts::Starts;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// All replays of this broker.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
+    /// The kind of stream that they read.
+    stream: Stream,
     index: FilterIndex<Key>,
     replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
@@ -249,17 +252,10 @@ impl Replay {
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     offset: Position,
-    fetching: Fetching,
-    /// The time of the last fetch, or of the last message of its response.
-    active_at: Time,
-    /// The margin of the last fetch beyond the window.
-    margin: Margin,
-    retry: Backoff,
+    read: SourceRead,
     is_live: bool,
     /// This broker's cursor in the stream at the end of the last response.
     passed: Position,
-    /// The source's downtime for the following events of the pending fetch.
-    downtime: Duration,
     /// Whether the responses may still be before the window. The source starts early, and ignores its downtime.
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.
@@ -268,45 +264,8 @@ struct Progress {
     last_gap: Option<Gap>,
     /// The position from which a restored source has last led the replay back.
     abandoned: Position,
-    barrier: Barrier,
     /// Whether a feed has skipped events, so that the leaf needs the position at the end of the response.
     needs_mark: bool,
-}
-
-/// The state of a replay's last fetch from a source.
-#[derive(Clone, Copy, Debug, Default)]
-enum Fetching {
-    #[default]
-    Idle,
-    Open(Fetch),
-    /// The response to the fetch with this number has ended behind the broker's cursor. The next fetch is sent when
-    /// this one's timer expires.
-    Resting(u64),
-}
-
-impl Fetching {
-    /// The number under which [`Replays::fetches`] lists the fetch.
-    fn number(self) -> Option<u64> {
-        match self {
-            Fetching::Idle => None,
-            Fetching::Open(fetch) => Some(fetch.number()),
-            Fetching::Resting(number) => Some(number),
-        }
-    }
-
-    fn is_open(self) -> bool {
-        matches!(self, Fetching::Open(_))
-    }
-}
-
-/// The state of the [barrier](crate::envelope::barrier) that precedes the first fetch from a leaf broker's stream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Barrier {
-    #[default]
-    NotSent,
-    /// The first attempt was made, or the proxy last reported progress, at this time.
-    Sent(Time),
-    Done,
 }
 
 /// Reports the events that a replay has dropped. A subsystem needs no report, because those were only early deliveries.
@@ -599,7 +558,7 @@ impl Replays {
             base.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
         }
         for (source, progress) in replay.sources {
-            let Some(fetch_id) = progress.fetching.number() else { continue };
+            let Some(fetch_id) = progress.read.fetching.number() else { continue };
             self.fetches.remove(&fetch_id);
             net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
             base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);

@@ -69,7 +69,7 @@ impl Replays {
             true => archiver.sources.insert(source, Progress::by_time()),
             false => archiver.sources.remove(&source),
         };
-        if let Some(fetch_id) = previous.and_then(|it| it.fetching.number()) {
+        if let Some(fetch_id) = previous.and_then(|it| it.read.fetching.number()) {
             self.close_fetch(fetch_id, &mut net.cx);
             base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
         }
