@@ -27,7 +27,13 @@ impl Broker {
             return net.cx.refuse(client, request, refusal);
         }
         match command {
-            Command::Subscribe { name, filter } => local.clients.on_subscribe(client, request, name, filter, net),
+            Command::Subscribe { name, filter } => {
+                let at_leaf = net.cx.config.leaf.then(|| name.clone());
+                local.clients.on_subscribe(client, request, name, filter, net);
+                if let Some(name) = at_leaf {
+                    streams.on_subscribed(client, &name, local, &mut net.cx);
+                }
+            }
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
             Command::Advertise { name, filter } => local.clients.on_advertise(client, request, name, filter, net),
             Command::Unadvertise { name } => local.clients.on_unadvertise(client, request, name, net),
@@ -80,6 +86,7 @@ impl Broker {
             || streams.end_replay(&(Namespace::of_client(client), name.clone()), net)
             || local.groups.leave_group(client, &name, &mut local.requests, net)
             || streams.durables.detach_consumer(client, &name, &mut streams.journal, net);
+        streams.on_unsubscribed(&mut net.cx);
         let reply = if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) };
         net.cx.reply(client, request, reply);
     }
@@ -91,6 +98,7 @@ impl Broker {
         net.interest.drop_waits_of_client(client, &mut net.cx);
         streams.durables.on_client_disconnected(client, &mut streams.journal, net);
         streams.end_replays(client, net);
+        streams.on_unsubscribed(&mut net.cx);
         streams.cancel_upload_calls(client, net);
         net.cx.delays.forget_client(client);
         local.groups.leave_groups(client, &mut local.requests, net);

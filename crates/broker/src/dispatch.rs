@@ -152,12 +152,11 @@ impl Broker {
         self.settle_internal_receivers();
     }
 
-    /// Lets the retrieval and the map of retained messages empty their queues.
+    /// Lets the map of retained messages empty its queue.
     #[inline]
     fn settle_internal_receivers(&mut self) {
-        while self.streams.run_retrieval(&mut self.local, &mut self.net)
-            || self.streams.durables.retained.keeps_retained()
-                && self.retained.settle(&mut self.streams, &mut self.local, &mut self.net)
+        while self.streams.durables.retained.keeps_retained()
+            && self.retained.settle(&mut self.streams, &mut self.local, &mut self.net)
         {
             self.settle_all();
         }
@@ -222,13 +221,11 @@ impl Broker {
             | Timer::Probe(..)
             | Timer::Resume(..)
             | Timer::Prompt(..)
-            | Timer::CheckAudit(..)
             | Timer::SendAck(..)
             | Timer::RetryReplay(..)
             | Timer::CheckReplays
             | Timer::SourceUnreachable(..)
-            | Timer::RequestFeed
-            | Timer::CheckRetrieval
+            | Timer::RequestFeed(_)
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
             | Timer::SendRoster(..)
@@ -238,13 +235,13 @@ impl Broker {
             | Timer::UploadDeadline
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
-            | Timer::ReviewPartition
+            | Timer::ReviewUnheardRuns
             | Timer::StandIn
             | Timer::ReportRetired(_)
             | Timer::CheckDelays
             | Timer::CheckIdleDelays
             | Timer::EndReliableStream(..)
-            | Timer::SendBookmarks
+            | Timer::PassSources(_)
             | Timer::StoreOffsets
             | Timer::PostponeKeys
             | Timer::LookupDeadline
@@ -494,7 +491,7 @@ impl Broker {
                 if has_restarted {
                     self.drop_peer_state(origin);
                     self.streams.expect_prompt(origin, &mut self.net);
-                    self.streams.on_source_restarted(origin, record.version.incarnation, &self.local, &mut self.net.cx);
+                    self.streams.on_source_restarted(origin, record.version.incarnation, &self.local, &mut self.net);
                 }
                 self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {

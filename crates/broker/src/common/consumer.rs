@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most events that a consumer may leave unacknowledged.
-const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
+pub(crate) const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
 /// The most bytes that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
@@ -174,6 +174,11 @@ struct InFlight {
 impl Window {
     pub(crate) fn has_room(&self) -> bool {
         !is_window_full(self.unacknowledged.len(), self.bytes)
+    }
+
+    /// As [`Window::has_room`], with another limit on the number of deliveries.
+    pub(crate) fn is_below(&self, events: usize) -> bool {
+        self.unacknowledged.len() < events && self.bytes < MAX_UNACKNOWLEDGED_BYTES
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -21,7 +21,7 @@ pub use checkpoint::Checkpoint;
 pub(crate) use checkpoint::{Deferred, Piece};
 pub use cleanup::CleanupBudget;
 pub use consumer::is_window_full;
-pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
+pub(crate) use consumer::{FilterIndex, MAX_UNACKNOWLEDGED_EVENTS, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, cover};
 pub(crate) use expense::Expense;
 pub(crate) use match_pool::MatchPool;

@@ -1,7 +1,7 @@
 //! The readers that have been notified of an unreachable source, and have not caught up with it yet.
 
 use super::{Context, Timer};
-use crate::envelope::{Inquiry, Origin, PositionKind, Stream};
+use crate::envelope::{Inquiry, Origin, Stream};
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Problem, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -91,19 +91,6 @@ impl Delays {
             Waiter::Subscription(name) => Some(name.clone()),
             _ => None,
         })
-    }
-
-    /// For each source, the earliest position after which one of the selected clients lacks durable events. Only
-    /// the delays that were reported `until` a time count.
-    pub(crate) fn starts(&self, until: Time, is_selected: impl Fn(ClientId) -> bool) -> BTreeMap<BrokerId, Position> {
-        let selected = self.open.iter().filter(|(waiter, _)| matches!(waiter, Waiter::Client(it) if is_selected(*it)));
-        let mut starts = BTreeMap::new();
-        for (&(source, stream), &Delay { after, reported_at, .. }) in selected.flat_map(|(_, open)| open) {
-            if stream == Stream::Durable && after.is_entry() && reported_at <= until {
-                starts.entry(source).and_modify(|start| *start = after.min(*start)).or_insert(after);
-            }
-        }
-        starts
     }
 
     /// Whether a backfill, or the feed or relay of a leaf, waits for a source. This broker's cursor does not show that.

@@ -17,7 +17,7 @@ use crate::{
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(crate) use delays::{Delay, Delays, Waiter};
 pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
-pub(crate) use timers::{Timer, Timers};
+pub(crate) use timers::{Restart, Timer, Timers};
 pub(crate) use wall_clock::{Lag, MAX_CLOCK_SKEW, WallClock, dated};
 
 /// A driver notices a dead link within this time and three keep-alive intervals.
@@ -60,7 +60,7 @@ pub(crate) struct Context {
     pub(crate) round_trips: RoundTrips,
     /// The peers whose latest statements show a supported release. Between a leaf broker and its core broker, that
     /// holds for the whole path.
-    pub(crate) confirmed: BTreeSet<BrokerId>,
+    pub(crate) confirmed: BTreeMap<BrokerId, Statement>,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
     pub(crate) delays: Delays,
@@ -105,7 +105,7 @@ impl Context {
             reader_memory: ReaderMemory::default(),
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
-            confirmed: BTreeSet::new(),
+            confirmed: BTreeMap::new(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
             delays: Delays::default(),
@@ -312,6 +312,11 @@ impl Context {
     /// The latest time at which an event of this age can have been published. Transit only adds to the age.
     pub(crate) fn latest_publish_time(&self, age: Duration) -> Time {
         Time(self.now.0.saturating_sub(self.wall_clock.least_elapsed(age, self.now).as_micros() as u64))
+    }
+
+    /// The longest time that can have passed since a moment, if the machine was paused.
+    pub(crate) fn longest_since(&self, time: Time) -> Duration {
+        self.now.since(time) + self.wall_clock.paused_since(time)
     }
 
     /// Schedules the next cleanup step. The delay of one microsecond ends the current input, which runs all due timers.

@@ -20,8 +20,6 @@ pub(crate) enum Receiver {
 pub(crate) enum Subsystem {
     /// The intake of retained messages.
     Intake,
-    /// The retrieval of the MQTT messages of a leaf's outage.
-    Retrieval,
     /// The backfill with this number.
     Backfill(u64),
 }
@@ -79,7 +77,6 @@ pub(crate) struct Crossing {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     pub(crate) intake: Vec<Received>,
-    pub(crate) retrieval: Vec<Received>,
     /// The results of all backfills in their common order, each after the number of its backfill.
     pub(crate) backfills: Vec<(u64, Received)>,
     /// The numbers of the responses to sessions whose filters have propagated.
@@ -90,13 +87,12 @@ impl Queues {
     pub(crate) fn push(&mut self, to: Subsystem, received: Received) {
         match to {
             Subsystem::Intake => self.intake.push(received),
-            Subsystem::Retrieval => self.retrieval.push(received),
             Subsystem::Backfill(number) => self.backfills.push((number, received)),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let Queues { intake, retrieval, backfills, sessions } = self;
-        intake.is_empty() && retrieval.is_empty() && backfills.is_empty() && sessions.is_empty()
+        let Queues { intake, backfills, sessions } = self;
+        intake.is_empty() && backfills.is_empty() && sessions.is_empty()
     }
 }

@@ -4,6 +4,15 @@ use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, LinkId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The start of a source's incarnation, which ends the reliable stream of an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Restart {
+    pub(crate) source: BrokerId,
+    pub(crate) incarnation: u64,
+    /// The run that this broker was reading when it learnt of that.
+    pub(crate) ended: u64,
+}
+
 /// The purpose of a timer. Each value is scheduled at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
@@ -65,8 +74,6 @@ pub(crate) enum Timer {
     Probe(BrokerId, Stream),
     /// Stream messages to a broker that were put off are due.
     Resume(BrokerId, Stream),
-    /// A fetch of an audit has no response.
-    CheckAudit(u64),
     /// Ask a known source of durable events for a prompt.
     Prompt(BrokerId),
     /// A reader acknowledges its offset in a stream.
@@ -77,10 +84,8 @@ pub(crate) enum Timer {
     CheckReplays,
     /// A source may have been unreachable for long enough to report a gap.
     SourceUnreachable(Origin),
-    /// A leaf broker requests the feed for its changed durable subscriptions.
-    RequestFeed,
-    /// A leaf broker checks the retrieval of missed messages.
-    CheckRetrieval,
+    /// A leaf broker requests a feed for its changed readers.
+    RequestFeed(Stream),
     /// The events that were fetched ahead for this leaf's feed are dropped.
     DropReadAhead(BrokerId),
     /// The log records which sources and homes are still in contact.
@@ -103,8 +108,8 @@ pub(crate) enum Timer {
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.
     SettleArchive,
-    /// A hub checks whether it is cut off from sources that its leaves may want.
-    ReviewPartition,
+    /// A hub checks the reliable runs that only the feeds of its leaves know.
+    ReviewUnheardRuns,
     /// The archive reads more events of absent leaves.
     StandIn,
     /// The archive has had time to bring the last events of this retired leaf.
@@ -113,10 +118,10 @@ pub(crate) enum Timer {
     CheckDelays,
     /// The delays have not been checked for a long time.
     CheckIdleDelays,
-    /// A source has begun this incarnation, and has not stated the scope of its lost reliable events in time.
-    EndReliableStream(BrokerId, u64),
-    /// The idle readers of the archive get their bookmarks.
-    SendBookmarks,
+    /// A source has begun an incarnation, and has not stated the scope of the lost events of an earlier one in time.
+    EndReliableStream(Restart),
+    /// The idle feeds get their positions, and the idle readers of the archive their bookmarks.
+    PassSources(Stream),
     /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
     /// The idempotency keys get back the time of a suspend.

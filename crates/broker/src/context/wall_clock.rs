@@ -4,7 +4,7 @@
 //!    clients' messages state, so that every broker orders and expires them alike.
 //! 2. A forward step may mean that the machine was paused, and that all its other clocks have missed that time. An event
 //!    then seems to be older than subscriptions that it follows. The step therefore counts in favour of delivery.
-//!    It does not widen an audit or a retrieval, where a mere correction would cause false gaps and repeats.
+//!    So does the time of a peer whose lead over this broker's clock has grown, which shows the pause before the step.
 //! 3. The time at the start has measured the downtime before this run. It is refuted if the clock is set later, or if a
 //!    leaf's core broker states a later time.
 
@@ -20,6 +20,8 @@ pub(crate) const MAX_CLOCK_SKEW: u64 = 60_000_000;
 const EARLIEST_TIME: u64 = 1_577_836_800_000_000;
 /// The steps that may be pauses. A shorter one is noise, and a longer one has set the clock.
 const PAUSES: Range<Duration> = Duration::from_secs(1)..Duration::from_hours(365 * 24);
+/// A peer states whole seconds, and clocks drift, so its lead may grow by this much without a pause.
+const LEAD_TOLERANCE: Duration = Duration::from_secs(2);
 /// Beyond this number, the two oldest pauses count as one.
 const MAX_PAUSES: usize = 8;
 
@@ -30,6 +32,8 @@ pub(crate) struct WallClock {
     own_offset: Option<i64>,
     /// The same for the last parent that has stated its time.
     parent_offset: Option<i64>,
+    /// The same for the last peer that has stated its time, plus the pauses since.
+    peer_offset: Option<i64>,
     /// Whether the broker has had a link. A step before that has only set the clock of a machine that was booting.
     has_had_link: bool,
     /// Oldest first.
@@ -62,16 +66,44 @@ impl WallClock {
         self.is_start_refuted |= self.start_offset.get_or_insert(offset).abs_diff(offset) > MAX_CLOCK_SKEW;
         let step = self.own_offset.replace(offset).and_then(|old| u64::try_from(offset.saturating_sub(old)).ok());
         let Some(micros) = step else { return };
-        let length = Duration::from_micros(micros);
         if !self.has_had_link {
-            self.lags.extend((micros > MAX_CLOCK_SKEW).then_some(Lag { micros, until }));
-        } else if PAUSES.contains(&length) {
-            self.pauses.push(Pause { at: now, length });
-            if self.pauses.len() > MAX_PAUSES {
-                let oldest = self.pauses.remove(0);
-                self.pauses[0].length += oldest.length;
-            }
+            return self.lags.extend((micros > MAX_CLOCK_SKEW).then_some(Lag { micros, until }));
         }
+        // A step that only catches up with a peer has counted already, or is a correction.
+        let beyond_peer =
+            self.peer_offset.map_or(micros, |peer| u64::try_from(offset.saturating_sub(peer)).unwrap_or(0));
+        let micros = micros.min(beyond_peer);
+        if self.note_pause(Duration::from_micros(micros), now) {
+            self.peer_offset = self.peer_offset.map(|peer| peer.saturating_add_unsigned(micros));
+        }
+    }
+
+    /// Records a pause that ends now, and returns whether its length is that of one.
+    fn note_pause(&mut self, length: Duration, now: Time) -> bool {
+        let is_pause = PAUSES.contains(&length);
+        self.pauses.extend(is_pause.then_some(Pause { at: now, length }));
+        if self.pauses.len() > MAX_PAUSES {
+            let oldest = self.pauses.remove(0);
+            self.pauses[0].length += oldest.length;
+        }
+        is_pause
+    }
+
+    /// Applies rule 2 to the time of a peer, which has taken at most `transit`. Returns whether it has shown a pause.
+    ///
+    /// The first peer is compared with the machine's clock, but only if the broker `has_waited` for it. Before that, no
+    /// subscription has been confirmed, and a device that boots with a slow clock would get the events of its past.
+    pub(crate) fn compare_with_peer(&mut self, seconds: u64, transit: Duration, has_waited: bool, now: Time) -> bool {
+        let Ok(time) = i64::try_from(seconds.saturating_mul(1_000_000)) else { return false };
+        let offset = time.wrapping_sub_unsigned(now.0);
+        let growth = self.peer_offset.or(self.own_offset.filter(|_| has_waited)).map(|it| offset.saturating_sub(it));
+        // A slightly earlier time may only have been delayed.
+        if self.peer_offset.is_none() || growth.is_some_and(|it| it > 0 || it.unsigned_abs() > MAX_CLOCK_SKEW) {
+            self.peer_offset = Some(offset);
+        }
+        let growth = Duration::from_micros(growth.and_then(|it| u64::try_from(it).ok()).unwrap_or(0));
+        let tolerance = LEAD_TOLERANCE + transit;
+        growth > tolerance && self.note_pause(growth + tolerance, now)
     }
 
     /// Applies rule 3 to the time of the core broker. An earlier one proves nothing, because it may have been delayed.
@@ -169,6 +201,35 @@ mod tests {
         assert_eq!([elapsed(1), elapsed(50), elapsed(200)], [HOUR - HOUR / 100, HOUR, 99 * HOUR]);
         clock.set(TODAY + 112 * HOUR, step + 2 * HOUR);
         assert_eq!([Time(0), step + HOUR].map(|time| clock.paused_since(time)), [100 * HOUR, HOUR]);
+    }
+
+    #[test]
+    fn a_pause_counts_once_whether_a_peer_or_a_step_shows_it_first() {
+        for is_peer_first in [true, false] {
+            let mut clock = WallClock::default();
+            clock.set(TODAY, Time(0));
+            clock.note_link();
+            assert!(!clock.compare_with_peer(TODAY.as_secs(), Duration::ZERO, false, Time(0)));
+            if !is_peer_first {
+                clock.set(TODAY + HOUR, Time(0));
+            }
+            let is_shown = clock.compare_with_peer((TODAY + HOUR).as_secs(), Duration::ZERO, true, Time(0));
+            clock.set(TODAY + HOUR, Time(0));
+            assert_eq!(is_shown, is_peer_first);
+            assert_eq!(clock.paused_since(Time(0)), if is_peer_first { HOUR + LEAD_TOLERANCE } else { HOUR });
+        }
+    }
+
+    #[test]
+    fn a_slow_clock_is_a_pause_only_if_the_broker_has_waited_for_its_first_peer() {
+        for has_waited in [true, false] {
+            let mut clock = WallClock::default();
+            clock.set(TODAY, Time(0));
+            assert_eq!(
+                clock.compare_with_peer((TODAY + HOUR).as_secs(), Duration::ZERO, has_waited, Time(0)),
+                has_waited
+            );
+        }
     }
 
     #[test]

@@ -68,11 +68,6 @@ impl Broker {
     }
 
     pub(super) fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        let is_starting = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().is_empty());
-        if is_starting && self.local.clients.retrieving().next().is_some() {
-            // These subscriptions count from their creation, and not from their confirmation.
-            self.streams.on_path_lost(&mut self.net);
-        }
         let Network { cx, interest, router } = &mut self.net;
         interest.check_parent_message(&message)?;
         match message {
@@ -85,9 +80,8 @@ impl Broker {
                     self.schedule_publish_deadline();
                 }
                 if change.has_path {
-                    self.streams.on_new_path(&mut self.net);
+                    self.streams.on_new_path(&self.local, &mut self.net);
                     self.retained.on_new_path(&self.streams, &mut self.net);
-                    self.streams.request_audits(&self.local, &mut self.net);
                     // Requests may have waited for the path.
                     self.net.interest.view_changed();
                 } else {
@@ -98,13 +92,11 @@ impl Broker {
             LeafMessage::Held { step, brokers, missing } => {
                 interest.on_parent_ack(step, brokers, missing, router, cx);
                 self.streams.release_feed_requests(&mut self.net);
-                self.streams.request_audits(&self.local, &mut self.net);
             }
             LeafMessage::Lease { number, lasts_us } => {
                 if interest.on_lease(number, lasts_us, router, cx) {
                     self.streams.send_streams_upstream(&mut self.net);
                 }
-                self.streams.request_audits(&self.local, &mut self.net);
             }
             LeafMessage::Revoke => interest.on_revoke(cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),

@@ -4,7 +4,7 @@
 //! wants every event that arrives.
 
 use super::lower::Lower;
-use super::sets::{FilterSets, SetClock};
+use super::sets::FilterSets;
 use crate::common::invariants::{Checked, ensure};
 use crate::common::{Batch, Expense, FilterIndex};
 use crate::context::{Context, Waiter};
@@ -207,11 +207,5 @@ impl SubscriptionStore {
             wanted.extend(conjunctions.map(|it| (keyed.subscribed_at, it)));
         }
         Wanted(wanted)
-    }
-
-    /// Requests a new feed for everything that is [wanted](SubscriptionStore::wanted).
-    pub(super) fn restart_feed(&self, sets: &FilterSets, lower: &mut Lower, net: &mut Network) {
-        let wanted = self.wanted(sets, lower.journal, |time| SetClock::read(&net.cx).to_local(time, &net.cx));
-        lower.leaf_streams.request_feed(&wanted, lower.readers, lower.journal, net);
     }
 }

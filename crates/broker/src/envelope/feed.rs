@@ -5,7 +5,7 @@
 //! [`DISPENSABLE`].
 
 use super::reserved::{BRIEF_FEED_BIT, DISPENSABLE, FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
-use super::{LostRange, StreamMessage};
+use super::{LostRange, Missed, StreamMessage};
 use crate::{BrokerId, EventId, Position};
 use bytes::Bytes;
 use std::time::Duration;
@@ -71,7 +71,17 @@ pub(crate) enum FeedItem {
     /// The leaf has been sent a position for every reachable source. A relay has a status message instead.
     CaughtUp,
     Gap(FeedGap),
-    Unreachable(BrokerId),
+    Unreachable(Absence),
+}
+
+/// A source that the proxy has given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Absence {
+    pub(crate) source: BrokerId,
+    /// The time since then, or since its loss. Release 0.1.7 states neither that nor the loss.
+    pub(crate) age: Duration,
+    /// Whether it is no longer expected.
+    pub(crate) is_lost: bool,
 }
 
 /// The move of a feed or relay across lost events.
@@ -101,8 +111,20 @@ impl FeedItem {
     /// Decodes a feed gap.
     pub(crate) fn of_gap(gap: FeedGap) -> FeedItem {
         match Position::from(gap.until) == Position::default() {
-            true => FeedItem::Unreachable(gap.until.origin),
+            true => FeedItem::Unreachable(Absence {
+                source: gap.until.origin,
+                age: gap.age,
+                is_lost: gap.after == Missed::NO_END,
+            }),
             false => FeedItem::Gap(gap),
+        }
+    }
+
+    /// The position that it moves a reader to, unless it is a gap.
+    pub(crate) fn position(&self) -> Option<EventId> {
+        match *self {
+            FeedItem::Event { id, .. } | FeedItem::Position(id) | FeedItem::Dispensable(id) => Some(id),
+            _ => None,
         }
     }
 
@@ -115,7 +137,7 @@ impl FeedItem {
     pub(crate) fn into_message(self, leaf: BrokerId, feed: Position, number: u64) -> (EventId, StreamMessage) {
         let nowhere = |origin| EventId { origin, incarnation: 0, sequence: 0 };
         let empty = |age| StreamMessage::FeedEvent { feed, number, age, event: Bytes::new() };
-        let gap = |after, age, lost| StreamMessage::FeedGap { feed, number, after, age, lost };
+        let gap = |after, age, lost| StreamMessage::FeedGap { feed, number, after, age, lost, scope: None };
         match self {
             FeedItem::Event { id, age, event } => (id, StreamMessage::FeedEvent { feed, number, age, event }),
             FeedItem::Position(id) => (id, empty(Duration::ZERO)),
@@ -124,7 +146,9 @@ impl FeedItem {
             FeedItem::Downtime { source, downtime } => (nowhere(source), empty(downtime)),
             FeedItem::CaughtUp => (nowhere(leaf), empty(Duration::ZERO)),
             FeedItem::Gap(FeedGap { after, until, age, lost }) => (until, gap(after, age, lost)),
-            FeedItem::Unreachable(source) => (nowhere(source), gap(Position::default(), Duration::ZERO, None)),
+            FeedItem::Unreachable(Absence { source, age, is_lost }) => {
+                (nowhere(source), gap(if is_lost { Missed::NO_END } else { Position::default() }, age, None))
+            }
         }
     }
 }
@@ -159,7 +183,8 @@ mod tests {
             FeedItem::Downtime { source: SOURCE, downtime: age },
             FeedItem::CaughtUp,
             FeedItem::Gap(FeedGap { after: Position::default(), until: id, age, lost: None }),
-            FeedItem::Unreachable(SOURCE),
+            FeedItem::Unreachable(Absence { source: SOURCE, age, is_lost: false }),
+            FeedItem::Unreachable(Absence { source: SOURCE, age, is_lost: true }),
         ];
         for item in items {
             assert_eq!(transmit(item.clone(), FeedKind::BriefFeed), item);

@@ -79,8 +79,16 @@ mod tests {
             assert_eq!(lane(live.to_bytes(Stream::Durable, named)), Lane::Durable);
             assert_eq!(lane(live.encode(Stream::Reliable, named, true)), Lane::Reliable);
             assert_eq!(lane(live.encode(Stream::Durable, named, true)), Lane::Durable);
-            let gap = StreamMessage::FeedGap { feed: at, number: 1, after: at, age: Default::default(), lost: None };
+            let gap = StreamMessage::FeedGap {
+                feed: at,
+                number: 1,
+                after: at,
+                age: Default::default(),
+                lost: None,
+                scope: None,
+            };
             assert_eq!(lane(gap.to_bytes(Stream::Durable, named)), Lane::Durable);
+            assert_eq!(lane(gap.to_bytes(Stream::Reliable, named)), Lane::Reliable);
         }
         assert_eq!(lane(LookupMessage::Query { number: 7, name: "orders".into() }.to_bytes()), Lane::Live);
         assert_eq!(lane(Bytes::from_static(&[1, 0])), Lane::Live);

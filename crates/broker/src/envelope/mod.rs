@@ -33,7 +33,7 @@ mod unknown_ages;
 pub(crate) use archive::{
     ArchiveEntry, ArchiveMessage, EntryKind, Page, Progress, bookmark_source, from_bookmark, is_bookmark, to_bookmark,
 };
-pub(crate) use feed::{FeedGap, FeedItem, FeedKind};
+pub(crate) use feed::{Absence, FeedGap, FeedItem, FeedKind};
 pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
@@ -53,19 +53,20 @@ pub(crate) use position::{PositionKind, event_id};
 pub(crate) use profile::{Credentials, InvitationTerms, LastRefusal, Profile, PublishBound, Stamped};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
+pub(crate) use reserved::LOCAL_CHAIN;
 pub use retained::without_retained;
 pub(crate) use retained::{
     ChangeCursor, Forgotten, HorizonSummary, Lacking, MapSummary, Occasion, Offer, RetainedMessage,
 };
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
-pub(crate) use signal::{Inquiry, LagReport, Missed, Recheck, Reported, Request, Signal};
+pub(crate) use signal::{Inquiry, LagReport, Missed, Request, Signal};
 pub(crate) use statement::Statement;
 pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{
-    Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, SharedReplay, SharedResponse,
-    Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, max_event_bytes,
-    predecessor_of,
+    Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, JoinedFeeds, MAX_FEED_STARTS, Origin, SharedReplay,
+    SharedResponse, Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy,
+    max_event_bytes, predecessor_of,
 };
 pub use stream::{announced_run, invites_to, invites_to_durable, is_control, is_housekeeping, is_statement};
 pub use test_marks::restore_tests;
@@ -218,7 +219,7 @@ mod tests {
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
             (
-                StreamMessage::FeedGap { feed: a, number: 8, after: b, age: Duration::ZERO, lost: None },
+                StreamMessage::FeedGap { feed: a, number: 8, after: b, age: Duration::ZERO, lost: None, scope: None },
                 90,
                 &[1, 2, 3, 4, 8],
                 b"",

@@ -1,9 +1,10 @@
 //! The rules for a frame between a leaf broker and its parent when the queue of that link is full.
 //!
-//! The **copy** of a reliable or durable event has neither a number nor a window, so the leaf cannot notice its loss.
+//! The **copy** of a reliable or durable event has neither a number nor a window, so a leaf that relies on it cannot
+//! notice its loss. That is a leaf of release 0.1.7, or one on a path with such a broker.
 //!
-//! 1. A dropped copy leaves a **report** in its place, which the leaf turns into a gap. The report thus precedes all
-//!    later copies of its stream. If the link fails before it has arrived, the audit starts before the dropped copy.
+//! 1. A dropped copy leaves a **report** in its place, which such a leaf turns into a gap. The report thus precedes all
+//!    later copies of its stream.
 //! 2. Until that report leaves the queue, it also covers the further copies of its stream that are dropped.
 //! 3. A copy can also be a message of the leaf's feed or relays. A message out of order then makes the leaf request
 //!    those again, even if no other follows.

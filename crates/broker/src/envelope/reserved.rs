@@ -15,8 +15,8 @@
 //! | 80, 81 | [lookups](lookup_kind) |
 //! | 192 to 200 | [retained messages](retained_kind) |
 //! | 190, 191 | [stored sessions](session_kind) |
-//! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
-//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kinds 70, 71 and 79 have only this form |
+//! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78 with the durable flag |
+//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream; the stream kinds 69 to 71 and 79, and the reliable feed, have only this form |
 //!
 //! # Numbers that no event or client has
 //!
@@ -28,6 +28,7 @@
 //! | an echo of probe 0 | a [statement](super::Statement) |
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or [no position](super::position) |
+//! | the chain [`LOCAL_CHAIN`] in a copy | the event stays within its site |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | numbers of a replay's fetch with bits from [`RESPONSE_LIMIT_SHIFT`] | a limit on the size of the response |
 //! | incarnations with [`BOOKMARK_BIT`] | a position in a hub's archive |
@@ -49,7 +50,7 @@
 //! Clients and drivers need these too: the bits of the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
 
-use crate::{BrokerId, ClientId};
+use crate::{BrokerId, ClientId, Position};
 
 /// First byte of a control message. No encoded event starts with it.
 pub(crate) const CONTROL_MARKER: u8 = 0xe5;
@@ -73,7 +74,9 @@ pub(super) mod stream_kind {
     pub(crate) const OFFER: u8 = 13;
     pub(crate) const PROXY_ENDED: u8 = 14;
     pub(crate) const SHARED_LIVE: u8 = 15;
-    /// These two are always packed. Otherwise they would have the numbers of other protocols.
+    /// These three are always packed, and so are the following kinds of the reliable stream. Otherwise they would have
+    /// the numbers of other protocols.
+    pub(crate) const JOINED_FEED_EVENTS: u8 = 69;
     pub(crate) const SHARED_REPLAY_RESPONSES: u8 = 70;
     pub(crate) const SHARED_FEED_EVENTS: u8 = 71;
     pub(crate) const FEED: u8 = 72;
@@ -192,6 +195,8 @@ pub(super) mod reply_kind {
 pub(super) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 /// The incarnation of a barrier's position. No stream has it.
 pub(super) const BARRIER_INCARNATION: u64 = u64::MAX;
+/// Marks the copy of a local event, which no feed brings.
+pub(crate) const LOCAL_CHAIN: Position = Position { incarnation: u64::MAX, number: 0 };
 /// Marks the incarnation of a position in a hub's archive. No clock reaches it.
 pub(super) const BOOKMARK_BIT: u64 = 1 << 49;
 /// Relays are numbered from here, and feeds from 1.

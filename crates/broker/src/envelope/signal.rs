@@ -15,10 +15,7 @@
 //! | partition | its age in microseconds; no number once the partition has ended |
 //! | lag | head; the microseconds for which the next event has waited, if it is live |
 //! | audited | id, the microseconds since the request |
-//! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
-//! | narrow missed | as in missed |
-//! | cleared | source |
-//! | statement | kind and number of an echo that answers no probe; the last hop, the bits of the statement; to a leaf, the core broker's time may follow |
+//! | statement | kind and number of an echo that answers no probe; the last hop, the bits of the statement; a core broker's time may follow |
 //! | unknown ages | source, first, last |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
@@ -30,7 +27,7 @@
 use super::Statement;
 use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
-use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
+use super::stream::{FeedRequest, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, AskStored, Stored};
 use super::{EventRange, RosterMessage, RunScope, Verdict, Witness};
 use crate::{BrokerId, EventId, Gap, Position};
@@ -70,6 +67,11 @@ impl Missed {
         Missed { source, after: Position::default(), until: Missed::NO_END, first: None, age: Duration::ZERO }
     }
 
+    /// The report of a gap whose events have at least this age.
+    pub(crate) fn of(gap: Gap, age: Duration) -> Missed {
+        Missed { source: gap.until.origin, after: gap.after.into(), until: gap.until.into(), first: None, age }
+    }
+
     pub(crate) fn to_gap(self) -> Gap {
         let id = |at: Position| EventId { origin: self.source, incarnation: at.incarnation, sequence: at.number };
         Gap { after: id(self.after), until: id(self.until) }
@@ -93,63 +95,11 @@ impl Missed {
     }
 }
 
-/// A leaf broker asks its core broker to continue the audit of one source after a position, under a new id.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recheck {
-    pub(crate) id: Position,
-    pub(crate) source: BrokerId,
-    pub(crate) after: Position,
-    /// Later events that are no findings, in ascending order.
-    pub(crate) received: Vec<Position>,
-    /// Set if only the events count for which a plain subscriber needs a gap.
-    pub(crate) narrow: Option<Reported>,
-    /// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
-    pub(crate) starts: Vec<FeedStart>,
-}
-
-/// The last gap that a leaf has reported for a source. It covers the older events up to its end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reported {
-    pub(crate) until: Position,
-    pub(crate) age: Duration,
-}
-
-impl Recheck {
-    pub(crate) const MAX_RECEIVED: usize = 256;
-
-    pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck {
-        Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() }
-    }
-
-    fn numbers(&self) -> impl Iterator<Item = u64> {
-        let Recheck { id, source, after, received, narrow, starts } = self;
-        [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64]
-            .into_iter()
-            .chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
-            .chain([starts.len() as u64, u64::from(narrow.is_some())])
-            .chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
-    }
-
-    fn read(mut numbers: Numbers) -> Option<Recheck> {
-        let id = numbers.position()?;
-        let source = BrokerId(numbers.number()?);
-        let after = numbers.position()?;
-        let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
-        let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
-        let starts = numbers.number()?;
-        let narrow = match numbers.number()? {
-            0 => None,
-            _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }),
-        };
-        Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
-    }
-}
-
 /// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Inquiry {
     pub(crate) source: BrokerId,
-    /// The feed or relay that lacks them, or `None` for plain subscriptions.
+    /// The feed or relay that lacks them, or `None` for the readers of copies.
     pub(crate) feed: Option<Position>,
 }
 
@@ -196,13 +146,10 @@ pub(crate) enum Signal {
     Credit(Request, u64),
     /// A proxy asks its leaf broker to hold back new events, or to send them again.
     Hold(bool),
-    /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
+    /// A leaf broker without a feed for them asks which events its readers have missed while it had no path.
     Audit(FeedRequest),
-    Recheck(Box<Recheck>),
-    /// The finding of a narrow recheck.
-    NarrowMissed(Missed),
-    /// A narrow recheck of this source's reliable events has found nothing.
-    Cleared(BrokerId),
+    /// A further step of an audit between two brokers of release 0.1.7, by its kind. A leaf in between passes it on.
+    AuditStep(u64),
     Missed(Missed, Option<Arc<RunScope>>),
     Inquiry(Inquiry),
     /// The events have been sent, by the message with this number, or are no longer expected.
@@ -214,12 +161,6 @@ pub(crate) enum Signal {
     /// The core broker has been cut off from the proxies of some sources for this long, or no longer is.
     Partition(Option<Duration>),
     Lag(LagReport),
-    /// The leaf has the event that a report names as its first. The audit continues after it, under a new id.
-    ContinueAudit {
-        id: Position,
-        source: BrokerId,
-        after: Position,
-    },
     /// The audit with this id has reported everything, this long after its request arrived.
     Audited(Position, Option<Duration>),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
@@ -229,7 +170,7 @@ pub(crate) enum Signal {
     Statement {
         hop: BrokerId,
         stated: Statement,
-        /// In a core broker's answer, its wall clock in seconds since 1970.
+        /// The wall clock of a core broker, in seconds since 1970.
         time: Option<u64>,
     },
     /// The ages of these events, which follow, lack a downtime.
@@ -284,7 +225,7 @@ impl Signal {
             Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
             Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
             Signal::Audit(request) => (AUDIT, request.numbers().collect()),
-            Signal::Recheck(request) => (RECHECK, request.numbers().collect()),
+            Signal::AuditStep(kind) => (*kind, SmallVec::new()),
             Signal::Inquiry(inquiry) => (INQUIRY, inquiry.numbers().collect()),
             Signal::Outcome { inquiry, number, is_lost } => {
                 (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
@@ -294,11 +235,6 @@ impl Signal {
                 (LAG, [head.incarnation, head.number].into_iter().chain(live_wait.map(micros)).collect())
             }
             Signal::Missed(missed, _) => (MISSED, missed.numbers().collect()),
-            Signal::NarrowMissed(missed) => (NARROW_MISSED, missed.numbers().collect()),
-            Signal::Cleared(source) => (CLEARED, smallvec![source.0]),
-            Signal::ContinueAudit { id, source, after } => {
-                (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
-            }
             Signal::Audited(id, age) => {
                 (AUDITED, [id.incarnation, id.number].into_iter().chain(age.map(micros)).collect())
             }
@@ -330,10 +266,8 @@ impl Signal {
             CREDIT => Signal::Credit(Request::read(&mut numbers)?, numbers.number()?),
             HOLD => Signal::Hold(numbers.number()? != 0),
             AUDIT => Signal::Audit(FeedRequest::read(numbers)?),
-            RECHECK => Signal::Recheck(Box::new(Recheck::read(numbers)?)),
+            CONTINUE_AUDIT | RECHECK | NARROW_MISSED | CLEARED => Signal::AuditStep(kind),
             MISSED => Signal::Missed(Missed::read(&mut numbers)?, RunScope::read(&numbers.rest)),
-            NARROW_MISSED => Signal::NarrowMissed(Missed::read(&mut numbers)?),
-            CLEARED => Signal::Cleared(BrokerId(numbers.number()?)),
             INQUIRY => Signal::Inquiry(Inquiry::read(&mut numbers)?),
             OUTCOME => Signal::Outcome {
                 inquiry: Inquiry::read(&mut numbers)?,
@@ -342,11 +276,6 @@ impl Signal {
             },
             PARTITION => Signal::Partition(numbers.duration()),
             LAG => Signal::Lag(LagReport { head: numbers.position()?, live_wait: numbers.duration() }),
-            CONTINUE_AUDIT => Signal::ContinueAudit {
-                id: numbers.position()?,
-                source: BrokerId(numbers.number()?),
-                after: numbers.position()?,
-            },
             AUDITED => Signal::Audited(numbers.position()?, numbers.duration()),
             _ => return None,
         })

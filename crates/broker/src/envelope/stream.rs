@@ -20,7 +20,8 @@
 //! | feed event, shared feed event | feed, number, microseconds |
 //! | shared replay responses | at, incarnation of the predecessors XOR that of `at`; then the members |
 //! | shared feed events | 1 if it is also the plain copy; then the members |
-//! | feed gap | feed, after, number; in a relay also the microseconds of the lost events' least age |
+//! | joined feed events | microseconds, number of members; for each, its leaf in eight bytes, its feed and its number |
+//! | feed gap | feed, after, number; the microseconds of the lost events' least age may follow |
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
@@ -29,7 +30,7 @@
 //! of the member before it.
 //!
 //! A prompt and a fetch end with the sender's [`Statement`]. A gap in a response,
-//! a feed or a relay may end with a [`LostRange`]. Likewise, a feed
+//! a feed or a relay may end with a [`LostRange`], or in the reliable feed with a [`RunScope`]. Likewise, a feed
 //! request may have [starts](FeedStart) before its filter, each with microseconds, a length and a filter.
 //!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
@@ -45,10 +46,12 @@
 //! [announces downtime](FetchResponse::downtime), and a feed has its [further items](super::FeedItem).
 
 mod fields;
+mod joined;
 mod shared;
 mod shared_replay;
 
 pub(super) use fields::Numbers;
+pub(crate) use joined::JoinedFeeds;
 pub(crate) use shared::{SharedResponse, predecessor_of};
 pub(crate) use shared_replay::SharedReplay;
 
@@ -67,6 +70,9 @@ use std::time::Duration;
 
 /// The largest size of the header before an event.
 const MAX_HEADER_BYTES: usize = 2 + 8 * 8;
+
+/// The largest size of a feed's message without an event, if its numbers are plausible.
+const MAX_EMPTY_FEED_EVENT_BYTES: usize = 48;
 
 /// The largest size of a reliable or durable event, which leaves room for the header in a frame.
 pub(crate) fn max_event_bytes() -> usize {
@@ -108,14 +114,26 @@ pub fn is_statement(body: &Bytes) -> bool {
             .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Statement { .. })))
 }
 
-/// Whether a body is a statement or a message of the roster. A network without events has those too, so
-/// they are not counted as events.
+/// Whether a body is a statement, a message of the roster, or one of a feed without an event. A network without events
+/// has those too, so they are not counted as events.
 #[inline]
 pub fn is_housekeeping(body: &Bytes) -> bool {
-    matches!(body[..], [CONTROL_MARKER, PACKED_DURABLE, kind, ..] | [CONTROL_MARKER, kind, ..]
-        if kind & !NAMED_FLAG == PROMPT | DURABLE_FLAG)
-        && StreamMessage::read(body)
-            .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Statement { .. } | Signal::Roster(_))))
+    let ([CONTROL_MARKER, PACKED_RELIABLE | PACKED_DURABLE, kind, ..] | [CONTROL_MARKER, kind, ..]) = body[..] else {
+        return false;
+    };
+    let may_be = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
+        PROMPT | FEED => true,
+        FEED_EVENT => body.len() <= MAX_EMPTY_FEED_EVENT_BYTES,
+        _ => false,
+    };
+    may_be
+        && StreamMessage::read(body).is_some_and(|it| match it.message {
+            StreamMessage::Signal(Signal::Statement { .. } | Signal::Roster(_)) => true,
+            // The unpacked form of the reliable stream would be a message of a group.
+            StreamMessage::Feed(_) => it.stream == Stream::Durable || is_packed(body),
+            StreamMessage::FeedEvent { event, .. } => event.is_empty(),
+            _ => false,
+        })
 }
 
 /// If a frame is a source's prompt to fetch from a reliable stream, returns that source and its incarnation.
@@ -203,7 +221,7 @@ impl Age {
     }
 }
 
-/// A leaf broker's request for the durable events that match a filter.
+/// A leaf broker's request for the events of one kind of stream that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FeedRequest {
     /// Identifies the request.
@@ -216,7 +234,7 @@ pub(crate) struct FeedRequest {
     pub(crate) starts: Vec<FeedStart>,
 }
 
-/// A filter of a feed or of a narrowed audit, and the greatest age of the events that it wants.
+/// A filter of a feed, and the greatest age of the events that it wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FeedStart {
     pub(crate) age: Duration,
@@ -234,7 +252,7 @@ impl FeedStart {
         bytes
     }
 
-    pub(super) fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> {
+    fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> {
         let mut starts = Vec::new();
         for _ in 0..Some(count).filter(|count| *count <= MAX_FEED_STARTS)? {
             let age = Duration::from_micros(numbers.fixed()?);
@@ -397,7 +415,7 @@ pub(crate) enum StreamMessage {
         /// `None` between leaves and their parents, where the leaf's path has ended. The leaf then repeats its offers.
         prompt: Option<Position>,
     },
-    /// A leaf broker requests a feed for its durable subscriptions.
+    /// A leaf broker requests a feed for its readers.
     Feed(FeedRequest),
     /// A numbered event of a feed or relay. The frame carries the event's id.
     FeedEvent {
@@ -413,6 +431,7 @@ pub(crate) enum StreamMessage {
         age: Duration,
         event: Bytes,
     },
+    JoinedFeeds(JoinedFeeds),
     /// A numbered gap in a feed or relay. The frame carries the id of the last lost event.
     FeedGap {
         feed: Position,
@@ -421,6 +440,7 @@ pub(crate) enum StreamMessage {
         /// The least age of the lost events, or zero if it is unknown.
         age: Duration,
         lost: Option<LostRange>,
+        scope: Option<Arc<RunScope>>,
     },
     /// A leaf broker requests a relay, which is served like a feed. A filter that matches nothing ends
     /// it.
@@ -447,6 +467,7 @@ impl StreamMessage {
             | StreamMessage::SharedLive { event, .. }
             | StreamMessage::SharedResponse(SharedResponse { event, .. })
             | StreamMessage::SharedReplay(SharedReplay { event, .. })
+            | StreamMessage::JoinedFeeds(JoinedFeeds { event, .. })
             | StreamMessage::FeedEvent { event, .. }
             | StreamMessage::SharedFeedEvent { event, .. } => Some(event),
             StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => Some(&mut part.event),
@@ -483,7 +504,9 @@ impl StreamMessage {
 
     /// As [`StreamMessage::to_bytes`], with a choice of the packed form.
     pub(crate) fn encode(&self, stream: Stream, named: Option<BrokerId>, is_packed: bool) -> Bytes {
-        let head = Header { named, stream, is_packed };
+        let is_of_feed =
+            matches!(self, StreamMessage::Feed(_) | StreamMessage::FeedEvent { .. } | StreamMessage::FeedGap { .. });
+        let head = Header { named, stream, is_packed: is_packed || is_of_feed && stream == Stream::Reliable };
         match self {
             StreamMessage::Prompt { prompt, stated, scope } => {
                 let stated = statement(*stated);
@@ -503,6 +526,7 @@ impl StreamMessage {
             }
             StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
             StreamMessage::SharedReplay(shared) => Header { is_packed: true, ..head }.write_shared_replay(shared),
+            StreamMessage::JoinedFeeds(joined) => Header { is_packed: true, ..head }.write_joined_feeds(joined),
             StreamMessage::Offer { prompt, head: upto, scope } => {
                 head.write(OFFER, &[*prompt, *upto], [], &RunScope::write(scope.as_deref()))
             }
@@ -519,10 +543,10 @@ impl StreamMessage {
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
                 head.write(SHARED_FEED_EVENT, &[*feed], [*number, micros(*age)], event)
             }
-            StreamMessage::FeedGap { feed, number, after, age, lost } => {
-                let age = (!age.is_zero() || lost.is_some()).then(|| micros(*age));
+            StreamMessage::FeedGap { feed, number, after, age, lost, scope } => {
+                let age = (!age.is_zero() || lost.is_some() || scope.is_some()).then(|| micros(*age));
                 let more = [*number].into_iter().chain(age).chain(lost.iter().flat_map(|it| it.numbers()));
-                head.write(FEED_GAP, &[*feed, *after], more, &[])
+                head.write(FEED_GAP, &[*feed, *after], more, &RunScope::write(scope.as_deref()))
             }
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
@@ -531,7 +555,6 @@ impl StreamMessage {
                     Signal::Stored(answer) => answer.rest(),
                     Signal::Roster(message) => message.to_bytes(),
                     Signal::Archive(message) => message.to_bytes(),
-                    Signal::Recheck(request) => FeedStart::write_all(&request.starts),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
@@ -569,6 +592,7 @@ impl StreamMessage {
             }
             SHARED_RESPONSE => StreamMessage::SharedResponse(numbers.shared_response()?),
             SHARED_REPLAY_RESPONSES if is_packed => StreamMessage::SharedReplay(numbers.shared_replay_responses()?),
+            JOINED_FEED_EVENTS if is_packed => StreamMessage::JoinedFeeds(numbers.joined_feeds()?),
             SHARED_FEED_EVENTS if is_packed => StreamMessage::SharedReplay(numbers.shared_feed_events()?),
             kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
             kind @ REPLAY_RESPONSE..OFFER => StreamMessage::ReplayResponse(numbers.response(kind - REPLAY_RESPONSE)?),
@@ -604,7 +628,11 @@ impl StreamMessage {
                 let after = numbers.position()?;
                 let number = numbers.number()?;
                 let age = numbers.duration().unwrap_or_default();
-                StreamMessage::FeedGap { feed, number, after, age, lost: LostRange::read(&mut numbers) }
+                let (lost, scope) = match stream {
+                    Stream::Reliable => (None, RunScope::read(&numbers.rest)),
+                    Stream::Durable => (LostRange::read(&mut numbers), None),
+                };
+                StreamMessage::FeedGap { feed, number, after, age, lost, scope }
             }
             RELAY_ACK => StreamMessage::RelayAck { feed: numbers.position()?, number: numbers.number()? },
             RELAY_STATUS => StreamMessage::RelayStatus {

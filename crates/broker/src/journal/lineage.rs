@@ -210,7 +210,7 @@ impl Positions<'_> {
     }
 
     /// The end of the last run before a position.
-    fn end_before(self, at: Position) -> Position {
+    pub(crate) fn end_before(self, at: Position) -> Position {
         let earlier = self.history.incarnations.range(..at.incarnation).next_back();
         earlier.map_or_else(Position::default, |(&incarnation, run)| Position { incarnation, number: run.last })
     }

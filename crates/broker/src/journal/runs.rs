@@ -27,9 +27,12 @@ impl Journal {
         self.ledger.lineage.runs.contains_key(&incarnation)
     }
 
-    /// Whether a restart has found the wall clock unset or behind, so that its downtime is unknown.
-    pub(crate) fn has_unmeasured_downtime(&self) -> bool {
+    /// Whether a restart has found the wall clock unset or behind, or its time was refuted, so that its downtime is
+    /// unknown.
+    pub(crate) fn has_unmeasured_downtime(&self, cx: &Context) -> bool {
         self.ledger.lineage.runs.values().skip(1).any(|run| run.is_clock_behind)
+            || cx.wall_clock.is_start_refuted()
+            || cx.unknown_ages.contains(cx.own_id(Position::default()))
     }
 
     pub(crate) fn on_log_format(&mut self, format: u32, cx: &mut Context) {

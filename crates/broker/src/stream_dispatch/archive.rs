@@ -2,7 +2,7 @@
 
 use super::Streams;
 use crate::BrokerId;
-use crate::envelope::{ArchiveMessage, EntryKind, FeedRequest, Stream};
+use crate::envelope::{ArchiveMessage, EntryKind, Stream};
 use crate::overlay::interest::Network;
 use crate::streams::archive::is_archiving;
 use crate::streams::base::base;
@@ -74,20 +74,6 @@ impl Streams {
         self.check_stand_in(entry.source, net);
         if entry.via.is_some() {
             self.review_absence(entry.source, net);
-        }
-    }
-
-    pub(super) fn on_audit_request(
-        &mut self,
-        leaf: BrokerId,
-        stream: Stream,
-        request: &FeedRequest,
-        net: &mut Network,
-    ) {
-        let archive = Some(&self.replays.archive).filter(|it| stream == Stream::Durable && it.is_active());
-        self.auditor.audit_for_leaf(leaf, stream, request, archive, base!(self), net);
-        if archive.is_some() {
-            self.replays.search_archive(leaf, request, base!(self), net);
         }
     }
 }

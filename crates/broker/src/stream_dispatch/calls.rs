@@ -128,6 +128,9 @@ impl Streams {
     }
 
     pub(crate) fn on_replay(&mut self, request: ReplayRequest, id: RequestId, net: &mut Network) {
+        if request.receiver.client().is_some() {
+            self.leaf_streams.widen_feed(Stream::Reliable, &request.selection.filter, &self.readers, &mut net.cx);
+        }
         self.replays.on_replay(request, id, base!(self), net);
     }
 
@@ -137,6 +140,7 @@ impl Streams {
 
     pub(crate) fn reopen_replay(&mut self, key: &Key, net: &mut Network) {
         self.replays.reopen(key, base!(self), net);
+        self.reliable_feeds.reopen(key, base!(self), net);
     }
 
     pub(crate) fn has_replay(&self, key: &Key) -> bool {
@@ -168,27 +172,12 @@ impl Streams {
     }
 
     pub(crate) fn on_path_lost(&mut self, net: &mut Network) {
-        if self.leaf_streams.unaudited_since(net).is_none() {
-            self.retrieval.join_path(net);
-        }
         self.sources.on_path_lost(&mut self.journal, &mut net.cx);
-        self.leaf_streams.on_path_lost(net);
-        self.abandon_clearances(net);
-        self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
-    }
-
-    /// Runs the retrieval if it is active. Returns whether it has done anything.
-    #[inline]
-    pub(crate) fn run_retrieval(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
-        if !self.retrieval.is_active(&net.cx) {
-            return false;
-        }
-        let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
-        self.retrieval.run(awaits_audit, &mut local.clients, &mut self.replays, base!(self), net)
+        self.leaf_streams.on_path_lost(&self.readers, net);
     }
 
     pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
-        self.leaf_streams.release_feed_requests(net);
+        self.leaf_streams.release_requests(net);
     }
 
     pub(crate) fn on_command(
@@ -217,7 +206,8 @@ impl Streams {
                 Ok(())
             }
             Command::RetrieveMissed { name } => {
-                self.retrieval.on_subscribed(local.clients.retrieve_missed(caller.0, name, net.cx.now)?, net.cx.now);
+                local.clients.retrieve_missed(caller.0, name.clone())?;
+                self.on_subscribed(caller.0, &name, local, &mut net.cx);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
                 Ok(())
             }

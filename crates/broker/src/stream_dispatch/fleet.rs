@@ -1,13 +1,13 @@
 //! The roster's inputs and commands, and the consequences of its changes.
 
 use super::{Streams, lower, outlets};
-use crate::envelope::{Goodbye, PositionKind, RosterState, Stream};
+use crate::envelope::{Goodbye, RosterState, Stream};
 use crate::journal::OnCommit;
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::readers::{GivenUp, Supply};
-use crate::streams::roster::{Listing, release_sessions, send_goodbye_down};
+use crate::streams::roster::{Listing, release_sessions};
 use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, Reply, RequestId, StatusExt};
 use enroute_filter::Filter;
 use enroute_types::diagnostics::name_brokers;
@@ -37,11 +37,17 @@ impl Streams {
         status.delayed_sources = net.cx.delays.count_sources() as u64;
         status.sources_of_losses = net.cx.delays.sources_of_losses(net.cx.now).map(|it| it.to_string()).collect();
         status.problems.extend(net.cx.delays.problem(net.cx.now));
-        status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
+        status.problems.extend(
+            self.replays
+                .archive
+                .problem(self.replays.count_feed_positions() + self.reliable_feeds.count_feed_positions(), net),
+        );
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
         status.problems.extend(self.statements.problem(net));
         status.problems.extend(self.listing(net).expiry_problem());
-        status.problems.extend(self.readers.lags.problem(self.replays.lags(), net.cx.now));
+        status
+            .problems
+            .extend(self.readers.lags.problem(self.replays.lags().chain(self.reliable_feeds.lags()), net.cx.now));
         self.listing(net).add_absent_regions(status);
     }
 
@@ -57,25 +63,22 @@ impl Streams {
     }
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
-        self.abandon_clearances(net);
         self.sources.on_stopping(outlets!(self), net);
         self.readers.acknowledge_reliable(&mut self.pacer, net);
-        self.readers.store_final_cursors(&mut self.journal, &mut net.cx);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = self.goodbye(net);
         self.roster.backlog.on_stopping(&self.sources, &mut self.pacer, net);
         self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);
     }
 
-    /// Sends the leaves their latest bookmarks and the end of the reliable stream, before their links close.
+    /// Sends the leaves their latest positions and the rest of their reliable feeds, before their links close.
     pub(crate) fn on_leaving(&mut self, net: &mut Network) {
         self.sources.request_acknowledgements(&mut self.pacer, net);
         self.sources.on_leaving(&mut self.pacer, &mut self.journal, net);
-        self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
-        let goodbye = self.goodbye(net);
-        if !net.cx.config.leaf && goodbye.heads[Stream::Reliable as usize].is_entry() {
-            send_goodbye_down(net.cx.next_control_id(), goodbye, net);
+        for stream in Stream::ALL {
+            self.pass_sources(stream, true, net);
         }
+        self.reliable_feeds.end_own_run(self.sources.queued_publications() == 0, base!(self), net);
     }
 
     pub(crate) fn has_events_to_send(&self, net: &Network) -> bool {
@@ -104,10 +107,6 @@ impl Streams {
     }
 
     pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
-        if !net.cx.config.leaf {
-            self.readers.note_leaf(&mut self.journal, &mut net.cx);
-            self.review_partition_soon(&mut net.cx);
-        }
         if let Some(leaf) = net.interest.leaves.incarnation_on(link) {
             self.roster.on_leaf_path(leaf, net.interest.leaves.link_to_source(leaf.0), &mut self.journal, net);
         }
@@ -178,12 +177,12 @@ impl Streams {
                 && has_new_goodbye
                 && let Some(skipped) = self.readers.unheard_run(broker, &self.journal, &net.cx)
             {
-                self.report_gap((broker, Stream::Reliable), skipped, local, &mut net.cx);
+                self.report_gap((broker, Stream::Reliable), skipped, local, net);
             }
-            self.readers.end_at_goodbye(broker, &self.journal);
+            self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
             if is_leaf && has_restarted {
                 // A leaf that has stopped with a lost goodbye offers no reliable stream that would end the last one.
-                self.on_source_restarted(broker, incarnation, local, &mut net.cx);
+                self.on_source_restarted(broker, incarnation, local, net);
             }
             if state == RosterState::Stopped {
                 self.sources.note_goodbye(broker, &self.journal, &net.cx);
@@ -192,7 +191,7 @@ impl Streams {
             if !is_leaf {
                 self.update_followed(broker, net);
                 if self.readers.has_stored_run_before(broker, incarnation) {
-                    self.end_reliable_stream(broker, incarnation, local, &mut net.cx);
+                    self.end_reliable_stream(broker, incarnation, local, net);
                 }
                 self.release_prompt(broker, local, net);
             }
@@ -203,7 +202,6 @@ impl Streams {
                 RosterState::Stopped if self.durables.has_durable_subscriptions() => {
                     self.readers.store_cursors_of(broker, &mut self.journal, &mut net.cx);
                 }
-                RosterState::Stopped => self.store_for_leaves(Stream::ALL.map(|stream| (broker, stream)), &mut net.cx),
                 RosterState::Retired if before != Some(state) => self.on_retired(broker, before.is_some(), local, net),
                 _ => {}
             }
@@ -233,7 +231,6 @@ impl Streams {
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
         self.durables.forget_home(broker);
-        self.review_partition_soon(&mut net.cx);
         if !self.postpone_retirement(broker, net) {
             self.report_retired(broker, was_listed, local, net);
         }
@@ -257,9 +254,9 @@ impl Streams {
         let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
         let absence = self.listing(net).absence(broker).unwrap_or_default();
         if let Some(goodbye) = self.journal.goodbye_of(broker).filter(|_| is_drained) {
-            self.replays.retire_drained_source(broker, &goodbye, absence, &self.journal, net);
+            self.replays.retire_drained_source(broker, &goodbye, absence, &base!(owned self), net);
         } else if is_reported {
-            self.replays.retire_given_up_source(broker, absence, &self.journal, net);
+            self.replays.retire_given_up_source(broker, absence, &base!(owned self), net);
         } else if was_listed {
             // It may have begun a stream of which this broker has never heard.
             self.replays.add_replay_source(broker, base!(self), net);

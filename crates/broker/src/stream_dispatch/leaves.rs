@@ -1,78 +1,52 @@
 //! The messages between leaf brokers and their parents, and the changes of their paths.
 
-use super::{Streams, lower, outlets};
-use crate::context::{Receiver, Waiter};
-use crate::envelope::event_id;
+use super::{Streams, outlets, replays_in};
+use crate::context::Waiter;
 use crate::envelope::{
-    FeedGap, FeedItem, FeedKind, Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, bookmark_source,
-    chain_of_copy, is_control_id, without_event,
+    FeedGap, FeedItem, FeedKind, FeedRequest, JoinedFeeds, RosterMessage, Signal, Stream, StreamEnvelope,
+    StreamMessage, bookmark_source, chain_of_copy, without_event,
 };
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::auditor::{announce_partition, send_to_leaves};
 use crate::streams::base::base;
-use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::leaf::Concerned;
+use crate::streams::old_leaves::{OldLeaves, send_gap_down};
 use crate::streams::replay::{Namespace, Relayed};
-use crate::streams::roster::send_goodbye_down;
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, renew_path};
 use crate::{BrokerId, EventFrame, EventId, LinkId, Position};
 use enroute_filter::Event;
+use std::collections::BTreeMap;
 
 impl Streams {
     /// Handles a new path to the core. Lower leaves learn of it too, and repeat their requests.
-    pub(crate) fn on_new_path(&mut self, net: &mut Network) {
+    pub(crate) fn on_new_path(&mut self, local: &Recipients, net: &mut Network) {
         self.sources.forget_lower_readers();
         self.leaf_streams.drop_held_requests();
-        self.begin_path(net);
+        self.begin_path(local, net);
     }
 
     /// Introduces this leaf to a core broker that has no state for it.
-    fn begin_path(&mut self, net: &mut Network) {
+    fn begin_path(&mut self, local: &Recipients, net: &mut Network) {
         self.forget_own_requests(net);
         self.journal.forget_bounds_from_parent();
         self.journal.announce_lost_scope(net);
         self.statements.begin_path(net);
-        self.send_own_requests(net);
+        self.send_own_requests(local, net);
     }
 
     pub(super) fn forget_own_requests(&mut self, net: &mut Network) {
         self.sources.forget_path(&mut self.pacer, &mut self.journal, &mut net.cx);
-        self.leaf_streams.drop_feed_request(net);
+        self.leaf_streams.forget_feeds(&net.cx);
         self.leaf_streams.inquiries = Default::default();
     }
 
-    /// Offers the streams, and requests the feed and the relays.
-    pub(super) fn send_own_requests(&mut self, net: &mut Network) {
+    /// Offers the streams, and requests the feeds and the relays.
+    pub(super) fn send_own_requests(&mut self, local: &Recipients, net: &mut Network) {
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);
-        self.durables.restart_feed(lower!(self), net);
-        self.retrieval.on_new_path(self.leaf_streams.unaudited_since(net), &mut self.replays, base!(self), net);
+        self.request_due_feeds(local, net);
         self.replays.request_relays(net);
-        self.leaf_streams.schedule_audits(net);
-    }
-
-    /// Requests the audits whose interest the parent has acknowledged.
-    pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
-        let durable_filter = || self.durables.wanted(&self.journal, |time| time).cover();
-        self.leaf_streams.release_audits(&self.sources, net);
-        self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
-        self.report_uncleared(net);
-    }
-
-    /// Stores the gaps whose checks cannot be finished, so that no restart forgets them.
-    pub(super) fn abandon_clearances(&mut self, net: &mut Network) {
-        self.leaf_streams.abandon_clearances();
-        self.report_uncleared(net);
-    }
-
-    /// Reports the missed reliable events to the stored subscriptions that their checks have not cleared.
-    pub(super) fn report_uncleared(&mut self, net: &mut Network) {
-        for it in self.leaf_streams.take_uncleared() {
-            self.report_reliable_gap_to(it.gap, Cause::Loss, it.latest, None, |filter| !it.clears(filter), &mut net.cx);
-        }
     }
 
     /// Handles a stream message from the parent. It is addressed to this leaf or to one below it, or is a live event.
@@ -90,39 +64,37 @@ impl Streams {
             return net.interest.leaves.send_down(leaf, frame.id, frame.event, &mut net.cx);
         }
         if from == core_of(net) {
-            if is_control_id(frame.id) && self.leaf_streams.note_core_run(frame.id.incarnation, net) {
-                self.request_audits(local, net);
-            }
             self.pacer.note_sender(frame.id);
-            self.leaf_streams.release_audits(&self.sources, net);
         }
         let own = net.cx.own_stream(stream);
         match message {
             StreamMessage::Live { event, previous } if named.is_none() => {
                 self.on_copy_from_parent(stream, frame.id, event, chain_of_copy(previous), local, net)
             }
-            StreamMessage::FeedEvent { .. } => self.on_feed_event(frame.id, message, net),
+            StreamMessage::FeedEvent { .. } => self.on_feed_event(stream, frame.id, message, local, net),
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
                 self.on_copy_from_parent(stream, frame.id, event.clone(), None, local, net);
-                self.on_feed_event(frame.id, StreamMessage::FeedEvent { feed, number, age, event }, net)
+                self.on_feed_event(stream, frame.id, StreamMessage::FeedEvent { feed, number, age, event }, local, net)
             }
             StreamMessage::SharedReplay(shared) => {
                 if shared.is_plain_copy() {
                     self.on_copy_from_parent(stream, frame.id, shared.event.clone(), None, local, net);
                 }
                 for message in shared.messages() {
-                    self.on_feed_event(frame.id, message, net);
+                    self.on_feed_event(stream, frame.id, message, local, net);
                 }
             }
-            StreamMessage::FeedGap { feed, number, after, age, lost } => {
-                self.on_feed_item(feed, number, FeedItem::of_gap(FeedGap { after, until: frame.id, age, lost }), net)
+            StreamMessage::JoinedFeeds(joined) => self.on_joined_feeds(stream, frame.id, &joined, local, net),
+            StreamMessage::FeedGap { feed, number, after, age, lost, scope } => {
+                self.sources.run_scopes.learn((from, stream), scope, &net.cx);
+                let item = FeedItem::of_gap(FeedGap { after, until: frame.id, age, lost });
+                self.on_feed_item(stream, (feed, number), item, local, net)
             }
             StreamMessage::RelayStatus { feed, number, is_caught_up } => {
                 self.replays.on_relayed(feed, number, Relayed::Status { is_caught_up }, base!(self), net);
             }
             StreamMessage::ProxyEnded { prompt: None } if net.interest.has_path_to_core() => {
-                self.begin_path(net);
-                self.request_audits(local, net);
+                self.begin_path(local, net)
             }
             StreamMessage::Fetch { .. } if stream == Stream::Durable => {
                 self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
@@ -136,114 +108,87 @@ impl Streams {
                     net,
                 );
             }
-            StreamMessage::Signal(Signal::Missed(missed, scope)) if named.is_none() => {
-                send_to_leaves(stream, missed, scope.as_ref(), &self.journal, net);
-                self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
-                self.on_gap_from_parent(stream, missed, local, net);
-            }
-            StreamMessage::Signal(Signal::Partition(age)) if named.is_none() => {
-                announce_partition(age, net);
-                self.leaf_streams.note_partition(age, net);
-            }
-            StreamMessage::Signal(Signal::Roster(message)) if let RosterMessage::Goodbye(goodbye) = *message => {
-                if from == core_of(net) {
-                    send_goodbye_down(frame.id, goodbye, net);
-                    self.leaf_streams.note_end_of_run(event_id(from, goodbye.heads[Stream::Reliable as usize]), net);
-                }
-            }
             StreamMessage::Signal(signal) => {
-                self.on_signal(from, [own; 2], signal, local, net);
-                // The end of a hold lets a partial stream skip its last events, which no echo follows.
-                self.leaf_streams.release_audits(&self.sources, net)
+                match &signal {
+                    _ if named.is_some() => {}
+                    Signal::Missed(missed, scope) => send_gap_down(stream, *missed, scope.as_ref(), &self.journal, net),
+                    // A core broker of release 0.1.7 addresses its partitions and its goodbye to all leaves.
+                    _ => {
+                        for link in net.interest.leaves.attached() {
+                            net.interest.leaves.send_to_child(link, frame.id, frame.event.clone(), &mut net.cx);
+                        }
+                        return;
+                    }
+                }
+                self.on_signal(from, [own; 2], signal, local, net)
             }
             _ => net.cx.counters.strays += 1,
         }
     }
 
-    fn on_feed_event(&mut self, id: EventId, message: StreamMessage, net: &mut Network) {
+    /// Takes this leaf's part of a message for several feeds, and passes the other parts down.
+    fn on_joined_feeds(
+        &mut self,
+        stream: Stream,
+        id: EventId,
+        joined: &JoinedFeeds,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let mut by_link = BTreeMap::<LinkId, Vec<_>>::new();
+        for &member in &joined.members {
+            if member.leaf == net.cx.identity.id {
+                self.on_feed_event(stream, id, joined.message_for(vec![member]).1, local, net);
+            } else if let Some(link) = net.interest.leaves.link_to_source(member.leaf) {
+                by_link.entry(link).or_default().push(member);
+            }
+        }
+        for (link, members) in by_link {
+            let (named, message) = joined.message_for(members);
+            net.interest.leaves.send_to_child(link, id, message.encode(stream, named, true), &mut net.cx);
+        }
+    }
+
+    fn on_feed_event(
+        &mut self,
+        stream: Stream,
+        id: EventId,
+        message: StreamMessage,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let StreamMessage::FeedEvent { feed, number, age, event } = message else {
             net.cx.counters.strays += 1;
             return;
         };
         let item = FeedItem::of_event(FeedKind::of(feed), net.cx.identity.id, id, age, event);
-        self.on_feed_item(feed, number, item, net)
+        self.on_feed_item(stream, (feed, number), item, local, net)
     }
 
-    fn on_feed_item(&mut self, feed: Position, number: u64, item: FeedItem, net: &mut Network) {
-        match FeedKind::of(feed).is_relay() {
-            true => self.replays.on_relayed(feed, number, Relayed::Item(item), base!(self), net),
-            false => self.durables.on_feed_item(feed, number, item, lower!(self), net),
-        }
-    }
-
-    /// Handles the finding of an audit.
-    pub(super) fn on_missed(
+    fn on_feed_item(
         &mut self,
         stream: Stream,
-        missed: Missed,
-        concerned: Concerned,
-        local: &Recipients,
+        (feed, number): (Position, u64),
+        item: FeedItem,
+        local: &mut Recipients,
         net: &mut Network,
     ) {
-        let Some((mut gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
-        else {
-            return;
-        };
-        // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
-        if stream == Stream::Reliable {
-            self.leaf_streams.note_reported(stream, missed, net);
-            let has_first = missed.first.is_some();
-            self.report_reliable_gap_to(gap, Cause::Loss, latest, Some(local), |_| !has_first, &mut net.cx);
-            if has_first {
-                let wanted = self.durables.wanted(&self.journal, |time| time);
-                self.leaf_streams.begin_clearance(gap, latest, &wanted, &mut self.pacer, net);
-                self.report_uncleared(net);
-            }
-            return;
-        }
-        self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
-        let is_retrievable = missed.first.is_some() || gap.is_unreachable();
-        let lost = self.journal.gap_filter(gap);
-        let clients = local.clients.subscribed_by(latest, |it| lost.concerns(it)).into_iter();
-        let (retrieving, mut others): (Vec<_>, Vec<_>) =
-            clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
-        if concerned == Concerned::Any
-            && missed.first.is_some()
-            && self.leaf_streams.narrow_audit(gap.after, latest, &local.clients, &mut self.pacer, net)
-        {
-            others.retain(|client| Receiver::of(*client).client().is_none());
-        } else {
-            gap.after = self.leaf_streams.start_of_gap(gap.after, net);
-            self.leaf_streams.note_reported(stream, missed, net);
-        }
-        let cause = if gap.is_unreachable() { Cause::Outage(stream) } else { Cause::Loss };
-        report(gap, cause, Audience::of(others), &mut net.cx);
-        if gap.is_unreachable() {
-            report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);
+        match FeedKind::of(feed).is_relay() {
+            true => self.replays.on_relayed(feed, number, Relayed::Item(item), base!(self), net),
+            false => self.on_item_of_feed(stream, (feed, number), item, local, net),
         }
     }
 
-    /// Handles a gap of the core broker. Feeds and relays have their own gaps for durable events.
-    fn on_gap_from_parent(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
-        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, Concerned::Any, &mut self.pacer, net)
-        else {
-            return;
-        };
-        let cause = Cause::of(gap, stream);
-        let lost = self.journal.gap_filter(gap);
-        let cx = &mut net.cx;
-        match stream {
-            Stream::Reliable => {
-                self.report_reliable_gap(gap, cause, latest, local, cx);
-                if gap.is_dismissed() {
-                    self.end_delays_of_subscriptions((missed.source, stream), cx);
-                    self.end_shared_delays((missed.source, stream), cx);
-                }
-            }
-            Stream::Durable => {
-                report(gap, cause, Audience::of(local.clients.subscribed_by(latest, |it| lost.concerns(it))), cx)
+    /// Starts the feed of a leaf. Its position may show that this broker's log has gone back in time.
+    fn on_feed_request(&mut self, leaf: BrokerId, stream: Stream, request: FeedRequest, net: &mut Network) {
+        let own = request.after.iter().filter(|(source, _)| stream == Stream::Durable && *source == net.cx.identity.id);
+        if let Some(at) = own.map(|(_, at)| *at).next_back() {
+            for branch in self.sources.examine_feed(at, &self.journal, &net.cx) {
+                self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
+                self.durables.record_branch(branch, &mut self.journal, &mut net.cx);
             }
         }
+        replays_in!(self, stream).feed_leaf(leaf, request, base!(self), net);
     }
 
     /// Handles a stream message from a leaf broker.
@@ -295,19 +240,22 @@ impl Streams {
         }
         if let StreamMessage::Signal(Signal::Statement { stated, .. }) = message {
             on_statement_from_leaf(link, &frame, stated, net);
-            return self.auditor.repeat_partition(leaf, &mut self.pacer, net);
+            if net.interest.uplink.is_none() && !stated.has_plain_feeds() {
+                OldLeaves::on_statement(leaf, &mut self.pacer, net);
+            }
+            return;
         }
         if net.interest.uplink.is_some() {
             return self.forward_upstream(link, frame, stream, &message, local, net);
         }
-        if stream == Stream::Durable && !net.is_confirmed(leaf) && !matches!(message, StreamMessage::ProxyEnded { .. })
-        {
+        let needs_statement = stream == Stream::Durable || matches!(message, StreamMessage::Feed(_));
+        if needs_statement && !net.is_confirmed(leaf) && !matches!(message, StreamMessage::ProxyEnded { .. }) {
             return self.statements.await_leaf(leaf, net);
         }
         if matches!(message, StreamMessage::Offer { .. } | StreamMessage::Signal(_)) {
             self.replays.end_earlier_relays(leaf, frame.id.incarnation, base!(self), net);
         }
-        if matches!(message, StreamMessage::Feed(_) | StreamMessage::Relay(_) | StreamMessage::Signal(Signal::Audit(_)))
+        if matches!(message, StreamMessage::Feed(_) | StreamMessage::Relay(_))
             && net.interest.leaves.leaf_on(link) != Some(leaf)
         {
             self.sources.expire_selections(link, net);
@@ -344,10 +292,10 @@ impl Streams {
                 self.roster.send_urgent_profiles(&mut self.pacer, &self.journal, net);
                 self.sources.on_leaf_response(origin, frame.id.incarnation, part, outlets!(self), net)
             }
-            StreamMessage::Feed(request) => self.replays.feed_leaf(leaf, request, base!(self), net),
+            StreamMessage::Feed(request) => self.on_feed_request(leaf, stream, request, net),
             StreamMessage::Relay(request) => self.replays.relay_to_leaf(leaf, request, base!(self), net),
             StreamMessage::RelayAck { feed, number } => self.replays.on_relay_ack(leaf, feed, number, base!(self), net),
-            StreamMessage::Ack { upto } => self.replays.on_feed_ack(leaf, upto, base!(self), net),
+            StreamMessage::Ack { upto } => replays_in!(self, stream).on_feed_ack(leaf, upto, base!(self), net),
             StreamMessage::Signal(signal) => self.on_signal(leaf, [origin; 2], signal, local, net),
             _ => {}
         }
@@ -366,19 +314,11 @@ impl Streams {
             net.cx.counters.strays += 1;
             return;
         };
-        if let StreamMessage::Feed(request) | StreamMessage::Relay(request) = message {
+        if let (Stream::Durable, StreamMessage::Feed(request) | StreamMessage::Relay(request)) = (stream, message) {
             self.sources.note_lower_reader(frame.id.origin, request, net);
         }
         if let StreamMessage::Feed(request) = message {
-            return self.leaf_streams.send_feed_request(frame.id, hop_limit, request.clone(), net);
-        } else if let StreamMessage::Signal(Signal::Audit(request)) = message {
-            return self.leaf_streams.forward_audit(
-                EventFrame { hop_limit, ..frame },
-                stream,
-                request.clone(),
-                &self.sources,
-                net,
-            );
+            return self.leaf_streams.hold_request(stream, frame.id, hop_limit, request.clone(), net);
         }
         if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
@@ -411,10 +351,11 @@ impl Streams {
         net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
         self.replays.end_standby(leaf);
         net.cx.confirmed.remove(&leaf);
+        self.old_leaves.forget(leaf);
         self.replays.end_replays(Namespace::of_leaf(leaf), base!(self), net);
+        self.reliable_feeds.end_replays(Namespace::of_leaf(leaf), base!(self), net);
         self.sources.forget_peer(leaf, &mut self.pacer);
         for stream in Stream::ALL {
-            self.auditor.end_audit(leaf, stream, base!(self), net);
             self.sources.stop_serving((leaf, stream), outlets!(self), net);
         }
     }

@@ -31,7 +31,7 @@ impl Streams {
         (self.journal, self.durables) = (journal, Durables::default());
         self.journal.limit_keys(net.cx.config.key_bytes);
         self.durables.recover(entries.into_iter().chain(rest), downtime, &mut self.journal, net);
-        self.readers.restore_cursors(&self.journal, downtime, &net.cx);
+        self.readers.restore_cursors(&self.journal);
         self.replays.archive = Archive::open(&self.journal, &net.cx);
         self.leaf_streams.restore(&self.journal);
         self.restore_delays(net);
@@ -67,7 +67,7 @@ impl Streams {
         self.sources.answer_calls(&mut self.journal, net);
         net.cx.check_delays_soon();
         self.durables.sessions.wake_unstored_sessions();
-        self.leaf_streams.acknowledge_feed(&self.journal, net);
+        self.acknowledge_feed(Stream::Durable, net);
         self.durables.acknowledge_backfills(lower!(self), net);
         self.update_archive(net);
         self.replays.fill_archive(base!(self), net);
@@ -80,9 +80,12 @@ impl Streams {
                 self.sources.on_leaf_checkpoint(&mut self.pacer, &mut self.journal, net);
             } else {
                 self.sources.on_new_segment(&mut self.pacer, net);
+                self.replays.pass_soon(&mut net.cx);
             }
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
-            self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);
+            // The positions of a leaf's plain subscriptions end with them.
+            let is_needed = !net.cx.config.leaf || self.durables.has_durable_subscriptions();
+            self.journal.write_checkpoint(self.readers.offsets().filter(|_| is_needed).collect(), &mut net.cx);
             // Retention must not overtake the bookmark of an idle reader.
             self.replays.refresh_bookmarks(self.journal.archive().entries.middle(), &base!(owned self), net);
         }

@@ -4,13 +4,14 @@
 //! 2. The log records it, so that a restart does not repeat it.
 //! 3. That record ends when the source has returned and has been read to its end. Stored tables are then complete again.
 
-use super::Streams;
+use super::{Streams, replays_in};
 use crate::context::{Context, Waiter};
 use crate::envelope::event_id;
 use crate::envelope::{Origin, Stream};
 use crate::journal::DelayChange;
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::base::base;
 use crate::streams::gaps::{Cause, OutageSelection, report};
 use crate::streams::shared::before;
 use crate::{Gap, Position, Time};
@@ -27,27 +28,29 @@ impl Streams {
         local: &Recipients,
         net: &mut Network,
     ) {
-        let (gap, cx) = (Gap::dismissed(event_id(origin.0, after)), &mut net.cx);
+        let gap = Gap::dismissed(event_id(origin.0, after));
         let selection = OutageSelection::new(gap, reported, &self.journal);
-        let latest = self.end_of_expectation(origin, cx).filter(|_| !selection.is_empty());
+        let latest = self.end_of_expectation(origin, &net.cx).filter(|_| !selection.is_empty());
         let wants = |filter: &Filter| selection.wants(filter);
+        let has_others = replays_in!(self, origin.1).report_loss_to_feeds(origin.0, &base!(owned self), net);
+        let cx = &mut net.cx;
         let mut audience = self.durables.audience(gap, |filter, _| wants(filter), &mut self.journal, cx);
         if let Some(latest) = latest {
             audience.add(local.clients.subscribed_by(latest, wants));
             audience.add(self.replays.begun_by(latest, |filter| origin.1 == Stream::Reliable && wants(filter)));
-            audience.has_others = origin.1 == Stream::Durable && self.replays.has_told_leaf_of(origin.0);
-            self.readers.note_gap(origin, gap, cx);
-            self.auditor.queue_gap(origin.1, gap, latest);
+            audience.has_others = has_others;
+            self.readers.note_gap(origin, gap);
+            self.old_leaves.queue_gap(origin.1, gap, latest);
         }
         report(gap, Cause::Loss, audience, cx);
         // The answer to a leaf's inquiry must follow its gap, or the leaf would report a second one.
-        self.auditor.send_gaps_to_leaves(&self.sources, &self.journal, net);
+        self.old_leaves.send_gaps(&self.sources, &self.journal, net);
         if !selection.is_empty() {
             self.end_delays_of_subscriptions(origin, &mut net.cx);
         }
         self.end_shared_delays(origin, &mut net.cx);
         selection.record_loss(origin.1, &mut self.journal, &mut net.cx);
-        self.store_cursors_after_gap(origin.0, &mut net.cx);
+        self.store_cursors(&mut net.cx);
     }
 
     /// The time at which a core broker has stopped to expect a source, if that was in this run.

@@ -2,6 +2,8 @@
 
 mod archive;
 mod calls;
+mod copies;
+mod feed;
 mod fleet;
 mod leaves;
 mod log;
@@ -20,26 +22,24 @@ use super::journal::{Deferral, Journal, OnCommit};
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Timer;
 use crate::envelope::{
-    FetchResponse, Missed, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
-    predecessor_of,
+    FetchResponse, Origin, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness, predecessor_of,
 };
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::auditor::Auditor;
 use crate::streams::base::{Base, Fetcher, base};
-use crate::streams::leaf::{Concerned, LeafStreams, Outcome};
+use crate::streams::leaf::LeafStreams;
+use crate::streams::old_leaves::OldLeaves;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::{Readers, Supply};
 use crate::streams::replay::Replays;
-use crate::streams::retrieval::Retrieval;
 use crate::streams::roster::Roster;
 use crate::streams::signals::send_verdict;
 use crate::streams::sources::{Response, Sources};
-use crate::streams::statements::Statements;
+use crate::streams::statements::{Statements, state_time};
 use crate::{BrokerId, EventId};
 
 /// The owners of this layer, lowest first. It has no state of its own.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Streams {
     pub(crate) journal: Journal,
     pacer: Pacer,
@@ -48,11 +48,40 @@ pub(crate) struct Streams {
     readers: Readers,
     roster: Roster,
     replays: Replays,
-    auditor: Auditor,
+    reliable_feeds: Replays,
+    old_leaves: OldLeaves,
     leaf_streams: LeafStreams,
-    retrieval: Retrieval,
     pub(crate) durables: Durables,
 }
+
+impl Default for Streams {
+    fn default() -> Streams {
+        Streams {
+            journal: Journal::default(),
+            pacer: Pacer::default(),
+            statements: Statements::default(),
+            sources: Sources::default(),
+            readers: Readers::default(),
+            roster: Roster::default(),
+            replays: Replays::of(Stream::Durable),
+            reliable_feeds: Replays::of(Stream::Reliable),
+            old_leaves: OldLeaves::default(),
+            leaf_streams: LeafStreams::default(),
+            durables: Durables::default(),
+        }
+    }
+}
+
+/// Borrows the [`Replays`] that read a kind of stream.
+macro_rules! replays_in {
+    ($streams:ident, $stream:expr) => {
+        match $stream {
+            $crate::envelope::Stream::Reliable => &mut $streams.reliable_feeds,
+            $crate::envelope::Stream::Durable => &mut $streams.replays,
+        }
+    };
+}
+use replays_in;
 
 /// Borrows the [`Outlets`](crate::streams::sources::Outlets) of the sources.
 macro_rules! outlets {
@@ -61,10 +90,7 @@ macro_rules! outlets {
             journal: &mut $streams.journal,
             pacer: &mut $streams.pacer,
             requester: &mut $crate::streams::base::LocalFetcher {
-                fetcher: &mut $crate::stream_dispatch::Fetchers {
-                    replays: &mut $streams.replays,
-                    auditor: &mut $streams.auditor,
-                },
+                fetcher: &mut $crate::stream_dispatch::Fetchers([&mut $streams.replays, &mut $streams.reliable_feeds]),
                 readers: &mut $streams.readers,
             },
         }
@@ -88,21 +114,16 @@ macro_rules! lower {
 use lower;
 
 /// Passes the response to a fetch with a filter to the owner that has sent the fetch.
-struct Fetchers<'a> {
-    replays: &'a mut Replays,
-    auditor: &'a mut Auditor,
-}
+struct Fetchers<'a>([&'a mut Replays; 2]);
 
 impl Fetcher for Fetchers<'_> {
     fn has_fetch(&self, number: u64) -> bool {
-        self.replays.has_fetch(number) || self.auditor.has_fetch(number)
+        self.0.iter().any(|replays| replays.has_fetch(number))
     }
 
     fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
-        let Fetchers { replays, auditor } = self;
-        match part.fetch_id.incarnation == net.cx.identity.incarnation && auditor.has_fetch(part.fetch_id.number) {
-            true => auditor.on_response(part, base, net),
-            false => replays.on_response(part, base, net),
+        if let Some(replays) = self.0.iter_mut().find(|it| it.has_fetch(part.fetch_id.number)) {
+            replays.on_response(part, base, net);
         }
     }
 }
@@ -118,9 +139,8 @@ impl Streams {
         self.readers.check_invariants()?;
         self.roster.check_invariants(&net.cx)?;
         self.replays.check_invariants(&net.cx)?;
-        self.auditor.check_invariants()?;
+        self.reliable_feeds.check_invariants(&net.cx)?;
         self.leaf_streams.check_invariants()?;
-        self.retrieval.check_invariants(&self.replays)?;
         self.durables.check_invariants(&self.journal, &self.replays)
     }
 
@@ -133,15 +153,17 @@ impl Streams {
                 self.readers.on_fetch_due((broker, stream), &mut self.pacer, &self.journal, net)
             }
             Timer::Probe(broker, stream) => self.sources.on_probe_due(broker, stream, outlets!(self), net),
-            Timer::Resume(broker, stream) => {
-                self.sources.on_resume_due(broker, stream, outlets!(self), net);
-                self.leaf_streams.release_audits(&self.sources, net)
-            }
+            Timer::Resume(broker, stream) => self.sources.on_resume_due(broker, stream, outlets!(self), net),
             Timer::Prompt(source) => self.readers.on_prompt_due(source, &mut self.pacer, &self.journal, net),
-            Timer::CheckAudit(fetch) => self.auditor.on_audit_due(fetch, base!(self), net),
             Timer::SendAck(broker, stream) => self.readers.on_ack_due((broker, stream), &mut self.pacer, net),
+            Timer::RetryReplay(fetch) if self.reliable_feeds.has_fetch(fetch) => {
+                self.reliable_feeds.on_replay_due(fetch, base!(self), net)
+            }
             Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
-            Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
+            Timer::CheckReplays => {
+                self.replays.on_replays_due(base!(self), net);
+                self.reliable_feeds.on_replays_due(base!(self), net)
+            }
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::ReviewForest => self.roster.exchange.review_forest(&self.journal, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
@@ -153,22 +175,20 @@ impl Streams {
                 self.replays.archive.on_follower_due(hub, &mut self.pacer, &mut self.journal, net)
             }
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
-            Timer::ReviewPartition => self.auditor.on_review_due(&self.replays.archive, &base!(owned self), net),
+            Timer::ReviewUnheardRuns => self.reliable_feeds.review_unheard_runs(base!(self), net),
             Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),
-            Timer::EndReliableStream(source, incarnation) => self.on_end_of_run_due(source, incarnation, local, net),
+            Timer::EndReliableStream(restart) => self.on_end_of_run_due(restart, local, net),
             Timer::StandIn => self.on_stand_in_due(net),
             Timer::ReportRetired(leaf) => self.on_retirement_due(leaf, local, net),
-            Timer::SendBookmarks => {
-                self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net)
-            }
-            Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
+            Timer::PassSources(stream) => self.pass_sources(stream, false, net),
+            Timer::RequestFeed(stream) => self.request_feed(stream, local, net),
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
             Timer::RecordContacts => {
                 self.forget_departed(local, net);
                 self.prune_needs(net);
                 self.durables.record_contacts(lower!(self), net)
             }
-            Timer::StoreOffsets => self.on_store_cursors_due(&mut net.cx),
+            Timer::StoreOffsets => self.store_cursors(&mut net.cx),
             Timer::PostponeKeys => self.journal.expire_keys(&mut net.cx),
             Timer::LookupDeadline => self.durables.lookups.on_lookup_due(&mut self.journal, net),
             Timer::Redelivery => self.durables.on_tasks_due(lower!(self), net),
@@ -224,6 +244,9 @@ impl Streams {
                 if requested == net.cx.own_stream(Stream::Reliable) {
                     self.sources.supersede_lost_run(prompt, &mut self.pacer, net);
                 }
+                if self.sources.is_reader_returning(requested, from) {
+                    state_time(from, stream, &mut self.pacer, net);
+                }
                 self.sources.on_fetch(
                     Response::new(from, requested, fetch_id, None, after),
                     prompt,
@@ -272,9 +295,8 @@ impl Streams {
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
-                    self.store_for_leaves([theirs], &mut net.cx);
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
-                    self.replays.check_replays_soon(&mut net.cx);
+                    replays_in!(self, stream).check_replays_soon(&mut net.cx);
                     self.check_stand_in(theirs.0, net);
                 }
             }
@@ -284,6 +306,7 @@ impl Streams {
             | StreamMessage::Feed(_)
             | StreamMessage::FeedEvent { .. }
             | StreamMessage::SharedFeedEvent { .. }
+            | StreamMessage::JoinedFeeds(_)
             | StreamMessage::FeedGap { .. }
             | StreamMessage::Relay(_)
             | StreamMessage::RelayAck { .. }
@@ -292,7 +315,7 @@ impl Streams {
     }
 
     fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
-        Fetchers { replays: &mut self.replays, auditor: &mut self.auditor }.on_response(part, base!(self), net)
+        Fetchers([&mut self.replays, &mut self.reliable_feeds]).on_response(part, base!(self), net)
     }
 
     /// Handles a signal. One from a requester concerns the stream `requested`, and one from a source `theirs`.
@@ -332,49 +355,25 @@ impl Streams {
             Signal::Ended(Request::Replay(id)) if is_from_leaf => {
                 self.sources.on_leaf_fetch_ended(theirs, id, &mut self.pacer, net)
             }
-            Signal::Ended(Request::Replay(id)) => {
-                if id.incarnation == net.cx.identity.incarnation {
-                    self.auditor.repeat_audit_fetch(id.number, base!(self), net);
-                }
-                self.replays.on_replay_fetch_ended(id, base!(self), net);
-            }
+            Signal::Ended(Request::Replay(id)) => replays_in!(self, stream).on_replay_fetch_ended(id, base!(self), net),
             Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
-            Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
-            Signal::Recheck(request) if is_from_leaf => {
-                self.auditor.continue_audit(from, stream, *request, base!(self), net)
+            Signal::Audit(request) if is_from_leaf => {
+                let has_streams =
+                    self.readers.reliable_sources(&self.sources, &self.journal, net).iter().any(|it| *it != from);
+                self.old_leaves.on_audit((from, stream), request.feed, has_streams, &mut self.pacer, net)
             }
-            Signal::ContinueAudit { id, source, after } if is_from_leaf => {
-                self.auditor.continue_audit(from, stream, Recheck::after(id, source, after), base!(self), net)
-            }
-            Signal::Missed(Missed { age, .. }, _) | Signal::Audited(_, Some(age))
-                if is_leaf && self.leaf_streams.revoke_late_audit(stream, age, net) =>
-            {
-                self.request_audits(local, net)
-            }
-            Signal::NarrowMissed(missed) if is_leaf && stream == Stream::Reliable => {
-                self.leaf_streams.on_finding_for_group(missed, &mut self.pacer, net);
-                self.report_uncleared(net)
-            }
-            Signal::Cleared(source) if is_leaf => {
-                self.leaf_streams.conclude_group(source, Outcome::Cleared, &mut self.pacer, net);
-                self.report_uncleared(net)
-            }
-            Signal::NarrowMissed(missed) if is_leaf => self.on_missed(stream, missed, Concerned::Plain, local, net),
             Signal::Missed(missed, scope) if is_leaf => {
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
-                self.on_missed(stream, missed, Concerned::Any, local, net)
+                self.on_missed(stream, missed, local, &mut net.cx)
             }
             Signal::Inquiry(inquiry) if is_from_leaf => self.on_inquiry(from, stream, inquiry, net),
             Signal::Outcome { inquiry, number, is_lost } if is_leaf => {
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
-            Signal::Partition(age) if is_leaf => self.leaf_streams.note_partition(age, net),
-            Signal::Audited(id, _) if is_leaf => {
-                self.leaf_streams.on_audited(stream, id, &mut self.pacer, net);
-                self.report_uncleared(net)
-            }
+            Signal::Partition(_) if is_leaf => {}
+            Signal::Audited(id, _) if is_leaf => self.leaf_streams.on_audited(id, net),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
             // Only this broker knows the ages of its own entries.
@@ -382,8 +381,8 @@ impl Streams {
             Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
                 self.journal.mark_unknown_ages(range, &mut net.cx)
             }
-            Signal::Statement { time, .. } if is_leaf => self.on_path_confirmed(from, time, local, net),
-            Signal::Statement { stated, .. } => self.on_statement_from_peer(from, stated, net),
+            Signal::Statement { stated, time, .. } if is_leaf => self.on_path_confirmed(from, stated, time, local, net),
+            Signal::Statement { stated, time, .. } => self.on_statement_from_peer(from, stated, time, net),
             Signal::Roster(message) if is_leaf => {
                 self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)
             }
@@ -413,17 +412,22 @@ impl Streams {
             | Signal::Standby(_)
             | Signal::UnknownAges(_)
             | Signal::Audit(_)
-            | Signal::Recheck(_)
-            | Signal::ContinueAudit { .. }
+            | Signal::AuditStep(_)
             | Signal::Missed(..)
             | Signal::Inquiry(_)
             | Signal::Outcome { .. }
             | Signal::Partition(_)
             | Signal::Audited(..)
-            | Signal::NarrowMissed(_)
-            | Signal::Cleared(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
+    }
+
+    /// Sends the idle readers of a kind of stream their positions.
+    fn pass_sources(&mut self, stream: Stream, is_last: bool, net: &mut Network) {
+        if stream == Stream::Durable {
+            self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
+        }
+        replays_in!(self, stream).pass_sources(is_last, &base!(owned self), net);
     }
 
     fn on_witness(&mut self, from: BrokerId, origin: Origin, witness: Witness, net: &mut Network) {
@@ -448,7 +452,9 @@ impl Streams {
     pub(crate) fn has_loopback(&self) -> bool {
         self.pacer.has_own_messages()
             || self.replays.has_unsent()
-            || self.auditor.has_gaps()
+            || self.reliable_feeds.has_unsent()
+            || self.readers.has_new_ends()
+            || self.old_leaves.has_gaps()
             || self.roster.has_changes()
     }
 
@@ -459,11 +465,13 @@ impl Streams {
         }
         self.roster.send_urgent_profiles(&mut self.pacer, &self.journal, net);
         self.replays.fill_archive(base!(self), net);
-        for (leaf, finding) in self.replays.take_findings() {
-            self.auditor.on_finding(leaf, finding, &self.replays.archive, base!(self), net);
+        for source in self.readers.take_new_ends() {
+            self.reliable_feeds.on_end_of_run(source, base!(self), net);
+            self.reliable_feeds.check_replays_soon(&mut net.cx);
         }
         self.replays.send_unsent(&mut self.pacer, net);
-        self.auditor.send_gaps_to_leaves(&self.sources, &self.journal, net);
+        self.reliable_feeds.send_unsent(&mut self.pacer, net);
+        self.old_leaves.send_gaps(&self.sources, &self.journal, net);
         for (id, body) in self.pacer.take_own_messages() {
             if let Some(message) = StreamMessage::read(&body) {
                 self.on_message(id, message, local, net);

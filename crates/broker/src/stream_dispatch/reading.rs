@@ -1,7 +1,7 @@
-//! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
+//! Passes the events and gaps that the cursors accept to subscriptions, replays and feeds.
 
-use super::{Streams, outlets};
-use crate::context::{Context, Timer, Waiter};
+use super::{Streams, outlets, replays_in};
+use crate::context::{Context, Restart, Timer, Waiter};
 use crate::durable::Arrival;
 use crate::envelope::event_id;
 use crate::envelope::{
@@ -12,7 +12,6 @@ use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::Passage;
 use crate::recipients::Recipients;
-use crate::streams::auditor::review_soon;
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, OutageSelection, report, review_loss};
 use crate::streams::readers::{FollowUp, GivenUp, HeldPrompt, Moved, Prompted, Skipped, Supply};
@@ -46,7 +45,7 @@ impl Streams {
                 if let Some(&HeldPrompt { prompt: held, .. }) = self.readers.held_prompts.get(&origin.0)
                     && held.incarnation != prompt.incarnation =>
             {
-                self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
+                self.end_reliable_stream(origin.0, prompt.incarnation, local, net);
                 if held < prompt {
                     self.release_prompt(origin.0, local, net);
                 }
@@ -56,20 +55,25 @@ impl Streams {
                     && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal) =>
             {
                 self.readers.held_prompts.insert(origin.0, HeldPrompt { proxy, prompt });
-                return self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx);
+                return self.on_source_restarted(origin.0, prompt.incarnation, local, net);
             }
-            Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx),
-            Stream::Durable => self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx),
+            Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, net),
+            Stream::Durable => self.on_source_restarted(origin.0, prompt.incarnation, local, net),
         }
         let Some(is_new) = self.readers.admit_source(origin, &mut self.journal, net) else { return };
         if origin.1 == Stream::Durable && is_new {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
             self.replays.add_replay_source(origin.0, base!(self), net);
         }
+        if origin.1 == Stream::Reliable && self.readers.cursors().get(&origin).is_none_or(|it| it.prompt() != prompt) {
+            // Until the cursor has the prompt, a feed can join it without a fetch.
+            self.reliable_feeds.add_replay_source(origin.0, base!(self), net);
+            self.old_leaves.on_reliable_stream(origin.0, &mut self.pacer, net);
+        }
         let (known, read) = match self.readers.accept_prompt(origin, proxy, prompt, &mut self.pacer, &self.journal, net)
         {
             Prompted::Already => return,
-            Prompted::TooLate(skipped) => return self.report_gap(origin, skipped, local, &mut net.cx),
+            Prompted::TooLate(skipped) => return self.report_gap(origin, skipped, local, net),
             Prompted::Newly { known, read } => (known, read),
         };
         if origin.1 == Stream::Durable {
@@ -84,15 +88,17 @@ impl Streams {
         } else if self.readers.is_source_reachable(origin, &self.sources, net) {
             self.roster.on_core_returned(origin.0, prompt.incarnation, &mut self.journal, net);
         }
-        if origin.1 == Stream::Durable && known.incarnation != prompt.incarnation {
-            self.replays.revalidate_replays(origin.0, read, known.is_entry(), base!(self), net);
+        if known.incarnation != prompt.incarnation {
+            replays_in!(self, origin.1).revalidate_replays(origin.0, read, known.is_entry(), base!(self), net);
+        } else if origin.1 == Stream::Reliable {
+            self.reliable_feeds.fetch_for_replays(origin.0, base!(self), net);
         }
         if !self.readers.is_source_reachable(origin, &self.sources, net) {
             // The route has vanished while the prompt was on its way.
             self.readers.watch_source(origin, net);
         }
         match present.filter(|&present| prompt.incarnation < present) {
-            Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
+            Some(present) => self.end_reliable_stream(origin.0, present, local, net),
             None => self.readers.fetch(origin, &mut self.pacer, &self.journal, net),
         }
     }
@@ -105,35 +111,38 @@ impl Streams {
         source: BrokerId,
         incarnation: u64,
         local: &Recipients,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
-        let timer = Timer::EndReliableStream(source, incarnation);
-        self.readers.end_at_goodbye(source, &self.journal);
+        self.readers.end_at_goodbye(source, &self.journal, &net.cx);
+        let timer = Timer::EndReliableStream(Restart { source, ended: self.prompted_run(source), incarnation });
         if self.readers.awaits_roster(source, incarnation, &self.journal) {
-            cx.timers.start(timer, cx.now + ROSTER_TIMEOUT);
+            net.cx.timers.start(timer, net.cx.now + ROSTER_TIMEOUT);
         } else if self.sources.run_scopes.get((source, Stream::Reliable)).is_some()
             || self.readers.expects_rest_of_run(source, incarnation, &self.journal)
         {
-            cx.timers.start(timer, cx.now + cx.config.subscribe_wait);
+            net.cx.timers.start(timer, net.cx.now + net.cx.config.subscribe_wait);
         } else {
-            self.end_reliable_stream(source, incarnation, local, cx);
+            self.end_reliable_stream(source, incarnation, local, net);
         }
     }
 
+    /// The incarnation of the prompt that the cursor in a source's reliable stream has.
+    fn prompted_run(&self, source: BrokerId) -> u64 {
+        self.readers.cursors().get(&(source, Stream::Reliable)).map_or(0, |it| it.prompt().incarnation)
+    }
+
     /// Ends the wait that a restart has begun, unless the events of the earlier run are still arriving.
-    pub(super) fn on_end_of_run_due(
-        &mut self,
-        source: BrokerId,
-        incarnation: u64,
-        local: &Recipients,
-        net: &mut Network,
-    ) {
+    pub(super) fn on_end_of_run_due(&mut self, restart: Restart, local: &Recipients, net: &mut Network) {
+        let Restart { source, ended, incarnation } = restart;
         let is_expected = self.readers.expects_rest_of_run(source, incarnation, &self.journal);
         let moved_at = self.readers.moved_at((source, Stream::Reliable)).filter(|_| is_expected);
         if let Some(later) = moved_at.map(|at| at + net.cx.config.subscribe_wait).filter(|later| *later > net.cx.now) {
-            return net.cx.timers.set(Timer::EndReliableStream(source, incarnation), Some(later));
+            return net.cx.timers.set(Timer::EndReliableStream(restart), Some(later));
         }
-        self.end_reliable_stream(source, incarnation, local, &mut net.cx);
+        // The source may have been reset meanwhile, and run with a lower incarnation.
+        if self.readers.open_run(source, &self.sources, net).is_none_or(|run| run == ended) {
+            self.end_reliable_stream(source, incarnation, local, net);
+        }
         self.release_prompt(source, local, net);
     }
 
@@ -151,11 +160,11 @@ impl Streams {
         source: BrokerId,
         incarnation: u64,
         local: &Recipients,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
-        self.readers.end_at_goodbye(source, &self.journal);
-        if let Some(skipped) = self.readers.end_reliable(source, incarnation, cx.now) {
-            self.report_gap((source, Stream::Reliable), skipped, local, cx);
+        self.readers.end_at_goodbye(source, &self.journal, &net.cx);
+        if let Some(skipped) = self.readers.end_reliable(source, incarnation, net.cx.now) {
+            self.report_gap((source, Stream::Reliable), skipped, local, net);
         }
     }
 
@@ -187,27 +196,18 @@ impl Streams {
             self.readers.drain(origin, &mut self.pacer, &self.journal, net);
         }
         self.watch_streams(proxy, net);
-        self.review_partition_soon(&mut net.cx);
     }
 
     pub(crate) fn on_route_returned(&mut self, reader: BrokerId, net: &Network) {
         self.sources.on_route_returned(reader, &self.pacer, net);
     }
 
-    /// Lets a hub check which core brokers it is cut off from.
-    pub(super) fn review_partition_soon(&self, cx: &mut Context) {
-        if self.readers.is_hub() {
-            review_soon(cx);
-        }
-    }
-
     /// Starts the timeouts of the streams that a broker serves, because they have been interrupted.
     fn watch_streams(&mut self, proxy: BrokerId, net: &mut Network) {
-        let origins = self.readers.streams_served_by(proxy);
-        for &origin in &origins {
+        for origin in self.readers.streams_served_by(proxy) {
             self.readers.watch_source(origin, net);
         }
-        self.store_for_leaves(origins, &mut net.cx);
+        self.reliable_feeds.check_replays_soon(&mut net.cx);
         self.replays.check_replays_soon(&mut net.cx);
         self.leaf_streams.on_unconfirmed(proxy, net);
     }
@@ -223,11 +223,10 @@ impl Streams {
             self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
             if self.readers.reinstate(origin, &self.sources, net) && origin.1 == Stream::Durable {
                 self.replays.add_replay_source(origin.0, base!(self), net);
-            } else if origin.1 == Stream::Durable {
-                self.replays.fetch_for_replays(origin.0, base!(self), net);
+            } else {
+                replays_in!(self, origin.1).fetch_for_replays(origin.0, base!(self), net);
             }
         }
-        self.review_partition_soon(&mut net.cx);
         self.readers.expect_prompt(proxy, &self.journal, net);
         self.replays.archive.prompt_neighbour(proxy, &mut self.pacer, &mut self.journal, net);
         self.replays.check_waiting_replays(base!(self), net);
@@ -284,7 +283,10 @@ impl Streams {
         self.note_own_read(origin, before, &part.event, part.status == FetchStatus::Gap, net);
         if let Some(Moved { from, age, skipped, has_left_run }) = moved {
             if let Some(skipped) = skipped {
-                self.report_gap(origin, skipped, local, &mut net.cx);
+                self.report_gap(origin, skipped, local, net);
+            }
+            if part.status != FetchStatus::Gap && part.event.is_empty() && is_same_run(from, part.at) {
+                replays_in!(self, stream).note_advance(part.at.number.saturating_sub(from.number), &mut net.cx);
             }
             if part.status == FetchStatus::Gap && stream == Stream::Durable {
                 self.replays.resume_live_replays(source, from, base!(self), net);
@@ -307,24 +309,12 @@ impl Streams {
 
     /// Marks a cursor as caught up.
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
-        let first = self.readers.mark_caught_up(origin, net.cx.now);
-        self.store_for_leaves([origin], &mut net.cx);
+        let is_first = self.readers.mark_caught_up(origin);
         review_loss(origin, &self.journal, &mut net.cx);
-        self.auditor.release_findings(origin, base!(self), net);
-        self.auditor.review_partition(origin, &self.readers, net);
         if origin.1 == Stream::Durable {
             self.replays.archive_last_position(origin.0, &base!(owned self));
         }
-        if first.in_this_run {
-            self.auditor.audit_new_stream(
-                origin,
-                !first.ever,
-                origin.1 == Stream::Durable && self.replays.archive.covers(origin.0),
-                base!(self),
-                net,
-            );
-        }
-        if first.ever && self.durables.has_durable_subscriptions() {
+        if is_first && self.durables.has_durable_subscriptions() {
             // Without a stored position, a crash would make this broker fetch all events of the source.
             self.readers.store_cursors_of(origin.0, &mut self.journal, &mut net.cx);
             net.cx.timers.start(Timer::StoreOffsets, net.cx.now + CURSOR_STORE_INTERVAL);
@@ -349,7 +339,7 @@ impl Streams {
                 let after = if is_same_run(resume, verdict.at) { verdict.at } else { verdict.at.min(resume) };
                 let lost = Some(LostRange { after, until });
                 let skipped = Skipped { between: [verdict.at, resume], lost, latest: net.cx.now };
-                self.report_gap(origin, skipped, local, &mut net.cx);
+                self.report_gap(origin, skipped, local, net);
             }
             self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);
             self.replays.resume_live_replays(origin.0, verdict.at, base!(self), net);
@@ -362,7 +352,6 @@ impl Streams {
         if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net) {
             self.report_given_up(origin, given_up, local, net);
         }
-        self.auditor.review_partition(origin, &self.readers, net);
         if origin.1 == Stream::Durable
             && self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
         {
@@ -392,8 +381,7 @@ impl Streams {
         let (gap, now) = (Gap::unreachable(event_id(origin.0, offset)), net.cx.now);
         let is_lost = self.readers.prospect(origin.0, &self.journal, net) == Supply::Lost;
         let cause = if is_lost { Cause::Absence } else { Cause::Outage(origin.1) };
-        let has_others =
-            origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, cause, &self.journal, net);
+        let has_others = replays_in!(self, origin.1).report_given_up(origin.0, offset, cause, &base!(owned self), net);
         let history = self.journal.log_history();
         let is_news = !(is_from_log && history.was_unreachable(gap.after));
         if is_lost {
@@ -407,7 +395,7 @@ impl Streams {
         let mut audience = self.durables.audience(gap, |filter, _| wants(filter), &mut self.journal, &mut net.cx);
         let is_partial = is_news && !audience.has_all_subscriptions();
         if !is_from_log {
-            self.auditor.queue_gap(origin.1, gap, now);
+            self.old_leaves.queue_gap(origin.1, gap, now);
             audience.add(local.clients.subscribed_by(now, wants));
             audience.add(self.replays.begun_by(now, |filter| origin.1 == Stream::Reliable && wants(filter)));
         }
@@ -415,7 +403,7 @@ impl Streams {
         if is_partial {
             selection.record(origin.1, &mut self.journal, &mut net.cx);
         }
-        self.store_cursors_after_gap(origin.0, &mut net.cx);
+        self.store_cursors(&mut net.cx);
     }
 
     /// Delivers an event to the leaves, and to the local subscriptions that existed when it was published. A live event
@@ -443,7 +431,8 @@ impl Streams {
             Ok(event) => {
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
-                let passage = Passage { from, ..Passage::of(stream) };
+                let takers = replays_in!(self, stream).takers(id, Some(stream), &event, age, net);
+                let passage = Passage { from, fed: &takers.fed, ..Passage::of(stream) };
                 let mut counts = local.clients.deliver_with_age(id, &event, passage, latest, age.total(), net);
                 let arrival = Arrival {
                     id,
@@ -454,7 +443,10 @@ impl Streams {
                     age: age.total(),
                 };
                 counts.durable = self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx)
-                    + self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
+                    + replays_in!(self, stream).deliver_to(&takers, id, &event, age, base!(self), net);
+                if stream == Stream::Reliable {
+                    counts.durable += self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
+                }
                 net.cx.count_arrival(counts.total());
             }
             Err(error) => {
@@ -470,14 +462,17 @@ impl Streams {
         (origin, stream): Origin,
         Skipped { between, lost, latest }: Skipped,
         local: &Recipients,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
         let gap = gap_of(origin, between, lost);
-        self.readers.note_gap((origin, stream), gap, cx);
-        self.auditor.queue_gap(stream, gap, latest);
+        self.readers.note_gap((origin, stream), gap);
+        self.old_leaves.queue_gap(stream, gap, latest);
         if stream == Stream::Reliable {
-            return self.report_reliable_gap(gap, Cause::Loss, latest, local, cx);
+            self.reliable_feeds.pass_gap(origin, between, latest, &base!(owned self), net);
+            self.readers.note_end_of_gap(origin, between, latest);
+            return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
+        let cx = &mut net.cx;
         let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
         self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
         let events = self.journal.gap_filter(gap);
@@ -488,7 +483,7 @@ impl Streams {
         audience.add(local.clients.subscribed_by(latest, |filter| events.concerns(filter)));
         audience.has_others = self.replays.archive.covers(origin);
         report(gap, Cause::Loss, audience, cx);
-        self.store_cursors_after_gap(origin, cx);
+        self.store_cursors(cx);
     }
 
     /// Reports a gap in reliable events to the subscriptions that existed at `latest`, unless they cannot match those.
@@ -500,56 +495,24 @@ impl Streams {
         local: &Recipients,
         cx: &mut Context,
     ) {
-        self.report_reliable_gap_to(gap, cause, latest, Some(local), |_| true, cx);
-    }
-
-    /// Reports that gap to the stored subscriptions that `is_stored_wanted` selects, and to the others if `local` is given.
-    pub(super) fn report_reliable_gap_to(
-        &mut self,
-        gap: Gap,
-        cause: Cause,
-        latest: Time,
-        local: Option<&Recipients>,
-        is_stored_wanted: impl Fn(&Filter) -> bool,
-        cx: &mut Context,
-    ) {
         let scope = self.sources.run_scopes.of_gap(Stream::Reliable, gap);
         let events = self.journal.gap_filter(gap);
         let may_match =
             |filter: &Filter| events.concerns(filter) && scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
         // A history has no reliable events.
         let is_history = self.journal.is_only_history(latest, cx);
-        let wants = |filter: &Filter, created| {
-            !is_history && created <= Some(latest) && may_match(filter) && is_stored_wanted(filter)
-        };
+        let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);
         let mut audience = self.durables.audience(gap, wants, &mut self.journal, cx);
-        if let Some(local) = local {
-            audience.add(local.clients.subscribed_by(latest, may_match));
-            audience.add(self.replays.begun_by(latest, may_match));
-        }
+        audience.add(local.clients.subscribed_by(latest, may_match));
+        audience.add(self.replays.begun_by(latest, may_match));
         report(gap, cause, audience, cx);
-        self.store_cursors_after_gap(gap.until.origin, cx);
+        self.store_cursors(cx);
     }
 
-    /// Keeps a restart from repeating a gap for the durable subscriptions or the leaves.
-    pub(super) fn store_cursors_after_gap(&mut self, source: BrokerId, cx: &mut Context) {
-        match self.durables.has_durable_subscriptions() {
-            true => self.readers.store_cursors(&mut self.journal, cx),
-            false => self.store_for_leaves(Stream::ALL.map(|stream| (source, stream)), cx),
-        }
-    }
-
-    pub(super) fn on_store_cursors_due(&mut self, cx: &mut Context) {
-        match self.durables.has_durable_subscriptions() {
-            true => self.readers.store_cursors(&mut self.journal, cx),
-            false => self.readers.store_for_leaves(self.readers.cursors().keys().copied(), &mut self.journal, cx),
-        }
-    }
-
-    /// Updates a hub's stored positions in some streams, unless it stores all of them for its durable subscriptions.
-    pub(super) fn store_for_leaves(&mut self, origins: impl IntoIterator<Item = Origin>, cx: &mut Context) {
-        if !self.durables.has_durable_subscriptions() {
-            self.readers.store_for_leaves(origins, &mut self.journal, cx);
+    /// Stores the cursors if the durable subscriptions need them. After a gap, that keeps a restart from repeating it.
+    pub(super) fn store_cursors(&mut self, cx: &mut Context) {
+        if self.durables.has_durable_subscriptions() {
+            self.readers.store_cursors(&mut self.journal, cx);
         }
     }
 }

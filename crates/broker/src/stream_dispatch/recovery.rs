@@ -3,7 +3,7 @@
 //! Events reach a reader in many ways, so none of them announces the end of a delay. Instead, a check compares each
 //! waiting reader's position with its source, soon after any input that may have moved one.
 
-use super::Streams;
+use super::{Streams, replays_in};
 use crate::context::{Context, Delay, Timer, Waiter};
 use crate::envelope::event_id;
 use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
@@ -82,6 +82,11 @@ impl Streams {
         let Delay { after, is_continued, .. } = delay;
         let (gap, cx) = (Gap::dismissed(event_id(origin.0, after)), &mut net.cx);
         cx.delays.remove(&waiter, origin);
+        if cx.config.leaf
+            && matches!(waiter, Waiter::Client(client) if !is_continued && local.clients.has_subscriptions(client))
+        {
+            self.leaf_streams.note_loss(origin, after, cx);
+        }
         match waiter {
             Waiter::Later | Waiter::Stored | Waiter::Selected => self.lose_delayed_events(origin, after, local, net),
             Waiter::Subscription(name) => {
@@ -112,17 +117,19 @@ impl Streams {
         supply: Supply,
         net: &mut Network,
     ) {
-        if let Some(number) = feed.map_or(Some(0), |feed| Some(self.replays.serving(leaf, feed)?.1)) {
+        if let Some(number) = feed.map_or(Some(0), |feed| Some(replays_in!(self, stream).serving(leaf, feed)?.1)) {
             let answer = Signal::Outcome { inquiry: Inquiry { source, feed }, number, is_lost: supply == Supply::Lost };
             self.pacer.send_message(leaf, (leaf, stream), &StreamMessage::Signal(answer), net);
         }
     }
 
-    /// The state of a stream for the readers that get its events as they pass.
+    /// The state of a stream for the readers of this broker's cursor, or of this leaf's feed.
     fn supply_of_stream(&mut self, origin: Origin, net: &mut Network) -> Supply {
         match net.interest.uplink {
-            Some(_) if self.leaf_streams.unaudited_since(net).is_some() => Supply::Delayed,
-            Some(_) => self.leaf_streams.inquiries.supply(origin, None, &mut self.pacer, net),
+            Some(_) => {
+                let feed = self.leaf_streams.feed_progress(origin.1, &net.cx);
+                self.leaf_streams.inquiries.supply(origin, feed, &mut self.pacer, net)
+            }
             None => self.readers.supply(origin, &self.sources, &self.journal, net),
         }
     }
@@ -130,9 +137,8 @@ impl Streams {
     /// Whether this broker, and a leaf's feed if one is given, has all durable events from before the start of a delay.
     fn supply_of_network(&mut self, feed: Option<&Key>, delay: Delay, net: &mut Network) -> Supply {
         let is_complete = if net.interest.uplink.is_some() {
-            let own_feed = self.leaf_streams.feed_progress(&net.cx);
-            self.leaf_streams.inquiries.supply(Inquiry::NETWORK, Some(own_feed), &mut self.pacer, net)
-                != Supply::Delayed
+            self.leaf_streams.feed_progress(Stream::Durable, &net.cx).is_some()
+                && self.supply_of_stream(Inquiry::NETWORK, net) != Supply::Delayed
         } else {
             !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
                 && self.unread_sources(net).is_some_and(|unread| unread.is_empty())
@@ -160,14 +166,7 @@ impl Streams {
     }
 
     fn supply_of_stored(&mut self, origin: Origin, net: &mut Network) -> Supply {
-        if !self.durables.has_durable_subscriptions() {
-            Supply::Complete
-        } else if net.interest.uplink.is_some() && origin.1 == Stream::Durable {
-            let feed = self.leaf_streams.feed_progress(&net.cx);
-            self.leaf_streams.inquiries.supply(origin, Some(feed), &mut self.pacer, net)
-        } else {
-            self.supply_of_stream(origin, net)
-        }
+        if !self.durables.has_durable_subscriptions() { Supply::Complete } else { self.supply_of_stream(origin, net) }
     }
 
     fn supply_of_subscription(&mut self, name: &Arc<str>, origin: Origin, net: &mut Network) -> Supply {
@@ -200,9 +199,6 @@ impl Streams {
         let mut supply = Supply::Complete;
         if local.clients.has_subscriptions(client) || replays.is_empty() && consumed.is_empty() {
             supply = self.supply_of_stream(origin, net);
-        }
-        if self.retrieval.is_active(&net.cx) && self.retrieval.may_bring(origin.0) && local.clients.retrieves(client) {
-            supply = supply.max(Supply::Delayed);
         }
         for key in &replays {
             supply = supply.max(self.supply_of_replay(key, origin.0, net));
@@ -253,7 +249,10 @@ impl Streams {
         delay: Delay,
         net: &mut Network,
     ) -> Supply {
-        match feed.map(|feed| self.replays.serving(leaf, feed)) {
+        match feed.map(|feed| replays_in!(self, origin.1).serving(leaf, feed)) {
+            Some(Some((key, _))) if origin.1 == Stream::Reliable => {
+                self.reliable_feeds.supply(&key, origin.0, &base!(owned self), net)
+            }
             Some(Some((key, _))) if Inquiry::is_about_network(origin) => self.supply_of_network(Some(&key), delay, net),
             None => self.supply_of_stream(origin, net),
             Some(Some((key, _))) => self.supply_of_replay(&key, origin.0, net),
@@ -264,14 +263,15 @@ impl Streams {
 
     /// Handles a leaf's question about a source.
     pub(super) fn on_inquiry(
-        &self,
+        &mut self,
         leaf: BrokerId,
         stream: Stream,
         Inquiry { source, feed }: Inquiry,
         net: &mut Network,
     ) {
         let waiter = Waiter::Leaf(leaf, feed);
-        if has_room(&waiter, 1, net) && feed.is_none_or(|feed| self.replays.serving(leaf, feed).is_some()) {
+        if has_room(&waiter, 1, net) && feed.is_none_or(|feed| replays_in!(self, stream).serving(leaf, feed).is_some())
+        {
             net.cx.begin_delay(waiter, (source, stream), Position::default());
         }
     }

@@ -106,7 +106,7 @@ impl Streams {
                 return false;
             }
             let skipped = Skipped { between: [offset, until], lost, latest: net.cx.latest_publish_time(age.running) };
-            self.report_gap((source, Stream::Durable), skipped, local, &mut net.cx);
+            self.report_gap((source, Stream::Durable), skipped, local, net);
             self.replays.resume_live_replays(source, offset, base!(self), net);
         }
         if !self.readers.accept_archived(source, at, &mut self.journal, &mut net.cx) {

@@ -5,6 +5,7 @@ use crate::envelope::{Signal, Statement, StreamEnvelope, StreamMessage};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::roster::say_hello;
+use crate::streams::shared::core_of;
 use crate::streams::statements::state_to_peer;
 use crate::{BrokerId, CloseReason, LinkId};
 
@@ -45,27 +46,52 @@ impl Streams {
     pub(super) fn on_path_confirmed(
         &mut self,
         core: BrokerId,
+        path: Statement,
         time: Option<u64>,
         local: &Recipients,
         net: &mut Network,
     ) {
-        if let Some(time) = time {
-            net.cx.wall_clock.compare_with_core(time, net.cx.now);
-            self.journal.review_downtime(&mut net.cx);
+        if core != core_of(net) {
+            return;
         }
-        if self.statements.on_answer(core, net) {
+        let is_clock_wrong = time.is_some_and(|time| self.compare_with_hub(time, net));
+        let was_repeated = self.statements.on_answer(core, path, net);
+        self.leaf_streams.on_path_confirmed(path.has_plain_feeds());
+        if was_repeated {
             self.forget_own_requests(net);
-            self.send_own_requests(net);
-            self.request_audits(local, net);
+            self.send_own_requests(local, net);
+        } else if is_clock_wrong {
+            // The answer precedes all messages of a feed whose request has relied on that clock.
+            self.leaf_streams.forget_feeds(&net.cx);
         }
-        self.leaf_streams.on_path_statement(net);
+        self.request_due_feeds(local, net);
         say_hello(&mut self.pacer, &self.journal, net);
         self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
         self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
     }
 
+    /// Returns whether the time of this leaf's core broker has shown a pause, or has refuted the time of the start.
+    fn compare_with_hub(&mut self, time: u64, net: &mut Network) -> bool {
+        let (transit, cx) = (net.round_trip(core_of(net)), &mut net.cx);
+        let was_refuted = cx.wall_clock.is_start_refuted();
+        cx.wall_clock.compare_with_core(time, cx.now);
+        self.journal.review_downtime(cx);
+        let was_paused = cx.wall_clock.compare_with_peer(time, transit, self.leaf_streams.has_outage(), cx.now);
+        was_paused || cx.wall_clock.is_start_refuted() != was_refuted
+    }
+
     /// Handles the signal with another core broker's statement, and answers its first.
-    pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Statement, net: &mut Network) {
+    pub(super) fn on_statement_from_peer(
+        &mut self,
+        from: BrokerId,
+        stated: Statement,
+        time: Option<u64>,
+        net: &mut Network,
+    ) {
+        if let Some(time) = time {
+            let (transit, cx) = (net.round_trip(from), &mut net.cx);
+            cx.wall_clock.compare_with_peer(time, transit, cx.now >= cx.started_at + cx.config.subscribe_wait, cx.now);
+        }
         if net.router.topology().route(from).is_some() {
             self.statements.note_peer(from, stated, net);
             if net.interest.note_statement(from) {

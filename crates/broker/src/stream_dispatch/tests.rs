@@ -13,7 +13,7 @@ fn a_late_prompt_for_an_ended_reliable_stream_is_reported_once() {
     let origin = (source, Stream::Reliable);
     streams.on_prompt(origin, source, Position { incarnation: 1, number: 1 }, &local, &mut net);
     // The link state of incarnation 3 overtakes the prompt of incarnation 2.
-    streams.end_reliable_stream(source, 3, &local, &mut net.cx);
+    streams.end_reliable_stream(source, 3, &local, &mut net);
     assert_eq!(net.cx.counters.gaps, 1);
     for _ in 0..2 {
         streams.on_prompt(origin, source, Position { incarnation: 2, number: 1 }, &local, &mut net);

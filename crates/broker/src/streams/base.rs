@@ -12,7 +12,7 @@ use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The owners that replays and audits borrow.
+/// The owners that replays borrow.
 pub(crate) struct Base<'a> {
     pub(crate) journal: &'a mut Journal,
     pub(crate) pacer: &'a mut Pacer,
@@ -36,7 +36,7 @@ macro_rules! base {
 }
 pub(crate) use base;
 
-/// The fetch of a replay or an audit.
+/// The fetch of a replay.
 pub(crate) struct FilteredFetch {
     pub(crate) origin: Origin,
     pub(crate) number: u64,

@@ -8,9 +8,7 @@
 //!    pause for as long as the requester keeps up.
 //! 3. A requester cancels a response that it no longer needs.
 //!
-//! Each requester keeps its own position and timer, because they decide differently what follows a response. An
-//! [audit](super::auditor) uses no [`Fetch`]: it stops at its first match, so it grants no credit, and it queries at a
-//! fixed pace because each check can also end it with a gap.
+//! Each requester keeps its own position and timer, because they decide differently what follows a response.
 
 use super::pacing::Pacer;
 use crate::context::Context;

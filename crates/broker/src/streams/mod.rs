@@ -48,28 +48,26 @@
 //! | [`Readers`](readers::Readers) | the cursors in the streams of other brokers |
 //! | [`Archive`](archive::Archive) | the copy of the leaves' streams, which the replays hold, and its exchange between hubs |
 //! | [`Roster`](roster::Roster) | the connected leaves, and the exchange of the roster between core brokers |
-//! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves |
-//! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
-//! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feed, its outages and the events that it has seen |
-//! | [`Retrieval`](retrieval::Retrieval) | the MQTT messages that a leaf's plain subscriptions have missed |
+//! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves; a second one has the reliable feeds |
+//! | [`OldLeaves`](old_leaves::OldLeaves) | the gaps that a core broker owes to leaves of release 0.1.7 |
+//! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feeds, and the copies that it has seen |
 //! | [`Durables`](crate::durable::Durables) | the [owners](crate::durable#owners) of subscriptions, consumers, sessions, retention and retained messages |
 //!
 //! Each owner has a method `check_invariants`, which netsim calls between two inputs.
 //!
 //! One call goes upwards, through [`LocalRequester`](sources::LocalRequester): a source passes each message of a
-//! response directly to a replay or an audit of the same broker.
+//! response directly to a replay of the same broker.
 
 pub(crate) mod archive;
-pub(crate) mod auditor;
 pub(crate) mod base;
 pub(crate) mod fetch;
 pub(crate) mod gaps;
 pub(crate) mod leaf;
 pub(crate) mod numbered;
+pub(crate) mod old_leaves;
 pub(crate) mod pacing;
 pub(crate) mod readers;
 pub(crate) mod replay;
-pub(crate) mod retrieval;
 pub(crate) mod roster;
 pub(crate) mod shared;
 pub(crate) mod signals;

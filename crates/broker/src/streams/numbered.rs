@@ -7,7 +7,7 @@ use crate::Position;
 use crate::envelope::{Age, FeedItem};
 use std::time::Duration;
 
-/// The messages are acknowledged in batches of this number or this size. The window of a replay holds 16 batches.
+/// The messages are acknowledged in batches of this number or this size. A window holds at least 16 batches.
 const ACK_BATCH: u64 = 256;
 const ACK_BATCH_BYTES: usize = 1 << 20;
 

@@ -86,11 +86,8 @@ impl Statements {
     }
 
     /// Handles the core broker's answer. Returns whether the leaf has to repeat its offers and requests.
-    pub(crate) fn on_answer(&mut self, core: BrokerId, net: &mut Network) -> bool {
-        if core != core_of(net) {
-            return false;
-        }
-        net.cx.confirmed.insert(core);
+    pub(crate) fn on_answer(&mut self, core: BrokerId, path: Statement, net: &mut Network) -> bool {
+        net.cx.confirmed.insert(core, path);
         net.cx.timers.set(Timer::RepeatStatement, None);
         std::mem::take(&mut self.repetitions) > 0
     }
@@ -157,7 +154,7 @@ impl Statements {
     /// Records the statement of another core broker. One that is unsupported stays unconfirmed.
     pub(crate) fn note_peer(&mut self, peer: BrokerId, stated: Statement, net: &mut Network) {
         if stated.is_supported() {
-            net.cx.confirmed.insert(peer);
+            net.cx.confirmed.insert(peer, stated);
             self.unsupported.remove(&peer);
         } else {
             net.cx.confirmed.remove(&peer);
@@ -202,7 +199,7 @@ pub(crate) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Sta
     let leaf = frame.id.origin;
     net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
-        net.cx.confirmed.insert(leaf);
+        net.cx.confirmed.insert(leaf, path);
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
         let time = net.cx.wall_clock.seconds(net.cx.now);
         let body = message(path, time, net).to_bytes(Stream::Durable, Some(leaf));
@@ -226,5 +223,13 @@ pub(crate) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) 
     if to != net.cx.identity.id && net.router.knows(to) {
         let own = message(net.cx.statement(), None, net);
         pacer.send_message(to, net.cx.own_stream(Stream::Durable), &own, net);
+    }
+}
+
+/// Sends a reader this broker's time, ahead of the ages in a response. The reader may have been paused.
+pub(crate) fn state_time(to: BrokerId, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+    if let Some(time) = net.cx.wall_clock.seconds(net.cx.now).filter(|_| to != net.cx.identity.id) {
+        let own = message(net.cx.statement(), Some(time), net);
+        pacer.send_message(to, net.cx.own_stream(stream), &own, net);
     }
 }

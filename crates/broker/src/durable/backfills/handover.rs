@@ -153,7 +153,7 @@ impl Backfills {
         lower.journal.note_history(range.since);
         stores.subscriptions.begin_history(name, range);
         if net.interest.uplink.is_some() {
-            stores.subscriptions.restart_feed(stores.sets, lower, net);
+            lower.leaf_streams.renew_feed(Stream::Durable, &mut net.cx);
         }
     }
 

@@ -40,6 +40,7 @@ const OPTIONS: ReplayOptions = ReplayOptions {
     adds_interest: true,
     reads_archive: true,
     reports_every_absence: true,
+    expects_members: true,
     doubts_downtime: true,
     ..ReplayOptions::MINIMAL
 };

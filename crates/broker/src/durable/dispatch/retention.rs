@@ -113,7 +113,9 @@ impl Durables {
     /// Asks other brokers for the events that had to wait, unless they still have to.
     fn resume_sources(&mut self, lower: &mut Lower, net: &mut Network) {
         if !lower.journal.holds_back_sources() {
-            lower.leaf_streams.acknowledge_feed(lower.journal, net);
+            if !lower.journal.is_disk_behind(&net.cx) {
+                lower.leaf_streams.acknowledge_feed(crate::envelope::Stream::Durable, net);
+            }
             self.acknowledge_backfills(lower, net);
             self.report_dropped(lower.journal, &mut net.cx);
         }

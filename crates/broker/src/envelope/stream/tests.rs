@@ -1,5 +1,5 @@
 use super::*;
-use crate::envelope::{Missed, Recheck, Reported, Request, Verdict, Witness};
+use crate::envelope::{Missed, Request, Verdict, Witness};
 
 #[test]
 fn messages_round_trip_and_truncated_ones_are_rejected() {
@@ -53,8 +53,15 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             after: b,
             age,
             lost,
+            scope: None,
         }),
     );
+    let members = [(1, a), (2, b)].map(|(leaf, feed)| joined::JoinedFeed { leaf: BrokerId(leaf), feed, number: 5 });
+    messages.push(StreamMessage::JoinedFeeds(JoinedFeeds {
+        members: members.into(),
+        age: span,
+        event: "event".into(),
+    }));
     let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
     let request = FeedRequest { feed: a, since: span, after, filter: Filter::always(), starts: Vec::new() };
     messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);
@@ -67,13 +74,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Credit(Request::Replay(a), 7),
         Signal::Hold(true),
         Signal::Lag(crate::envelope::LagReport { head: a, live_wait: None }),
-        Signal::Recheck(Box::new(Recheck { received: vec![c, a], ..Recheck::after(a, BrokerId(1), b) })),
-        Signal::Recheck(Box::new(Recheck {
-            narrow: Some(Reported { until: c, age: span }),
-            starts: vec![FeedStart { age: span, filter: request.filter.clone() }],
-            ..Recheck::after(a, BrokerId(1), b)
-        })),
-        Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: Some(b), age: span }),
+        Signal::AuditStep(crate::envelope::reserved::signal_kind::RECHECK),
         Signal::Audit(request),
         Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: Some(b), age: span }, None),
         Signal::Inquiry(crate::envelope::Inquiry { source: BrokerId(1), feed: None }),
@@ -103,11 +104,14 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
     messages.push(StreamMessage::RelayAck { feed: a, number: 5 });
     messages.push(StreamMessage::RelayStatus { feed: a, number: 5, is_caught_up: true });
     for (stream, message) in Stream::ALL.into_iter().flat_map(|stream| messages.iter().map(move |it| (stream, it))) {
+        if stream == Stream::Reliable && matches!(message, StreamMessage::FeedGap { lost: Some(_), .. }) {
+            continue;
+        }
         for (named, is_packed) in [None, Some(BrokerId(7))].into_iter().flat_map(|it| [(it, false), (it, true)]) {
             let bytes = message.encode(stream, named, is_packed);
             assert!(is_control(&bytes));
             assert_eq!(StreamMessage::read(&bytes), Some(StreamEnvelope { stream, named, message: message.clone() }));
-            for length in 0..if is_packed { 7 } else { 18 } {
+            for length in 0..if super::is_packed(&bytes) { 7 } else { 18 } {
                 assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
             }
         }

@@ -71,6 +71,7 @@ impl Intake {
             adds_interest: !net.cx.retains_on_demand(),
             reads_archive: false,
             takes_earlier_reliable: true,
+            expects_members: false,
             ..ReplayOptions::for_client(&selection)
         };
         let request =

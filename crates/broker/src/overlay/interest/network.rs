@@ -16,13 +16,18 @@ pub(crate) struct Network {
 impl Network {
     /// Whether a broker is known to run a supported release. Any other peer may yet state that, unless it is too old.
     pub(crate) fn is_confirmed(&self, broker: BrokerId) -> bool {
-        broker == self.cx.identity.id || self.cx.confirmed.contains(&broker)
+        broker == self.cx.identity.id || self.cx.confirmed.contains_key(&broker)
+    }
+
+    /// Whether all brokers on the path between this one and another have plain feeds, that one included.
+    pub(crate) fn has_plain_feeds(&self, broker: BrokerId) -> bool {
+        self.cx.confirmed.get(&broker).is_some_and(|path| path.has_plain_feeds())
     }
 
     /// Whether this is a leaf whose core broker has answered its statement on the current path.
     pub(crate) fn has_confirmed_path(&self) -> bool {
         let core = self.interest.uplink.as_ref().and_then(|uplink| uplink.path().last());
-        core.is_some_and(|core| self.cx.confirmed.contains(core))
+        core.is_some_and(|core| self.cx.confirmed.contains_key(core))
     }
 
     /// A broker without links. `filters` stores the filters of other brokers.

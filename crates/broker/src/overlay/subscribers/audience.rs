@@ -7,7 +7,7 @@ use enroute_filter::{Constraint, Filter, Test};
 
 /// Whether a subscription only carries the messages of live queries or revocations. Those are best-effort events, and
 /// their protocols repair any loss.
-fn is_internal(subscription: &Subscription) -> bool {
+pub(super) fn is_internal(subscription: &Subscription) -> bool {
     let is_mark = |it: &Constraint| {
         *it.test() != Test::Absent && [ASK, TABLE, REVOCATION, REVOCATION_RECIPIENT].contains(&&**it.attribute())
     };

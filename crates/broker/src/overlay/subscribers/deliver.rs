@@ -1,6 +1,6 @@
 //! Delivers an event at its destination, to the matching clients and leaves.
 
-use super::{ANY_TIME, Clients, Subscription};
+use super::{Clients, Subscription};
 use crate::context::{Context, Received, Receiver};
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::output::Output;
@@ -9,21 +9,22 @@ use crate::overlay::routing::SentCopies;
 use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, MatchedSubscriptions, Position, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The way by which an event has reached this broker.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Passage {
+pub(crate) struct Passage<'a> {
     pub(crate) stream: Option<Stream>,
     /// The link to a leaf that has the event already.
     pub(crate) from: Option<LinkId>,
     /// The chain of pushed events that it belongs to, if it has only passed between leaves.
     pub(crate) chain: Option<Position>,
+    /// The sorted links that need no copy, because they lead to one leaf whose feed brings the event.
+    pub(crate) fed: &'a [LinkId],
 }
 
-impl Passage {
-    pub(crate) fn of(stream: Stream) -> Passage {
+impl Passage<'_> {
+    pub(crate) fn of(stream: Stream) -> Self {
         Passage { stream: Some(stream), ..Passage::default() }
     }
 }
@@ -71,7 +72,8 @@ impl Clients {
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
         let leaves = net.interest.leaves.recipients(event);
-        if !leaves.is_empty() {
+        // An earlier run may have passed it on, so long ago that no leaf would recognise the copy.
+        if !leaves.is_empty() && latest > net.cx.started_at {
             send_to_leaves(leaves, id, event, passage, &mut reached, net);
         }
         reached
@@ -90,10 +92,34 @@ impl Clients {
     ) -> DeliveryCounts {
         let before = net.cx.out.len();
         let reached = self.deliver_published_by(id, event, passage, latest, net);
-        if !self.uses_fan_out || passage.stream != Some(Stream::Durable) {
-            return reached;
+        if passage.stream == Some(Stream::Durable) {
+            self.add_age(id, event, age, &mut net.cx.out[before..]);
         }
-        for output in &mut net.cx.out[before..] {
+        reached
+    }
+
+    /// Delivers the event of a feed, which the lower leaves get from their own. Returns the number of clients.
+    pub(crate) fn deliver_to_clients(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        stream: Stream,
+        latest: Time,
+        age: Duration,
+        net: &mut Network,
+    ) -> usize {
+        net.interest.observe(event);
+        let before = net.cx.out.len();
+        let clients = self.deliver(id, event, latest, &mut net.cx);
+        net.cx.counters.delivered += clients as u64;
+        if stream == Stream::Durable {
+            self.add_age(id, event, age, &mut net.cx.out[before..]);
+        }
+        clients
+    }
+
+    fn add_age(&self, id: EventId, event: &Event, age: Duration, deliveries: &mut [Output]) {
+        for output in deliveries.iter_mut().filter(|_| self.uses_fan_out) {
             let recipients = match output {
                 Output::FanOut { recipients, .. } => std::mem::take(recipients),
                 Output::Deliver { client, delivery } => {
@@ -106,25 +132,6 @@ impl Clients {
             };
             *output = Output::FanOutWithAge { id, event: event.clone(), recipients, age };
         }
-        reached
-    }
-
-    /// Delivers an event to all matching leaves and clients, except the `skipped` clients.
-    pub(crate) fn deliver_except(
-        &mut self,
-        id: EventId,
-        event: &Event,
-        passage: Passage,
-        skipped: &BTreeSet<ClientId>,
-        net: &mut Network,
-    ) -> DeliveryCounts {
-        if skipped.is_empty() {
-            return self.deliver_published_by(id, event, passage, ANY_TIME, net);
-        }
-        let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
-        let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
-        send_to_leaves(net.interest.leaves.recipients(event), id, event, passage, &mut reached, net);
-        reached
     }
 
     /// Delivers an event to some of the matching subscriptions, and returns the number of their clients.
@@ -154,8 +161,7 @@ impl Clients {
         clients
     }
 
-    /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
-    /// recognise the duplicate.
+    /// Passes on a copy that this leaf does not deliver. The lower leaves recognise a duplicate.
     pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
         let leaves = net.interest.leaves.recipients(event);
         send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
@@ -166,7 +172,7 @@ fn send_to_leaves(
     mut leaves: Vec<LinkId>,
     id: EventId,
     event: &Event,
-    Passage { stream, from, chain }: Passage,
+    Passage { stream, from, chain, fed }: Passage,
     reached: &mut DeliveryCounts,
     net: &mut Network,
 ) {
@@ -179,6 +185,9 @@ fn send_to_leaves(
     for link in leaves {
         let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
         reached.leaves.add(leaf.0);
+        if fed.binary_search(&link).is_ok() {
+            continue;
+        }
         // A stream can lag far behind its source's other events, so a leaf must be able to tell them apart.
         let event = match stream {
             Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream, chain)).clone(),

@@ -6,7 +6,7 @@ mod index;
 mod insertions;
 mod names;
 mod owners;
-mod retrieving;
+mod tracked;
 
 pub(crate) use deliver::{DeliveryCounts, Passage};
 pub(crate) use index::{ANY_TIME, Subscription};
@@ -25,7 +25,7 @@ use enroute_filter::{Event, Filter};
 use index::{Name, Slot, SubscriptionIndex};
 use names::Names;
 use owners::{Holder, Recipient};
-use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::sync::Arc;
 
 /// The bytes of a filter that do not count towards its weight. Short filters are limited by their number.
@@ -39,8 +39,8 @@ const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 #[derive(Debug, Default)]
 struct Client {
     subscriptions: Names,
-    /// The subscriptions that retrieve missed messages, each with the time from which it does.
-    retrieving: BTreeMap<Arc<str>, Time>,
+    /// The subscriptions that have asked for missed messages.
+    retrieving: BTreeSet<Arc<str>>,
     /// Whether it receives late copies of retained messages.
     follows_retained: bool,
     /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.
@@ -105,22 +105,6 @@ impl Clients {
             counts.advertisements += client.advertisements.len();
         }
         counts
-    }
-
-    /// The filters of the plain subscriptions that some clients had at `latest`, each after its creation time.
-    pub(crate) fn filters_of(
-        &self,
-        latest: Time,
-        selects: impl Fn(ClientId) -> bool,
-    ) -> impl Iterator<Item = (Time, &Filter)> {
-        let selected = self.clients.iter().filter(move |(id, _)| selects(**id));
-        let subscriptions = selected.flat_map(|(_, client)| client.subscriptions.slots()).map(|slot| &self.index[slot]);
-        subscriptions.filter(move |it| it.created_at <= latest).map(|it| (it.created_at, &it.filter))
-    }
-
-    /// The plain subscriptions of all clients.
-    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = &index::Subscription> {
-        self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
     }
 
     /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the number

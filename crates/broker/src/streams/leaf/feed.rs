@@ -1,91 +1,78 @@
-//! The **feed**, which brings durable events to the durable subscriptions of a leaf broker.
+//! The **feeds**, which bring the events of other brokers to a leaf's readers. There is one for each kind of stream.
 //!
-//! On every new path, a leaf requests the events that match those subscriptions, after the positions that it has
-//! reached. Events that were published while it was offline therefore arrive later, once and in order. The leaf's proxy
-//! serves the feed as a [replay](crate::streams::replay).
+//! On every new path, a leaf [requests](super::request) the events that match its readers, after the positions that it
+//! has reached. Events that were published while it was offline therefore arrive later, once and in order. The leaf's
+//! proxy serves each feed as a [replay](crate::streams::replay), in numbered messages. If one is missing, the leaf
+//! requests a new feed.
 //!
-//! A feed may go live only when the sources know its filter, or it would skip events. The leaf's interest covers that
-//! filter, but travels on the control stream. Each leaf on the path therefore holds a request back until its parent has
-//! acknowledged the interest.
-//!
-//! A new subscription has a [start](super::wanted). The request gives it as an age, plus a margin for its own transit.
-//! The proxy answers at once, and a leaf that gets this answer later than the margin repeats the request. A request
-//! without starts has a longer margin, and the first message of its feed counts as the answer.
-//!
-//! A request would grow with the fleet if it named every position. The proxy therefore marks a position as
-//! **dispensable** if a request without it has the same result. A **brief** request omits those. The leaf keeps them, and
-//! repeats the request in full if a message shows that one was needed after all.
-//!
-//! Filters that do not fit into a request are replaced by a wider one. The proxy then **prunes** the feed: it omits the
-//! events that the leaf's announced interest does not match. A new subscription within the wider filter needs no new
-//! request, unless it is confirmed before its announcement has reached the proxy.
-//!
-//! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
-//! directly attached leaf is live, one message serves both purposes.
+//! The proxy **prunes** a feed: it omits the events that the leaf's announced interest does not match. A new filter that
+//! the feed covers therefore needs no request, unless it is confirmed before its announcement has reached the proxy. Any
+//! other one stops the feed, which would move the positions past its events. A leaf that often has such filters asks for
+//! all events instead, and narrows that **wide** feed when they have stopped to change.
 
-use super::wanted::FeedFilters;
-use super::{LeafStreams, Wanted};
-use crate::common::FOREVER;
+use super::LeafStreams;
 use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Timer};
-use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage, is_bookmark};
+use crate::envelope::{FeedItem, FeedKind, Stream, StreamMessage, is_bookmark};
 use crate::journal::{Journal, LogRecord, OnCommit};
 use crate::overlay::interest::Network;
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::readers::Readers;
-use crate::streams::shared::core_of;
-use crate::streams::signals::{Margin, transit_margin};
-use crate::{BrokerId, EventFrame, EventId, Position, Time};
+use crate::streams::signals::Margin;
+use crate::{BrokerId, EventId, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
-use smallvec::SmallVec;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval grows by its own length for this many conjunctions.
-const CONJUNCTIONS_PER_INTERVAL: usize = 10_000;
-/// A feed with more conjunctions than this is wide, as is one of all events.
-const MAX_NARROW_CONJUNCTIONS: usize = 256;
-/// The delay before a wide feed is adapted to changes that it already covers.
-const NARROWING_DELAY: Duration = Duration::from_secs(60);
-/// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
-const CLOCK_MARGIN: Duration = Duration::from_secs(60);
+/// A feed is narrowed when its filters have not changed for this long.
+pub(super) const NARROWING_DELAY: Duration = Duration::from_secs(60);
+/// A feed becomes wide when new filters have stopped it this often within [`NARROWING_DELAY`].
+const MAX_STOPS: u32 = 8;
 
-/// The state of this leaf broker's current feed.
+/// The state of one of this leaf's feeds.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
-    /// The number of the current feed.
-    number: u64,
-    /// Whether its request was brief.
-    is_brief: bool,
-    messages: NumberedReceiver,
-    /// Whether it has brought the backlogs of all reachable sources.
-    is_caught_up: bool,
-    /// Its filters, if it is wide.
-    wide_filters: Vec<Filter>,
-    requested_at: Time,
-    /// The margin of its request, until its first message arrives.
-    margin: Option<Margin>,
-    /// Whether its request waits until the path is confirmed, because it has starts or is brief.
-    awaits_statement: bool,
-    /// The earliest time of the next request for changed subscriptions.
-    next_request: Time,
+    /// The number of the latest request.
+    pub(super) number: u64,
+    pub(super) state: State,
+    /// The earliest time of the next request for a new filter.
+    pub(super) next_request: Time,
+    /// The time of the first recent stop for a new filter, and the number of those stops.
+    stops: (Time, u32),
+    /// The request time of the last feed that has caught up. The positions have passed all earlier starts.
+    pub(super) settled_at: Time,
+    /// Twice the time that the last late feed took to begin, until a feed catches up.
+    pub(super) measured_margin: Duration,
+    /// The time at which the positions have last been updated.
+    pub(super) heard_at: Option<Time>,
 }
 
-/// A feed request that waits until the parent has acknowledged this leaf's interest.
-#[derive(Debug)]
-pub(super) struct HeldRequest {
-    request: FeedRequest,
-    id: EventId,
-    hop_limit: u16,
-    /// The version of the interest that covers the request's filter.
-    interest_version: u64,
-    held_at: Time,
+#[derive(Debug, Default)]
+pub(super) enum State {
+    /// It has to be requested: on a path, after the confirmation of that, or when its timer fires.
+    #[default]
+    Due,
+    /// No reader needs it.
+    Off,
+    Requested(Requested),
 }
 
-/// The place of a message in the feed.
+#[derive(Debug, Default)]
+pub(super) struct Requested {
+    pub(super) at: Time,
+    pub(super) filters: Vec<Filter>,
+    /// Whether the request omits the dispensable positions.
+    pub(super) is_brief: bool,
+    /// The margin of the request, until the first message arrives.
+    pub(super) margin: Option<Margin>,
+    pub(super) messages: NumberedReceiver,
+    /// Whether the feed has brought the backlogs of all reachable sources.
+    pub(super) is_caught_up: bool,
+    /// Whether it also serves filters that are younger than the request.
+    pub(super) has_new_filters: bool,
+}
+
+/// The place of a message in a feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FeedOrder {
     Next,
@@ -95,270 +82,245 @@ pub(crate) enum FeedOrder {
     Broken,
 }
 
-/// Moves a cursor or a bookmark. Returns whether a source's position is new.
-fn advance(id: EventId, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) -> bool {
-    let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
-    if is_bookmark(at) {
-        readers.set_bookmark(origin, at);
-        return false;
+impl Feed {
+    pub(super) fn requested(&self) -> Option<&Requested> {
+        if let State::Requested(requested) = &self.state { Some(requested) } else { None }
     }
-    readers.advance(origin, at, journal, cx)
+
+    pub(super) fn requested_mut(&mut self) -> Option<&mut Requested> {
+        if let State::Requested(requested) = &mut self.state { Some(requested) } else { None }
+    }
+
+    pub(super) fn id(&self, cx: &Context) -> Position {
+        let kind = if self.requested().is_some_and(|it| it.is_brief) { FeedKind::BriefFeed } else { FeedKind::Feed };
+        cx.own_position(kind.number(self.number))
+    }
+
+    /// Whether the next request has to ask for all events.
+    pub(super) fn needs_width(&self, now: Time) -> bool {
+        let (first, count) = self.stops;
+        count >= MAX_STOPS && now < first + NARROWING_DELAY
+    }
+
+    fn count_stop(&mut self, now: Time) {
+        let (first, count) = self.stops;
+        self.stops = if count > 0 && now < first + NARROWING_DELAY { (first, count + 1) } else { (now, 1) };
+    }
 }
 
 impl LeafStreams {
     pub(crate) fn check_invariants(&self) -> Checked {
-        let feed = &self.feed;
-        ensure!(!feed.awaits_statement || !self.has_feed_begun(), "the feed has messages before its request");
+        let is_requested = self.feeds[Stream::Reliable as usize].requested().is_some();
+        ensure!(!(self.has_old_path && is_requested), "a reliable feed is expected on a path that has none");
         Ok(())
     }
 
-    fn feed(&self, cx: &Context) -> Position {
-        let kind = if self.feed.is_brief { FeedKind::BriefFeed } else { FeedKind::Feed };
-        cx.own_position(kind.number(self.feed.number))
+    /// The id of a feed and the number of messages that it has brought, unless no reader needs it.
+    pub(crate) fn feed_progress(&self, stream: Stream, cx: &Context) -> Option<FlowProgress> {
+        let feed = &self.feeds[stream as usize];
+        let received = feed.requested().map_or(0, |it| it.messages.received());
+        (!matches!(feed.state, State::Off)).then(|| FlowProgress { feed: feed.id(cx), received })
     }
 
-    /// The id of the feed, and the number of messages that it has brought.
-    pub(crate) fn feed_progress(&self, cx: &Context) -> FlowProgress {
-        FlowProgress { feed: self.feed(cx), received: self.feed.messages.received() }
-    }
-
-    /// Whether the feed on the current path has yet to bring its backlog.
-    pub(crate) fn is_feed_behind(&self, net: &Network) -> bool {
-        net.interest.has_path_to_core() && !self.feed.is_caught_up
-    }
-
-    fn has_feed_begun(&self) -> bool {
-        self.feed.messages.received() > 0
-    }
-
-    /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
-    /// Returns true if the caller has to request a new feed now.
-    pub(crate) fn adapt_feed(
-        &mut self,
-        has_subscriptions: bool,
-        added: &[Arc<Filter>],
-        readers: &Readers,
-        net: &mut Network,
-    ) -> bool {
-        if net.interest.uplink.is_none() {
-            return false;
+    /// Whether the durable feed has brought its backlog, or is not needed.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        match &self.feeds[Stream::Durable as usize].state {
+            State::Due => false,
+            State::Off => true,
+            State::Requested(requested) => requested.is_caught_up,
         }
-        // A full request brings fresh positions, as a bookmark does, before a new filter can match their history.
-        if !added.is_empty() && !readers.has_bookmark() {
+    }
+
+    /// Whether the durable feed on the current path has yet to bring its backlog.
+    pub(crate) fn is_feed_behind(&self, net: &Network) -> bool {
+        net.interest.has_path_to_core() && !self.has_caught_up()
+    }
+
+    /// Whether a durable feed has caught up that was requested at this time or later.
+    pub(crate) fn is_settled(&self, time: Time) -> bool {
+        time <= self.feeds[Stream::Durable as usize].settled_at
+    }
+
+    /// Makes a feed bring the events of a new filter. Filters in quick succession share one request.
+    pub(crate) fn widen_feed(&mut self, stream: Stream, added: &Filter, readers: &Readers, cx: &mut Context) {
+        if !cx.config.leaf || stream == Stream::Reliable && self.has_old_path {
+            return;
+        }
+        let feed = &mut self.feeds[stream as usize];
+        if let Some(requested) = feed.requested_mut() {
+            // A wide filter is the first.
+            if requested.filters.iter().any(|filter| filter_covers(filter, added)) {
+                requested.has_new_filters = true;
+                if requested.filters[0] == Filter::always() {
+                    cx.timers.set(Timer::RequestFeed(stream), Some(cx.now + NARROWING_DELAY));
+                }
+                return;
+            }
+            feed.count_stop(cx.now);
+        }
+        // A full request brings fresh positions, as a bookmark does, before the new filter can match their history.
+        if stream == Stream::Durable && !readers.has_bookmark() {
             self.dispensable.clear();
         }
-        let wide = &self.feed.wide_filters;
-        let is_covered = |new: &Arc<Filter>| wide.iter().any(|filter| filter_covers(filter, new));
-        if has_subscriptions && !wide.is_empty() && added.iter().all(is_covered) {
-            net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
-        } else if net.cx.now < self.feed.next_request {
-            self.interrupt_feed(&mut net.cx);
-        } else {
-            return true;
-        }
-        false
+        self.renew_feed(stream, cx);
     }
 
-    /// Stops a feed that would move the positions past events which only a new filter matches, and schedules the next.
-    fn interrupt_feed(&mut self, cx: &mut Context) {
-        let Feed { number, next_request, .. } = self.feed;
-        self.feed = Feed { number: number + 1, next_request, ..Feed::default() };
-        cx.timers.set(Timer::RequestFeed, Some(next_request.max(cx.now)));
+    /// Notes that a reader has left, so that the feeds may be narrowed later.
+    pub(crate) fn narrow_feeds(&mut self, cx: &mut Context) {
+        for stream in Stream::ALL {
+            if self.feeds[stream as usize].requested().is_some() {
+                cx.timers.set(Timer::RequestFeed(stream), Some(cx.now + NARROWING_DELAY));
+            }
+        }
+    }
+
+    /// Stops a feed, and schedules the next request.
+    pub(crate) fn renew_feed(&mut self, stream: Stream, cx: &mut Context) {
+        let feed = &mut self.feeds[stream as usize];
+        feed.state = State::Due;
+        cx.timers.set(Timer::RequestFeed(stream), Some(feed.next_request.max(cx.now)));
+    }
+
+    /// Stops both feeds, which the dispatcher requests again.
+    pub(crate) fn forget_feeds(&mut self, cx: &Context) {
+        for stream in Stream::ALL {
+            self.feeds[stream as usize].state = State::Due;
+            self.held_requests.remove(&cx.own_stream(stream));
+        }
     }
 
     /// Handles a subscription that was confirmed without a broker. If that is on the path to the core, the proxy may
     /// still prune the events of the new filter.
     pub(crate) fn on_unconfirmed(&mut self, missing: BrokerId, net: &mut Network) {
-        let is_on_path = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().contains(&missing));
-        let has_changes = !self.feed.wide_filters.is_empty() && net.cx.timers.is_running(Timer::RequestFeed);
-        if is_on_path && has_changes {
-            self.interrupt_feed(&mut net.cx);
-        }
-    }
-
-    /// Requests a new feed, which continues after the positions that this leaf has reached.
-    pub(crate) fn request_feed(&mut self, wanted: &Wanted, readers: &Readers, journal: &Journal, net: &mut Network) {
-        net.cx.timers.set(Timer::RequestFeed, None);
-        if wanted.0.is_empty() && self.feed.number == 0 {
-            self.feed.is_caught_up = true;
-            return;
-        }
-        let FeedFilters { filter, starts } = wanted.split(self.settled_at, &net.cx);
-        let next_request = net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32;
-        let needs_confirmation = !starts.is_empty() || !self.dispensable.is_empty();
-        if needs_confirmation && !net.has_confirmed_path() {
-            self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, next_request, ..Feed::default() };
-            return;
-        }
-        let filters = starts.iter().map(|start| &start.filter).chain([&filter]);
-        let is_wide = wanted.0.len() > MAX_NARROW_CONJUNCTIONS || filters.clone().any(|it| *it == Filter::always());
-        self.feed = Feed {
-            number: self.feed.number + 1,
-            is_caught_up: wanted.0.is_empty(),
-            is_brief: !self.dispensable.is_empty(),
-            wide_filters: filters.filter(|_| is_wide).cloned().collect(),
-            requested_at: net.cx.now,
-            next_request,
-            ..Feed::default()
-        };
-        let read = readers.cursors().iter().filter(|((_, stream), _)| *stream == Stream::Durable);
-        let named = read.filter(|((source, _), _)| !(self.feed.is_brief && self.dispensable.contains(source)));
-        let after = named.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
-        // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
-        // only the clock keeps out events that are older than the subscriptions, unless it is known to be wrong.
-        let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
-        let since = if has_positions || journal.has_unmeasured_downtime() {
-            journal.first_contact_span(Stream::Durable, &net.cx)
-        } else if journal.has_subscriptions_from_earlier_runs(&net.cx) {
-            (journal.interested_since(&net.cx) + CLOCK_MARGIN).min(FOREVER)
-        } else {
-            journal.interested_since(&net.cx).min(FOREVER)
-        };
-        let since = since + self.transit_margin(net);
-        let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter, starts };
-        let id = net.cx.next_control_id();
-        self.send_feed_request(id, MAX_UPSTREAM_HOPS, request, net);
-    }
-
-    /// Sends a feed request of this leaf or of a lower one upstream, as soon as the parent has the current interest.
-    pub(crate) fn send_feed_request(&mut self, id: EventId, hop_limit: u16, request: FeedRequest, net: &mut Network) {
-        let (interest_version, held_at) = (net.interest.version(), net.cx.now);
-        self.held_feed_requests.insert(id.origin, HeldRequest { request, id, hop_limit, interest_version, held_at });
-        self.release_feed_requests(net);
-    }
-
-    /// Sends the feed requests whose interest the parent has acknowledged.
-    pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
-        let is_covered = |_: &BrokerId, held: &mut HeldRequest| net.interest.parent_has_acked(held.interest_version);
-        let released: Vec<_> = self.held_feed_requests.extract_if(.., is_covered).collect();
-        for (_, HeldRequest { mut request, id, hop_limit, held_at, .. }) in released {
-            request.since = request.since.saturating_add(net.cx.now.since(held_at)).min(FOREVER);
-            for start in &mut request.starts {
-                start.age = start.age.saturating_add(net.cx.now.since(held_at));
+        if net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().contains(&missing)) {
+            for stream in Stream::ALL {
+                if self.feeds[stream as usize].requested().is_some_and(|it| it.has_new_filters) {
+                    self.renew_feed(stream, &mut net.cx);
+                }
             }
-            if id.origin == net.cx.identity.id {
-                self.set_margin(&mut request, net);
-            }
-            let event = StreamMessage::Feed(request).to_bytes(Stream::Durable, None);
-            net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
         }
-    }
-
-    fn transit_margin(&self, net: &Network) -> Duration {
-        transit_margin(self.measured_margin, core_of(net), net)
-    }
-
-    /// Notes the margin of this leaf's request and adds it to the starts.
-    fn set_margin(&mut self, request: &mut FeedRequest, net: &Network) {
-        let margin = self.transit_margin(net);
-        self.feed.margin = match request.starts.is_empty() {
-            true => Margin::with_implied(request.since, margin, net.cx.now),
-            false => Some(Margin { sent_at: net.cx.now, length: margin }),
-        };
-        for start in &mut request.starts {
-            start.age += margin;
-        }
-    }
-
-    /// Resumes a request that has waited for the confirmation of the path.
-    pub(crate) fn on_path_statement(&mut self, net: &mut Network) {
-        if self.feed.awaits_statement {
-            net.cx.timers.set(Timer::RequestFeed, Some(net.cx.now));
-        }
-    }
-
-    /// Whether a feed has caught up that was requested at this time or later.
-    pub(crate) fn is_settled(&self, time: Time) -> bool {
-        time <= self.settled_at
-    }
-
-    /// Discards this leaf's own request, if it is held.
-    pub(crate) fn drop_feed_request(&mut self, net: &Network) {
-        self.held_feed_requests.remove(&net.cx.identity.id);
     }
 
     /// Counts a message if it is the next one of the current feed.
-    pub(crate) fn accept_in_feed(&mut self, feed: Position, number: u64, cx: &Context) -> FeedOrder {
-        if feed != self.feed(cx) {
-            FeedOrder::Stale
-        } else if !self.feed.messages.is_next(number) {
+    pub(crate) fn accept_in_feed(&mut self, stream: Stream, id: Position, number: u64, cx: &Context) -> FeedOrder {
+        let feed = &mut self.feeds[stream as usize];
+        let is_current = id == feed.id(cx);
+        let Some(requested) = feed.requested_mut().filter(|_| is_current) else { return FeedOrder::Stale };
+        if !requested.messages.is_next(number) {
             FeedOrder::Broken
-        } else if let Some(waited) = self.feed.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
-            self.measured_margin = 2 * waited;
+        } else if let Some(waited) = requested.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
+            feed.measured_margin = 2 * waited;
             FeedOrder::Broken
         } else {
-            self.feed.messages.accept();
+            requested.messages.accept();
+            feed.heard_at = Some(cx.now);
             FeedOrder::Next
         }
     }
 
     /// Whether an accepted item calls for a full request, because it needs a position that the request may have omitted.
-    pub(crate) fn revoke_brief_request(&mut self, item: &FeedItem, readers: &Readers) -> bool {
-        let offset = |id: &EventId| readers.cursors().get(&(id.origin, Stream::Durable)).map(|it| it.offset());
+    pub(crate) fn revoke_brief_request(&mut self, stream: Stream, item: &FeedItem, readers: &Readers) -> bool {
+        if !self.feeds[stream as usize].requested().is_some_and(|it| it.is_brief) {
+            return false;
+        }
+        let offset = |id: &EventId| readers.cursors().get(&(id.origin, stream)).map(|it| it.offset());
         let needed = match item {
             FeedItem::Event { id, .. } => (Some(Position::from(*id)) <= offset(id)).then_some(id.origin),
             FeedItem::Position(id) | FeedItem::Dispensable(id) => {
                 (Some(Position::from(*id)) < offset(id)).then_some(id.origin)
             }
-            FeedItem::Required(source) | FeedItem::Unreachable(source) => Some(*source),
+            FeedItem::Required(source) => Some(*source),
+            FeedItem::Unreachable(absence) => Some(absence.source),
             FeedItem::Gap(gap) => Some(gap.until.origin),
             FeedItem::Downtime { .. } | FeedItem::CaughtUp => None,
         };
-        let is_revoked = self.feed.is_brief && needed.is_some_and(|source| self.dispensable.contains(&source));
+        let is_revoked = needed.is_some_and(|source| self.dispensable.contains(&source));
         if is_revoked {
             self.dispensable.clear();
         }
         is_revoked
     }
 
-    /// Applies an accepted item, unless it is a gap. Returns whether it has moved the cursor in a source's stream.
+    /// Applies an accepted item, unless it is a gap. Returns whether it has moved the cursor in a source's stream. The
+    /// `journal` is given if the positions are stored.
     pub(crate) fn apply_feed_item(
         &mut self,
+        stream: Stream,
         item: &FeedItem,
         readers: &mut Readers,
-        journal: &mut Journal,
+        journal: Option<&mut Journal>,
         cx: &mut Context,
     ) -> bool {
-        self.feed.messages.note(item);
-        match *item {
-            FeedItem::Event { id, .. } | FeedItem::Position(id) => {
-                self.dispensable.remove(&id.origin);
-                return advance(id, readers, journal, cx);
-            }
-            FeedItem::Dispensable(id) => {
-                self.dispensable.insert(id.origin);
-                return advance(id, readers, journal, cx);
-            }
-            FeedItem::CaughtUp => self.on_feed_caught_up(readers, journal, cx),
-            FeedItem::Downtime { .. } | FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {}
+        if let Some(requested) = self.feeds[stream as usize].requested_mut() {
+            requested.messages.note(item);
         }
-        false
+        let id = match *item {
+            FeedItem::Event { id, .. } | FeedItem::Position(id) => id,
+            // The reliable feed says so of a source that the network has forgotten.
+            FeedItem::Dispensable(id) if stream == Stream::Reliable => {
+                readers.forget_broker(id.origin);
+                if let Some(journal) = journal {
+                    journal.withdraw_cursor((id.origin, stream), cx);
+                }
+                return false;
+            }
+            FeedItem::Dispensable(id) => id,
+            FeedItem::CaughtUp => {
+                self.on_feed_caught_up(stream, readers, journal, cx);
+                return false;
+            }
+            FeedItem::Downtime { .. } | FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {
+                return false;
+            }
+        };
+        if matches!(item, FeedItem::Dispensable(_)) {
+            self.dispensable.insert(id.origin);
+        } else if stream == Stream::Durable {
+            self.dispensable.remove(&id.origin);
+        }
+        if is_bookmark(id.into()) {
+            readers.set_bookmark((id.origin, stream), id.into());
+            return false;
+        }
+        readers.advance((id.origin, stream), id.into(), journal, cx)
     }
 
-    /// The age of an event of the feed, including its source's downtime.
-    pub(crate) fn total_age(&self, running: Duration) -> Duration {
-        self.feed.messages.age(running).total()
+    /// The age of an event of a feed, including its source's downtime.
+    pub(crate) fn total_age(&self, stream: Stream, running: Duration) -> Duration {
+        self.feeds[stream as usize].requested().map_or(running, |it| it.messages.age(running).total())
     }
 
-    fn on_feed_caught_up(&mut self, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) {
-        self.feed.is_caught_up = true;
-        (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
-        // A cursor in its own stream records that this leaf has had a position for every source.
-        readers.advance(cx.own_stream(Stream::Durable), Position::default(), journal, cx);
+    fn on_feed_caught_up(
+        &mut self,
+        stream: Stream,
+        readers: &mut Readers,
+        journal: Option<&mut Journal>,
+        cx: &mut Context,
+    ) {
+        let feed = &mut self.feeds[stream as usize];
+        let Some(requested) = feed.requested_mut() else { return };
+        requested.is_caught_up = true;
+        feed.settled_at = requested.at;
+        // The request was on time, so the next one needs no extra margin.
+        feed.measured_margin = Duration::ZERO;
+        if stream == Stream::Durable {
+            // A cursor in its own stream records that this leaf has had a position for every source.
+            readers.advance(cx.own_stream(stream), Position::default(), None, cx);
+        }
+        let Some(journal) = journal else { return };
         readers.store_cursors(journal, cx);
-        if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage() {
+        let is_news = stream == Stream::Durable && journal.ledger().dispensable != self.dispensable;
+        if is_news && readers.has_bookmark() && journal.records_lineage() {
             journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
         }
     }
 
-    /// Lets the proxy send more, if the disk keeps up and a batch is complete.
-    pub(crate) fn acknowledge_feed(&mut self, journal: &Journal, net: &mut Network) {
-        if !journal.is_disk_behind(&net.cx)
-            && let Some(number) = self.feed.messages.take_ack()
-        {
-            let upto = Position { number, ..self.feed(&net.cx) };
-            net.interest
-                .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
+    /// Lets the proxy send more, if a batch is complete.
+    pub(crate) fn acknowledge_feed(&mut self, stream: Stream, net: &mut Network) {
+        let feed = &mut self.feeds[stream as usize];
+        if let Some(number) = feed.requested_mut().and_then(|it| it.messages.take_ack()) {
+            let upto = Position { number, ..feed.id(&net.cx) };
+            net.interest.send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(stream, None), &mut net.cx);
         }
     }
 }

@@ -1,23 +1,20 @@
 //! A leaf broker's side of the streams of other brokers.
 //!
-//! A leaf fetches from no source itself. Its durable subscriptions get a [feed], and its other subscriptions get the
-//! events that pass, with an [audit] after each outage.
+//! A leaf fetches from no source itself. All its readers get reliable and durable events from two [feeds](feed), by
+//! position. An event also passes as an unnumbered **copy**, which serves only the subscriptions that are not tracked,
+//! and the events that no feed can bring.
 
-mod arrivals;
 mod audit;
-mod clearance;
 mod feed;
-mod findings;
 mod inquiries;
-mod outage;
+mod repairs;
+mod request;
 #[cfg(test)]
 mod tests;
 mod transit;
 mod wanted;
 
-pub(crate) use clearance::Outcome;
 pub(crate) use feed::FeedOrder;
-pub(crate) use findings::Concerned;
 pub(crate) use wanted::Wanted;
 
 use super::readers::Readers;
@@ -26,27 +23,28 @@ use crate::context::Context;
 use crate::envelope::{Origin, Stream};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
-use crate::{BrokerId, EventId, Position, Time};
-use audit::Audits;
-use feed::{Feed, HeldRequest};
+use crate::{BrokerId, EventId, Position};
+use audit::Outage;
+use feed::Feed;
+use request::HeldRequest;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use transit::Transit;
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct LeafStreams {
     pub(crate) inquiries: inquiries::Inquiries,
-    feed: Feed,
+    pub(crate) repairs: repairs::Repairs,
+    feeds: [Feed; 2],
     /// The sources whose positions a brief feed request omits.
     dispensable: BTreeSet<BrokerId>,
-    /// The request time of the last feed that has caught up. The positions have passed all earlier starts.
-    settled_at: Time,
-    /// Twice the time that the last late feed took to begin, until a feed catches up.
-    measured_margin: Duration,
-    /// The feed requests that have not been sent upstream yet, by the leaf that made them.
-    held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
-    audits: Audits,
+    /// The requests that have not been sent upstream yet, by the leaf that made them.
+    held_requests: BTreeMap<Origin, HeldRequest>,
+    /// The positions after which the plain subscriptions have had the loss of an absent source.
+    losses: BTreeMap<Origin, Position>,
+    /// Whether the last confirmed path has had a broker of release 0.1.7.
+    has_old_path: bool,
+    outage: Option<Outage>,
     transit: Transit,
 }
 
@@ -55,49 +53,44 @@ impl LeafStreams {
         self.dispensable = journal.ledger().dispensable.clone();
     }
 
-    /// The [chain](transit) of a lower leaf's event that follows a position.
-    pub(crate) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
-        self.transit.chain_after(origin, previous)
-    }
-
-    /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
-    pub(crate) fn accept_in_transit(&mut self, id: EventId, stream: Stream, previous: Position, net: &Network) -> bool {
-        let is_new = !self.has_delivered(id, stream, &net.cx);
-        self.transit.record(id, stream, previous, 2 * net.cx.config.brokers);
-        is_new
-    }
-
-    /// Records an event from the parent, and returns whether it is new here.
-    pub(crate) fn accept_from_parent(
+    /// Records a live event of a lower leaf on its way to the core. Returns its [chain](transit).
+    pub(crate) fn chain_in_transit(
         &mut self,
         id: EventId,
         stream: Stream,
-        may_be_new: bool,
-        cx: &mut Context,
-    ) -> bool {
-        // This leaf has delivered its own events already. One that was late on an old path can return after a restart.
-        let is_foreign = id.origin != cx.identity.id;
-        let is_new =
-            may_be_new && is_foreign && !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream);
-        cx.counters.seen_again += u64::from(!is_new);
+        previous: Position,
+        cx: &Context,
+    ) -> Position {
+        self.transit.extend_chain(id, stream, previous, 2 * cx.config.brokers)
+    }
+
+    /// Records that the plain subscriptions take such an event, and returns whether it is new to them.
+    pub(crate) fn accept_in_transit(&mut self, id: EventId, stream: Stream, previous: Position, cx: &Context) -> bool {
+        let is_new = !self.has_delivered(id, stream, cx);
+        self.transit.record(id, stream, previous);
         is_new
     }
 
-    /// Discards the held requests of all leaves.
-    pub(crate) fn drop_held_requests(&mut self) {
-        self.held_feed_requests.clear();
-        self.audits.held.clear();
+    /// Records that they take an event from the parent, and returns whether it is known to be new to them.
+    pub(crate) fn accept_from_parent(&mut self, id: EventId, stream: Stream, cx: &mut Context) -> bool {
+        !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream)
     }
 
-    /// Discards the held requests of a lower leaf that has left.
-    pub(crate) fn forget_leaf(&mut self, leaf: BrokerId) {
-        self.held_feed_requests.remove(&leaf);
-        self.drop_held_audits(leaf);
-    }
-
-    /// Whether this leaf remembers that it has delivered an event.
-    fn has_delivered(&self, id: EventId, stream: Stream, cx: &Context) -> bool {
+    /// Whether this leaf remembers that it has delivered an event to its plain subscriptions.
+    pub(crate) fn has_delivered(&self, id: EventId, stream: Stream, cx: &Context) -> bool {
         cx.has_seen_event(id) || self.transit.contains(id, stream)
+    }
+
+    /// Whether the plain subscriptions have had the loss of a source's events after a position. Each feed repeats it.
+    pub(crate) fn has_lost(&self, origin: Origin, after: Position) -> bool {
+        self.losses.get(&origin) == Some(&after)
+    }
+
+    pub(crate) fn note_loss(&mut self, origin: Origin, after: Position, cx: &Context) {
+        if self.losses.len() >= 2 * cx.config.brokers {
+            self.losses.pop_first();
+        }
+        self.losses.insert(origin, after);
     }
 
     /// Whether a backlog of durable events is known to be on its way from a reachable broker.

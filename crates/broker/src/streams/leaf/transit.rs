@@ -4,7 +4,7 @@
 //! some of them long afterwards. The window for duplicates would drop the former and forget the latter.
 //!
 //! Pushed events that follow each other form a **chain**, which is named after the position before it. Their copies carry
-//! that name down to the other leaves of the site, which thus notice that a new chain may overtake fetched events.
+//! that name down to the other leaves of the site. Release 0.1.7 thus notices that a new chain may overtake fetched events.
 
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{EventId, Position};
@@ -19,9 +19,10 @@ pub(super) struct Transit(BTreeMap<Origin, Pushed>);
 
 #[derive(Debug, Default)]
 struct Pushed {
-    /// The unbroken ranges, each with the position before it and its last event.
+    /// The unbroken ranges of delivered events, each with the position before it and its last event.
     ranges: Vec<[Position; 2]>,
-    /// The chain of the last range.
+    /// The last event, and its chain.
+    last: Option<Position>,
     chain: Position,
 }
 
@@ -32,25 +33,34 @@ impl Transit {
         ranges.any(|[after, last]| *after < at && at <= *last)
     }
 
-    pub(super) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
-        let continued = self.0.get(&origin).filter(|it| it.ranges.last().is_some_and(|[_, last]| *last == previous));
-        continued.map_or(previous, |it| it.chain)
+    /// Adds a pushed event, which follows the position `previous`, to its chain. Returns that.
+    pub(super) fn extend_chain(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        previous: Position,
+        max_streams: usize,
+    ) -> Position {
+        if self.0.len() >= max_streams && !self.0.contains_key(&(id.origin, stream)) {
+            self.0.pop_first();
+        }
+        let pushed = self.0.entry((id.origin, stream)).or_default();
+        if pushed.last.replace(id.into()) != Some(previous) {
+            pushed.chain = previous;
+        }
+        pushed.chain
     }
 
-    /// Records a pushed event, which follows the position `previous`.
-    pub(super) fn record(&mut self, id: EventId, stream: Stream, previous: Position, max_streams: usize) {
-        let (at, current) = (Position::from(id), self.chain_after((id.origin, stream), previous));
-        let Pushed { ranges, chain } = self.0.entry((id.origin, stream)).or_default();
-        *chain = current;
+    /// Records that such an event is delivered.
+    pub(super) fn record(&mut self, id: EventId, stream: Stream, previous: Position) {
+        let Some(Pushed { ranges, .. }) = self.0.get_mut(&(id.origin, stream)) else { return };
+        let at = Position::from(id);
         match ranges.last_mut() {
             Some([_, last]) if *last == previous && is_same_run(previous, at) => *last = at,
             _ => ranges.push([Position { number: at.number.saturating_sub(1), ..at }, at]),
         }
         if ranges.len() > MAX_RANGES {
             ranges.remove(0);
-        }
-        if self.0.len() > max_streams {
-            self.0.pop_first();
         }
     }
 }
@@ -65,7 +75,8 @@ mod tests {
         let (mut transit, id) =
             (Transit::default(), |sequence| EventId { origin: BrokerId(7), incarnation: 1, sequence });
         for (previous, pushed) in [(0, 1), (1, 3), (100_000, 100_001)] {
-            transit.record(id(pushed), Stream::Durable, id(previous).into(), 1);
+            transit.extend_chain(id(pushed), Stream::Durable, id(previous).into(), 1);
+            transit.record(id(pushed), Stream::Durable, id(previous).into());
         }
         let covered = [1, 3, 4, 100_000, 100_001].map(|sequence| transit.contains(id(sequence), Stream::Durable));
         assert_eq!(covered, [true, true, false, false, true]);

@@ -7,7 +7,7 @@ use crate::envelope::{FeedStart, MAX_FEED_STARTS};
 use enroute_filter::{Conjunction, Filter};
 use std::collections::BTreeMap;
 
-/// The conjunctions of the durable subscriptions and stored sessions, each with the time from which it wants events.
+/// The conjunctions of a leaf's readers, each with the time from which it wants events.
 /// That is 0 for a subscription of an earlier incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted<'a>(pub(crate) Vec<(Time, &'a Conjunction)>);
@@ -24,6 +24,10 @@ impl Wanted<'_> {
         (!self.0.is_empty()).then(|| cover(self.0.iter().map(|(_, it)| *it), MAX_COVER_BYTES))
     }
 
+    pub(super) fn earliest(&self) -> Option<Time> {
+        self.0.iter().map(|(start, _)| *start).min()
+    }
+
     /// The filter of the subscriptions up to `settled`, and the starts of the later ones. Subscriptions whose ages are
     /// within a factor of four can share the earliest start.
     pub(super) fn split(&self, settled: Time, cx: &Context) -> FeedFilters {
@@ -33,15 +37,15 @@ impl Wanted<'_> {
                 old.push(conjunction);
                 continue;
             }
-            let group = u64::from((cx.now.since(start).as_secs() + 1).ilog(4)).min(MAX_FEED_STARTS - 1);
+            // A wide feed needs one more start.
+            let group = u64::from((cx.now.since(start).as_secs() + 1).ilog(4)).min(MAX_FEED_STARTS - 2);
             let (earliest, members) = groups.entry(group).or_insert((start, Vec::new()));
             *earliest = start.min(*earliest);
             members.push(conjunction);
         }
         let max_bytes = MAX_COVER_BYTES / groups.len().max(1);
-        let age = |start| cx.now.since(start) + cx.wall_clock.paused_since(start);
         let filter = cover(old, MAX_COVER_BYTES);
-        let to_start = |(start, members)| FeedStart { age: age(start), filter: cover(members, max_bytes) };
+        let to_start = |(start, members)| FeedStart { age: cx.longest_since(start), filter: cover(members, max_bytes) };
         let starts = groups.into_values().map(to_start).collect();
         FeedFilters { filter, starts }
     }

@@ -6,11 +6,12 @@
 //!
 //! A broker is paced from its first control frame on, and the proxy of a leaf from the offer on. Until then, it gets its
 //! events without a window. A new event crosses each link only [once](multicast), and the readers that are
-//! behind share a [second copy](convoy). So do the [replays] of one receiver.
+//! behind share a [second copy](convoy). So do the [replays] of one receiver, and the feeds that [join](joining) on a link.
 
 mod convoy;
 mod fronts;
 mod invariants;
+mod joining;
 mod lag_reports;
 mod membership;
 mod multicast;
@@ -35,6 +36,7 @@ use membership::Convoys;
 use outbox::Waiting;
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 use window::SendWindow;
 
@@ -203,15 +205,15 @@ impl Pacer {
             // The responses that have shared the last frame may get this event too, later in this input.
             Some(outbox) if outbox.is_sharing && matches!(outgoing.flow, Flow::Replay(_)) => {
                 resume_soon(destination, net);
-                self.queue_event(outgoing, net);
+                self.queue_event(outgoing, None, net);
             }
             Some(_) => self.send_in_window(&outgoing, net),
-            None => self.queue_event(outgoing, net),
+            None => self.queue_event(outgoing, None, net),
         }
     }
 
     /// Queues a message for a paced receiver, unless it has neither an event nor an earlier message to wait for.
-    fn queue_event(&mut self, mut outgoing: Outgoing, net: &mut Network) {
+    fn queue_event(&mut self, mut outgoing: Outgoing, companions: Option<Arc<[BrokerId]>>, net: &mut Network) {
         let Outgoing { to, origin, flow, id, .. } = outgoing;
         let outbox = self.outbox_mut((to, origin.1)).filter(|it| outgoing.message.is_bulk() || it.has_queued(flow));
         let Some(outbox) = outbox else {
@@ -225,7 +227,7 @@ impl Pacer {
         if flow.is_replay() && !outbox.has_queued(flow) {
             outbox.can_share = can_share_replays(to, net);
         }
-        outbox.push(Waiting { outgoing, since: net.cx.now, companions: None });
+        outbox.push(Waiting { outgoing, since: net.cx.now, companions });
     }
 
     /// Sends a message without an event to the reader of a stream, after all earlier ones.
@@ -373,6 +375,12 @@ impl Pacer {
         if let Some(outbox) = self.outbox_mut(destination) {
             outbox.window.remove_limit();
         }
+    }
+
+    /// Sends all waiting messages of an outbox that has only feeds, because its link is about to close.
+    pub(crate) fn flush(&mut self, destination: Destination, net: &mut Network) {
+        self.remove_limit(destination);
+        while self.send_next(destination, net).is_some() {}
     }
 
     /// Sends a waiting message for the flow whose turn it is, if the window has room.

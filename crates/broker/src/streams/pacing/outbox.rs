@@ -55,6 +55,10 @@ impl Outbox {
         self.queues.get(&flow).into_iter().flatten().map(|waiting| &waiting.outgoing.message)
     }
 
+    pub(crate) fn queue_length(&self, flow: Flow) -> usize {
+        self.queues.get(&flow).map_or(0, VecDeque::len)
+    }
+
     /// The waiting messages of the longest flow. Several responses can have the same events, so a sum would be too high.
     pub(crate) fn queued_count(&self) -> usize {
         self.queues.values().map(VecDeque::len).max().unwrap_or(0)

@@ -11,6 +11,7 @@
 //!    other flows that are waiting.
 
 use super::fronts::{NextEvent, Published};
+use super::joining::Companions;
 use super::{Destination, Drained, Flow, Outgoing, Pacer, Waiting};
 use crate::BrokerId;
 use crate::envelope::event_id;
@@ -40,10 +41,13 @@ impl Pacer {
     /// Sends the messages that one input has produced for feeds and relays. Those for one leaf are all queued first, so
     /// that they share their frames even if the window has room.
     pub(crate) fn send_to_feeds(&mut self, messages: Vec<Outgoing>, net: &mut Network) {
-        let leaves = leaves_with_several_flows(&messages, net);
+        let mut leaves = leaves_with_several_flows(&messages, net);
+        let all_companions = Companions::of(&messages, net);
         for outgoing in messages {
-            match leaves.contains(&(outgoing.to, outgoing.origin.1)) {
-                true => self.queue_event(outgoing, net),
+            let (destination, companions) = ((outgoing.to, outgoing.origin.1), all_companions.get(&outgoing, net));
+            leaves.extend(companions.is_some().then_some(destination));
+            match leaves.contains(&destination) {
+                true => self.queue_event(outgoing, companions, net),
                 false => self.send_in_order(outgoing, net),
             }
         }
@@ -61,8 +65,14 @@ impl Pacer {
         net: &mut Network,
     ) {
         let Some(companions) = self.outbox(destination).map(|outbox| outbox.fronts.companions(flow)) else { return };
-        let Some(Waiting { mut outgoing, since, .. }) = self.take_front(destination, flow, drained) else { return };
+        let Some(Waiting { mut outgoing, since, companions: leaves }) = self.take_front(destination, flow, drained)
+        else {
+            return;
+        };
         outgoing.message.add_age(net.cx.now.since(since));
+        if leaves.is_some_and(|leaves| self.send_joined(&outgoing, &leaves, drained, net)) {
+            return;
+        }
         let mut members = 1;
         if !companions.is_empty()
             && let Some(mut shared) = SharedReplay::of(&outgoing.message)
@@ -88,6 +98,9 @@ impl Pacer {
 fn leaves_with_several_flows(messages: &[Outgoing], net: &Network) -> BTreeSet<Destination> {
     let mut first_flows = BTreeMap::new();
     let mut leaves = BTreeSet::new();
+    if messages.len() == 1 {
+        return leaves;
+    }
     for &Outgoing { to, origin, flow, .. } in messages {
         if *first_flows.entry(to).or_insert(flow) != flow {
             leaves.insert((to, origin.1));

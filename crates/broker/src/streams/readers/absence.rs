@@ -19,15 +19,17 @@ use std::collections::btree_map::Entry;
 
 impl Readers {
     /// Ends a reliable stream without a gap, if it has been read up to the goodbye of its incarnation.
-    pub(crate) fn end_at_goodbye(&mut self, source: BrokerId, journal: &Journal) {
+    pub(crate) fn end_at_goodbye(&mut self, source: BrokerId, journal: &Journal, cx: &Context) {
         let origin = (source, Stream::Reliable);
         let goodbye = journal.roster_record(source).and_then(|it| it.entry.goodbye);
         let Some((cursor, goodbye)) = self.cursors.get_mut(&origin).zip(goodbye) else { return };
         let next = Position::start_of(goodbye.incarnation.saturating_add(1));
         if cursor.prompt < next && cursor.offset.is_entry() && goodbye.is_reached(Stream::Reliable, cursor.offset) {
-            cursor.ending = Some(Ending { last: cursor.offset, active_at: cursor.active_at, next });
+            cursor.ending = Some(Ending { last: cursor.offset, next });
             cursor.offset = next;
             self.close_run(source, next);
+            let age = journal.roster_record(source).map(|it| it.age(cx)).unwrap_or_default();
+            self.note_end(source, next, cx.latest_publish_time(age));
         }
     }
 
@@ -88,7 +90,7 @@ impl Readers {
 
     /// Whether the absence of an unreachable source is no gap. Dismisses the source, or schedules that.
     pub(super) fn excuse_absence(&mut self, origin: Origin, journal: &Journal, net: &mut Network) -> bool {
-        self.end_at_goodbye(origin.0, journal);
+        self.end_at_goodbye(origin.0, journal, &net.cx);
         let is_drained = self.is_drained(origin, journal, &net.cx);
         let Some((cursor, record)) = self.cursors.get_mut(&origin).zip(journal.roster_record(origin.0)) else {
             return false;
@@ -118,6 +120,7 @@ impl Readers {
         }
         self.reliable.remove(&broker);
         self.held_prompts.remove(&broker);
+        self.ends.forget(broker);
     }
 
     /// Gives a source that is connected again the usual time to offer its streams.

@@ -1,9 +1,9 @@
 //! Decides which prompts, live events and responses a cursor accepts.
 
-use super::cursor::{Completion, Cursor, Downtime, LeafDelay, Losses, Phase, Presence};
+use super::cursor::{Completion, Cursor, Downtime, LeafDelay, Phase, Presence};
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::common::Backoff;
-use crate::context::{Context, Timer};
+use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, is_same_run};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
@@ -57,13 +57,6 @@ pub(crate) enum FollowUp {
     KeepWaiting,
 }
 
-/// Whether a stream has been read to its end for the first time.
-#[derive(Debug, Default)]
-pub(crate) struct FirstTime {
-    pub(crate) in_this_run: bool,
-    pub(crate) ever: bool,
-}
-
 impl Readers {
     /// The time for which a live event has waited at its leaf, as another proxy has announced it.
     pub(crate) fn leaf_delay(&self, origin: Origin, at: Position) -> Option<Duration> {
@@ -79,7 +72,6 @@ impl Readers {
         }
         let is_new = !self.cursors.contains_key(&origin) || self.is_source_retired(origin.0, journal, &net.cx);
         if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
-            self.note_unread(origin.0, journal, &mut net.cx);
             journal.note_source(origin.0, &mut net.cx);
         }
         Some(is_new)
@@ -295,14 +287,12 @@ impl Readers {
         Some((moved, cursor.while_draining(follow_up)))
     }
 
-    /// Lets a cursor accept live events.
-    pub(crate) fn mark_caught_up(&mut self, origin: Origin, now: Time) -> FirstTime {
-        let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
-        (cursor.phase, cursor.given_up_at) = (Phase::Live, None);
-        cursor.interruptions.end(now, cursor.offset);
-        cursor.start.caught_up_at.get_or_insert(now);
-        let before = std::mem::replace(&mut cursor.completion, Completion::At(cursor.offset));
-        FirstTime { in_this_run: !matches!(before, Completion::At(_)), ever: before == Completion::Never }
+    /// Lets a cursor accept live events. Returns whether its stream has been read to its end for the first time.
+    pub(crate) fn mark_caught_up(&mut self, origin: Origin) -> bool {
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return false };
+        cursor.phase = Phase::Live;
+        cursor.given_up_at = None;
+        std::mem::replace(&mut cursor.completion, Completion::At(cursor.offset)) == Completion::Never
     }
 
     pub(crate) fn follow_up(
@@ -333,11 +323,9 @@ impl Readers {
     }
 
     /// Remembers a gap that is being reported.
-    pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &Context) {
+    pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.last_gap = Some(gap);
-            let earlier = cursor.losses.map(|it| it.until).unwrap_or_default();
-            cursor.losses = Some(Losses { last_at: cx.now, until: earlier.max(gap.until.into()) });
         }
     }
 }

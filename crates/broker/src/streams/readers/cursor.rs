@@ -3,16 +3,13 @@
 //! A cursor has two independent states: its [`Phase`] in the stream, and the [`Presence`] of its source.
 //! `docs/design/streams.md` draws their transitions.
 
-use super::interruptions::{DETECTION_MARGIN, Interruption, Interruptions};
 use super::shared::ResponseStart;
 use crate::common::Backoff;
-use crate::context::Context;
 use crate::envelope::{PositionKind, Revision, RosterEntry, RosterState, Trail, is_same_run};
 use crate::overlay::interest::Network;
 use crate::streams::fetch::Fetch;
 use crate::streams::signals::Margin;
 use crate::{BrokerId, Gap, Position, Time};
-use std::ops::Range;
 use std::time::Duration;
 
 /// A reader's progress in one stream.
@@ -36,7 +33,6 @@ pub(crate) struct Cursor {
     pub(super) last_gap: Option<Gap>,
     /// When the cursor last moved, or its source was given up.
     pub(super) active_at: Option<Time>,
-    pub(super) losses: Option<Losses>,
     pub(super) phase: Phase,
     /// The number of the last fetch.
     pub(super) last_fetch: u64,
@@ -58,14 +54,12 @@ pub(crate) struct Cursor {
     /// The revision of the source's entry in the roster when `prompt` arrived.
     pub(super) roster_revision: Revision,
     pub(super) completion: Completion,
-    pub(super) start: Start,
     pub(super) presence: Presence,
     /// Set if the source has been reported as unreachable since it was last read to its end: the running time of that
     /// report, or of a later prompt.
     pub(super) given_up_at: Option<Time>,
     pub(super) discovery: Discovery,
     pub(super) ending: Option<Ending>,
-    pub(super) interruptions: Interruptions,
 }
 
 /// How a cursor gets its next event.
@@ -110,16 +104,6 @@ impl Presence {
     }
 }
 
-/// Where a cursor has begun in this run. Its first fetch can bring events that are far older than the run.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Start {
-    /// The position that an earlier run has stored.
-    pub(crate) offset: Position,
-    /// Without such a position, how far a hub has reached back beyond its own start.
-    pub(crate) unread_past: Duration,
-    pub(super) caught_up_at: Option<Time>,
-}
-
 /// When a stream was last read to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Completion {
@@ -139,14 +123,6 @@ pub(super) enum Discovery {
     Direct,
     /// From the archive or the roster.
     SecondHand,
-}
-
-/// The gaps that a cursor has crossed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Losses {
-    pub(super) last_at: Time,
-    /// The highest of their ends.
-    pub(super) until: Position,
 }
 
 /// The source's downtime for the following events of one response.
@@ -176,8 +152,6 @@ pub(super) struct LowerPrompt {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ending {
     pub(super) last: Position,
-    /// When the cursor last moved in that run.
-    pub(super) active_at: Option<Time>,
     /// The position at which the cursor has continued.
     pub(super) next: Position,
 }
@@ -186,11 +160,7 @@ impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
         let completion = if offset.is_unset() { Completion::Never } else { Completion::EarlierRun };
-        let mut cursor =
-            Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() };
-        cursor.start.offset = offset;
-        cursor.interruptions.begin(Time(0), offset, Time(0));
-        cursor
+        Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() }
     }
 
     /// A cursor whose first fetch begins at a time.
@@ -234,10 +204,6 @@ impl Cursor {
         (is_current && self.validated_under == prompt && !self.awaits_verdict()).then_some(self.offset)
     }
 
-    pub(crate) fn has_caught_up(&self) -> bool {
-        self.caught_up_at().is_some()
-    }
-
     pub(crate) fn caught_up_at(&self) -> Option<Position> {
         match self.completion {
             Completion::At(at) => Some(at),
@@ -269,10 +235,6 @@ impl Cursor {
         applies
     }
 
-    pub(crate) fn last_gap(&self) -> Option<Gap> {
-        self.last_gap
-    }
-
     pub(crate) fn is_given_up(&self) -> bool {
         self.given_up_at.is_some()
     }
@@ -286,21 +248,9 @@ impl Cursor {
         self.presence == Presence::Awaited
     }
 
-    /// The time at which the proxy of an awaited source became unreachable, unless that proxy has reported the
-    /// source's absence.
-    pub(crate) fn cut_off_since(&self) -> Option<Time> {
-        self.interruptions.current().filter(|_| self.is_awaited() && self.proxy.is_some()).map(|it| it.since)
-    }
-
     /// Whether an unreachable source is not expected to serve the events up to the cursor again.
     pub(crate) fn is_final(&self) -> bool {
         self.presence == Presence::Dismissed || self.ending.is_some_and(|it| it.next == self.offset)
-    }
-
-    /// The position after a run that has ended with a goodbye, if a leaf at `at` has missed none of it since `start`.
-    pub(crate) fn after_ended_run(&self, at: Position, start: Time) -> Option<Position> {
-        let has_all = |it: &Ending| at >= it.last || it.active_at < Some(start);
-        self.ending.filter(|it| at.is_set() && at < it.next && has_all(it)).map(|it| it.next)
     }
 
     pub(super) fn proxy(&self) -> Option<BrokerId> {
@@ -334,26 +284,6 @@ impl Cursor {
         at.incarnation < self.offset.incarnation && self.trail.positions().any(|end| is_same_run(end, at) && end < at)
     }
 
-    /// Whether events or gaps may have been delivered since a time.
-    pub(crate) fn is_active_since(&self, start: Time) -> bool {
-        self.active_at >= Some(start) || self.lost_since(start).is_some()
-    }
-
-    /// The end of the gaps, if there has been one since a time.
-    pub(crate) fn lost_since(&self, start: Time) -> Option<Position> {
-        self.losses.filter(|it| it.last_at >= start).map(|it| it.until)
-    }
-
-    /// Whether the source is given up, and that or a delivery has happened since a time.
-    pub(crate) fn is_given_up_since(&self, start: Time) -> bool {
-        self.is_given_up() && self.is_active_since(start)
-    }
-
-    /// Whether a reliable run has ended with a goodbye, and may have had events since a time.
-    pub(crate) fn has_ended_run_since(&self, start: Time) -> bool {
-        self.ending.is_some_and(|it| it.active_at >= Some(start))
-    }
-
     /// Moves the cursor, and returns whether it has left a run.
     pub(super) fn move_to(&mut self, at: Position, now: Time) -> bool {
         self.active_at = Some(now);
@@ -363,23 +293,6 @@ impl Cursor {
             self.trail.push(before);
         }
         has_left
-    }
-
-    /// Notes that the stream cannot be followed. A broker that was suspended notices that only when it wakes.
-    pub(super) fn interrupt(&mut self, cx: &Context) {
-        let is_cause = |it: &&Range<Time>| cx.now <= it.end + DETECTION_MARGIN && self.active_at <= Some(it.start);
-        let since = cx.last_suspend.as_ref().filter(is_cause).map_or(cx.now, |it| it.start);
-        self.interruptions.begin(since, self.offset, self.active_at.unwrap_or(since));
-    }
-
-    /// The interruption that may include a time, if the cursor has moved since.
-    pub(crate) fn interruption_at(&self, time: Time) -> Option<Interruption> {
-        self.interruptions.at(time).filter(|it| it.offset < self.offset && self.is_active_since(time))
-    }
-
-    /// The start of the cursor, unless it had caught up before a time.
-    pub(crate) fn start_unless_before(&self, time: Time) -> Option<Start> {
-        self.start.caught_up_at.is_none_or(|at| time <= at).then_some(self.start)
     }
 
     pub(crate) fn resync(&mut self) {

@@ -26,7 +26,6 @@ impl Readers {
             let has_left = cursor.proxy.is_some_and(|proxy| net.router.has_left(proxy));
             cursor.phase = Phase::Draining(Drain { is_live: cursor.accepts_live(), has_left });
         }
-        cursor.interrupt(&net.cx);
         self.fetch(origin, pacer, journal, net);
     }
 

@@ -4,7 +4,7 @@ use super::Readers;
 use super::cursor::{Cursor, Presence};
 use crate::context::Context;
 use crate::envelope::is_bookmark;
-use crate::envelope::{Origin, PositionKind, Stream};
+use crate::envelope::{Goodbye, Origin, PositionKind, Stream};
 use crate::journal::{Journal, is_retired};
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
@@ -27,6 +27,16 @@ impl Readers {
         let others = others.map(|((source, _), _)| *source).chain(journal.remembered_sources(cx).filter(is_unmet));
         own.into_iter()
             .chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, journal, cx)))
+    }
+
+    /// The absent members of the roster that may have durable events, although they are no known sources. Such a broker
+    /// has a log, is still expected, and has not said goodbye without a stream.
+    pub(crate) fn absent_members(&self, journal: &Journal, net: &Network) -> Vec<BrokerId> {
+        let absent = journal.ledger().roster.values().filter(|it| !it.entry.is_transient && !it.is_online(net));
+        let expected = absent.filter(|it| !it.expected_for(&net.cx).is_zero()).map(|it| &it.entry);
+        let has_no_stream = |goodbye: Goodbye| goodbye.heads[Stream::Durable as usize].is_unset();
+        let possible = expected.filter(|it| !it.final_goodbye().is_some_and(has_no_stream)).map(|it| it.id);
+        possible.filter(|it| *it != net.cx.identity.id && !self.cursors.contains_key(&(*it, Stream::Durable))).collect()
     }
 
     /// The broker that serves a source's durable stream, and its prompt.

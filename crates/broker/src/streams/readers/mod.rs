@@ -7,7 +7,7 @@ mod absence;
 mod accept;
 mod cursor;
 mod draining;
-mod interruptions;
+mod ended;
 mod invariants;
 mod known;
 mod lag;
@@ -19,8 +19,8 @@ mod trail;
 mod unreachable;
 
 pub(crate) use accept::{FollowUp, Moved, Prompted, Skipped};
-pub(crate) use cursor::{Cursor, Start};
-pub(crate) use interruptions::DETECTION_MARGIN;
+pub(crate) use cursor::Cursor;
+pub(crate) use ended::End;
 pub(crate) use lag::ReplayLag;
 pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::{GivenUp, Supply};
@@ -54,14 +54,13 @@ pub(crate) struct Readers {
     reliable: BTreeSet<BrokerId>,
     /// The streams of leaf brokers, indexed by their proxies.
     by_proxy: BTreeSet<(BrokerId, Origin)>,
-    /// The number of the last fetch of a replay or an audit.
+    /// The number of the last fetch of a replay.
     last_filtered_fetch: u64,
     /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster).
     pub(crate) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
     /// The leaves for which an answer about their stored events waits for a commit.
     pub(crate) uncommitted_answers: BTreeSet<BrokerId>,
-    /// Set at a core broker that has had leaves.
-    hub: Option<stored::Hub>,
+    ends: ended::Ends,
     pub(crate) lags: lag::Lags,
 }
 
@@ -80,7 +79,7 @@ impl Readers {
         self.reliable.iter().map(|source| (*source, Stream::Reliable))
     }
 
-    /// Numbers a fetch of a replay or an audit.
+    /// Numbers a fetch of a replay.
     pub(crate) fn next_fetch_number(&mut self) -> u64 {
         self.last_filtered_fetch += 1;
         self.last_filtered_fetch
@@ -106,7 +105,6 @@ impl Readers {
             return false;
         };
         cursor.resync();
-        cursor.interrupt(&net.cx);
         self.by_proxy.remove(&(proxy, origin));
         net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
         self.watch_source(origin, net);
@@ -144,7 +142,6 @@ impl Readers {
     pub(crate) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.resync();
-            cursor.interrupt(&net.cx);
             self.fetch(origin, pacer, journal, net);
         }
     }
@@ -161,18 +158,7 @@ impl Readers {
         if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
             return self.present_trail(origin, proxy, pacer, net);
         }
-        // A broker without publishers gets no filters, but its reliable stream may have a gap to report. It then states
-        // its empty scope. A scope that is only missing may be late, and its broker would answer with outdated filters.
-        let topology = net.router.topology();
-        let needs_no_filters = |proxy| {
-            stream == Stream::Reliable
-                && topology.route(proxy).is_some()
-                && topology.scope_record(proxy).is_some()
-                && *topology.scope(proxy) == ScopeView::Nobody
-        };
-        let proxy =
-            proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
-        let unread_past = self.unread_past(origin, journal);
+        let proxy = proxy.filter(|proxy| has_filters(*proxy, stream, net));
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
@@ -189,10 +175,7 @@ impl Readers {
         let prompt = cursor.prompt;
         let fetch_id = net.cx.own_position(cursor.last_fetch);
         let after = cursor.offset;
-        if after.is_unset() {
-            cursor.start.unread_past = unread_past;
-        }
-        let since = journal.first_contact_span(stream, &net.cx).max(net.cx.now.since(net.cx.started_at) + unread_past)
+        let since = journal.first_contact_span(stream, &net.cx).max(net.cx.longest_since(net.cx.started_at))
             + cursor.measured_margin;
         cursor.margin = Margin::with_implied(since, cursor.measured_margin, net.cx.now).filter(|_| after.is_unset());
         let stated = net.cx.statement();
@@ -284,4 +267,16 @@ impl Readers {
             pacer.send_signal(proxy, origin, Signal::Cancel(request), net);
         }
     }
+}
+
+/// Whether a broker has all the filters that it needs to answer a fetch of this one.
+pub(crate) fn has_filters(proxy: BrokerId, stream: Stream, net: &Network) -> bool {
+    // A broker without publishers gets no filters, but its reliable stream may have a gap to report. It then states its
+    // empty scope. A scope that is only missing may be late, and its broker would answer with outdated filters.
+    let topology = net.router.topology();
+    let needs_none = stream == Stream::Reliable
+        && topology.route(proxy).is_some()
+        && topology.scope_record(proxy).is_some()
+        && *topology.scope(proxy) == ScopeView::Nobody;
+    needs_none || net.interest.can_fetch_from(proxy, &net.router, &net.cx)
 }

@@ -16,7 +16,7 @@ fn live_events_are_accepted_once_and_only_without_a_hole() {
     let (pacer, journal, net) = (&mut Pacer::default(), &mut Journal::default(), &mut network());
     let mut readers = prompted(net);
     assert_eq!(readers.accept_live(ORIGIN, [at(1), at(2)], 1, pacer, journal, net), None, "it has not caught up");
-    readers.mark_caught_up(ORIGIN, net.cx.now);
+    readers.mark_caught_up(ORIGIN);
     let accepted = [[1, 2], [1, 2], [2, 5], [6, 7], [5, 6]]
         .map(|step| readers.accept_live(ORIGIN, step.map(at), 1, pacer, journal, net).is_some());
     assert_eq!(accepted, [true, false, true, false, false]);
@@ -43,7 +43,7 @@ fn a_source_is_given_up_once_per_outage() {
     let mut readers = prompted(net);
     assert_eq!(readers.give_up(ORIGIN, sources, journal, net).map(|it| it.offset), Some(at(1)));
     assert!(readers.give_up(ORIGIN, sources, journal, net).is_none());
-    readers.mark_caught_up(ORIGIN, net.cx.now);
+    readers.mark_caught_up(ORIGIN);
     assert!(readers.give_up(ORIGIN, sources, journal, net).is_some());
 }
 

@@ -74,9 +74,21 @@ impl Readers {
         true
     }
 
-    /// Moves the cursor of a leaf's feed. A leaf presents no trail, but keeps one to recognise repeated events.
-    pub(crate) fn move_feed_cursor(&mut self, origin: Origin, at: Position, journal: &mut Journal, cx: &mut Context) {
+    /// Moves the cursor of a leaf's feed. A leaf presents no trail, but keeps one to recognise repeated events. The
+    /// `journal` is given if the positions are stored.
+    pub(crate) fn move_feed_cursor(
+        &mut self,
+        origin: Origin,
+        at: Position,
+        journal: Option<&mut Journal>,
+        cx: &mut Context,
+    ) {
+        self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(at));
+        let Some(journal) = journal.filter(|_| origin.1 == Stream::Durable) else {
+            cursor.move_to(at, cx.now);
+            return;
+        };
         if cursor.trail.is_empty()
             && let Some(stored) = journal.positions(cx).lineage.trails.get(&origin.0)
         {
@@ -111,7 +123,13 @@ impl Readers {
     }
 
     /// Moves the position in a stream forward. Returns false if it had been reached already.
-    pub(crate) fn advance(&mut self, origin: Origin, at: Position, journal: &mut Journal, cx: &mut Context) -> bool {
+    pub(crate) fn advance(
+        &mut self,
+        origin: Origin,
+        at: Position,
+        journal: Option<&mut Journal>,
+        cx: &mut Context,
+    ) -> bool {
         let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);
         if is_new {
             self.move_feed_cursor(origin, at, journal, cx);

@@ -5,8 +5,8 @@
 
 use super::Readers;
 use super::cursor::Discovery;
-use crate::context::Timer;
-use crate::envelope::{Origin, PositionKind, Stream};
+use crate::context::{Context, Timer};
+use crate::envelope::{Absence, Origin, PositionKind, Stream};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::gaps::Cause;
@@ -84,6 +84,16 @@ impl Readers {
             journal.note_absent_source(origin.0, &mut net.cx);
         }
         Some(GivenUp { offset, is_from_log })
+    }
+
+    /// What a leaf is told of a source that its feed lacks.
+    pub(crate) fn absence(&self, origin: Origin, is_lost: bool, journal: &Journal, cx: &Context) -> Absence {
+        let given_up_at = self.cursors.get(&origin).and_then(|cursor| cursor.given_up_at);
+        let age = match is_lost {
+            true => journal.dismissed_for(origin.0, cx),
+            false => given_up_at.map(|at| cx.uptime().since(at)).unwrap_or_default(),
+        };
+        Absence { source: origin.0, age, is_lost }
     }
 
     /// The cause of a replay's gap for an unreachable source.

@@ -14,6 +14,9 @@ impl Replays {
         let Some(replay) = self.replays.get(key).filter(|it| it.is_caught_up && !it.is_scanning()) else {
             return Supply::Delayed;
         };
+        if self.stream == Stream::Reliable {
+            return self.reliable_supply(key, source, base, net);
+        }
         let (origin, progress) = ((source, Stream::Durable), replay.sources.get(&source));
         let (cursor, asks) = (base.readers.cursors().get(&origin), replay.asks(source, &self.archive));
         let offset = progress.map_or_else(Position::default, |it| it.offset);

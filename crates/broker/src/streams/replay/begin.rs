@@ -6,7 +6,7 @@ use super::{
 };
 use crate::common::FOREVER;
 use crate::common::{PeerFilter, Room, Window};
-use crate::envelope::{PositionKind, Trail, from_bookmark, is_bookmark, is_same_run};
+use crate::envelope::{PositionKind, Stream, Trail, from_bookmark, is_bookmark, is_same_run};
 use crate::overlay::interest::{Network, Requester};
 use crate::streams::base::Base;
 use crate::streams::readers::ReplayLag;
@@ -35,16 +35,6 @@ impl Replays {
         self.resume_replay(&key, base, net);
     }
 
-    /// Starts a replay at a leaf broker that does not read the leaf's own log.
-    pub(crate) fn replay_only_relay(&mut self, request: ReplayRequest, base: &mut Base, net: &mut Network) {
-        let named: Vec<BrokerId> = request.selection.after.iter().map(|(source, _)| *source).collect();
-        let (key, _) = self.begin_local_replay(request, base, net);
-        if let Some(replay) = self.replays.get_mut(&key) {
-            replay.sources.clear();
-        }
-        self.ask_relay_about(&key, named, net);
-    }
-
     fn begin_local_replay(&mut self, request: ReplayRequest, base: &mut Base, net: &mut Network) -> (Key, Arc<Filter>) {
         let ReplayRequest { receiver, name, selection, options } = request;
         let key = (Namespace::of(receiver), name);
@@ -68,9 +58,7 @@ impl Replays {
         let id = net.cx.new_subscription_id();
         let replaced = match target {
             Target::Local(_) | Target::Archive | Target::RollCall(_) => self.index.insert(id, key.clone(), &filter),
-            Target::Feed(..) | Target::Relay(..) | Target::Audit(_) => {
-                self.index.insert_for_peer(id, key.clone(), &filter)
-            }
+            Target::Feed(..) | Target::Relay(..) => self.index.insert_for_peer(id, key.clone(), &filter),
         };
         let narrowed = match target {
             Target::Relay(leaf, _) => net.interest.leaves.narrow_for(leaf, &filter).map(Arc::new),
@@ -90,7 +78,7 @@ impl Replays {
             let is_relay = matches!(target, Target::Relay(..));
             let named = after.iter().filter(|(_, at)| is_relay || at.is_set()).map(|(source, _)| *source);
             (reading.asks_all, reading.named) = (asks_leaves, named.collect());
-        } else if target != Target::Archive && !has_one_source {
+        } else if target != Target::Archive && !has_one_source && self.stream == Stream::Durable {
             let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
             sources.extend(known.map(|source| (source, Progress::by_time())));
         }
@@ -129,12 +117,13 @@ impl Replays {
             window: Window::default(),
             room: Room::Open,
             delivered: 0,
-            is_caught_up: matches!(target, Target::Archive | Target::Audit(_)),
+            is_caught_up: target == Target::Archive,
             downtime: Duration::ZERO,
             unknown_ages: None,
             dropped: 0,
             lag: ReplayLag::default(),
         };
+        self.feeds += usize::from(matches!(target, Target::Feed(..)));
         self.behind.extend((!replay.is_caught_up).then(|| key.clone()));
         if let Some(replaced) = self.replays.insert(key.clone(), replay) {
             self.discard_replay(replaced, base, net);

@@ -2,15 +2,12 @@
 
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
-use crate::envelope::{FeedItem, PositionKind, Stream};
-use crate::journal::Journal;
+use crate::envelope::{FeedItem, PositionKind, Stream, event_id};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::streams::base::Base;
-use crate::streams::readers::Readers;
-use crate::streams::sources::Sources;
-use crate::{BrokerId, Time};
+use crate::{BrokerId, Gap, Position, Time};
 
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
@@ -20,9 +17,7 @@ impl Replays {
             return;
         };
         let lags = |(source, progress): (&BrokerId, &Progress)| {
-            !progress.is_live
-                && replay.asks(*source, &self.archive)
-                && base.readers.is_reachable(*source, base.sources, net)
+            !progress.is_live && replay.asks(*source, &self.archive) && self.can_reach(*source, base, net)
         };
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
@@ -33,7 +28,8 @@ impl Replays {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let target = replay.target;
-        if !target.is_feed() && awaits_returning_source(replay, base.readers, base.sources, base.journal, net) {
+        let members = absent_members(replay, base, net);
+        if !target.is_feed() && awaits_returning_source(replay, !members.is_empty(), base, net) {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
@@ -42,17 +38,19 @@ impl Replays {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let Some(replay) = self.replays.get_mut(key) else { return };
-        for (leaf, _) in silent {
-            replay.sources.entry(leaf).or_insert(Progress::by_time());
+        for source in silent.into_iter().map(|(leaf, _)| leaf).chain(members) {
+            replay.sources.entry(source).or_insert(Progress::by_time());
         }
-        // Durable subscriptions wait for a source until it is given up.
+        let replay = &self.replays[key];
+        // A feed waits for a source until it is given up.
         let is_given_up =
-            |source| base.readers.cursors().get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up());
+            |source| base.readers.cursors().get(&(source, self.stream)).is_some_and(|it| it.is_given_up());
         // So does a replay that starts now, which lacks no history.
         let starts_now = replay.since.is_zero() && !replay.options.reports_every_absence;
         let waits = |progress: &Progress| starts_now && progress.offset.is_unset();
         let lacks = |source: BrokerId, progress: &Progress| match base.journal.goodbye_of(source) {
-            Some(goodbye) if goodbye.is_reached(Stream::Durable, progress.offset) => false,
+            Some(goodbye) if goodbye.is_reached(self.stream, progress.offset) => false,
+            _ if self.stream == Stream::Reliable && !self.may_lack_run(key, source, base, net) => false,
             _ if target.is_feed() => is_given_up(source) || base.journal.is_retired(source),
             _ if base.readers.is_source_retired(source, base.journal, &net.cx) => false,
             _ => !waits(progress) || is_given_up(source),
@@ -64,7 +62,7 @@ impl Replays {
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         self.mark_absent_sources(key, base.journal);
         for source in missing {
-            self.report_unreachable(key, source, base.readers.cause_of_absence(source), base.journal, net);
+            self.report_unreachable(key, source, base.readers.cause_of_absence(source), base, net);
         }
         if let Some(replay) = self.replays.get_mut(key) {
             replay.is_caught_up = true;
@@ -82,7 +80,7 @@ impl Replays {
             Target::Local(Receiver::Internal(subsystem)) => net.cx.queues.push(subsystem, Received::CaughtUp),
             Target::Feed(..) => self.send_item(key, FeedItem::CaughtUp),
             Target::Relay(..) => self.send_relay_status(key, true, net),
-            Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
+            Target::Archive | Target::RollCall(_) => {}
         }
     }
 
@@ -111,14 +109,22 @@ impl Replays {
     }
 }
 
-/// Whether a replay lacks a known source that may only be reconnecting, after this broker's start or a failover.
-fn awaits_returning_source(
-    replay: &Replay,
-    readers: &Readers,
-    sources: &Sources,
-    journal: &Journal,
-    net: &Network,
-) -> bool {
+/// The absent members of the roster whose first durable events a replay may lack.
+fn absent_members(replay: &Replay, base: &Base, net: &Network) -> Vec<BrokerId> {
+    if !replay.options.expects_members || net.cx.config.leaf {
+        return Vec::new();
+    }
+    let mut members = base.readers.absent_members(base.journal, net);
+    members.retain(|member| {
+        replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member)
+            && replay.is_concerned(Gap::unreachable(event_id(*member, Position::default())), base.journal, net)
+    });
+    members
+}
+
+/// Whether a replay lacks a source or a member that may only be reconnecting, after this broker's start or a failover.
+fn awaits_returning_source(replay: &Replay, lacks_members: bool, base: &Base, net: &Network) -> bool {
+    let Base { readers, sources, journal, .. } = base;
     let has_all = |source, it: &Progress| {
         it.is_live || journal.goodbye_of(source).is_some_and(|goodbye| goodbye.is_reached(Stream::Durable, it.offset))
     };
@@ -127,6 +133,7 @@ fn awaits_returning_source(
     let is_failing_over =
         || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
     (has_just_started || is_failing_over())
-        && replay.sources.keys().copied().any(is_missing)
-        && readers.durable_sources(sources, journal, &net.cx).any(is_missing)
+        && (lacks_members
+            || replay.sources.keys().copied().any(is_missing)
+                && readers.durable_sources(sources, journal, &net.cx).any(is_missing))
 }

@@ -4,7 +4,6 @@ use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, T
 use crate::context::Context;
 use crate::envelope::event_id;
 use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream};
-use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
@@ -15,8 +14,8 @@ use crate::{BrokerId, Position};
 use std::time::Duration;
 
 /// The key of a leaf's feed among the replays.
-fn feed_key(leaf: BrokerId) -> Key {
-    (Namespace::of_leaf(leaf), "".into())
+fn feed_key(leaf: BrokerId, stream: Stream) -> Key {
+    (Namespace::of_leaf(leaf), if stream == Stream::Durable { "" } else { "reliable" }.into())
 }
 
 impl Replays {
@@ -29,11 +28,11 @@ impl Replays {
             // Such a request gets no immediate answer, so it needs a wider margin. The leaf skips the older events.
             since = since.saturating_add(IMPLIED_MARGIN);
         }
-        let key = feed_key(leaf);
+        let key = feed_key(leaf, self.stream);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
             // The leaf's own interest covers its subscriptions, and has arrived before the request.
-            let pruned_by = net.interest.leaves.narrower_link(leaf, &filter);
+            let pruned_by = net.interest.leaves.link_to_source(leaf);
             let options = ReplayOptions { pruned_by, ..ReplayOptions::FOR_LEAF };
             self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
@@ -49,8 +48,30 @@ impl Replays {
                     self.send_item(&key, FeedItem::Required(source));
                 }
             }
-            self.resend_read_ahead(&key, leaf, net);
+            self.add_further_sources(&key, leaf, base, net);
+            if self.stream == Stream::Durable {
+                self.resend_read_ahead(&key, leaf, net);
+            }
             self.resume_replay(&key, base, net);
+        }
+    }
+
+    /// Adds the sources that a new feed needs besides the known ones of durable events.
+    fn add_further_sources(&mut self, key: &Key, leaf: BrokerId, base: &Base, net: &Network) {
+        let further = match self.stream {
+            Stream::Reliable => {
+                self.drop_forgotten_sources(key, base, net);
+                base.readers.reliable_sources(base.sources, base.journal, net)
+            }
+            // A source can have come and gone while the leaf was away. Release 0.1.7 would report it to all its readers.
+            Stream::Durable if net.has_plain_feeds(leaf) => {
+                let retired = base.journal.recently_retired(&net.cx).filter(|it| !self.archive.covers(*it));
+                retired.filter(|it| base.journal.roster_record(*it).is_some_and(|it| !it.entry.is_transient)).collect()
+            }
+            Stream::Durable => Vec::new(),
+        };
+        for source in further {
+            self.add_source(key, source, base, net);
         }
     }
 
@@ -61,7 +82,7 @@ impl Replays {
         source: BrokerId,
         goodbye: &Goodbye,
         absence: Duration,
-        journal: &Journal,
+        base: &Base,
         net: &mut Network,
     ) {
         let head = goodbye.heads[Stream::Durable as usize];
@@ -74,7 +95,7 @@ impl Replays {
             match progress.is_live {
                 true if target.is_feed() => self.send_position(&key, event_id(source, head)),
                 false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
-                    self.report_unreachable(&key, source, Cause::Absence, journal, net);
+                    self.report_unreachable(&key, source, Cause::Absence, base, net);
                 }
                 _ => {}
             }
@@ -86,7 +107,7 @@ impl Replays {
         &mut self,
         source: BrokerId,
         absence: Duration,
-        journal: &Journal,
+        base: &Base,
         net: &mut Network,
     ) {
         let lacks = |replay: &Replay| {
@@ -97,7 +118,7 @@ impl Replays {
         let keys: Vec<Key> =
             self.behind.iter().filter(|key| self.replays.get(key).is_some_and(lacks)).cloned().collect();
         for key in keys {
-            self.report_unreachable(&key, source, Cause::Absence, journal, net);
+            self.report_unreachable(&key, source, Cause::Absence, base, net);
         }
     }
 
@@ -109,7 +130,7 @@ impl Replays {
     }
 
     pub(crate) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, base: &mut Base, net: &mut Network) {
-        let key = feed_key(leaf);
+        let key = feed_key(leaf, self.stream);
         self.read_ahead.acknowledge(leaf, upto.number);
         self.acknowledge_replay(&key, key.0.delivery(upto.number), base, net);
     }
@@ -120,7 +141,7 @@ impl Replays {
 
     #[inline]
     pub(crate) fn has_unsent(&self) -> bool {
-        !(self.unsent.is_empty() && self.to_archive.is_empty() && self.findings.is_empty())
+        !(self.unsent.is_empty() && self.to_archive.is_empty())
     }
 
     /// Passes the messages of feeds and relays to their outboxes.

@@ -5,13 +5,12 @@ use super::standby::answer_timeout;
 use super::{Key, Progress, Replays};
 use crate::context::{Context, Timer};
 use crate::envelope::event_id;
-use crate::envelope::{FeedGap, Request, Signal};
-use crate::journal::Journal;
+use crate::envelope::{FeedGap, Request, Signal, Stream};
 use crate::overlay::interest::Network;
 use crate::streams::base::{Base, FilteredFetch};
 use crate::streams::fetch::Step;
 use crate::streams::gaps::Cause;
-use crate::streams::readers::Cursor;
+use crate::streams::readers::{Cursor, has_filters};
 use crate::{BrokerId, EventId, Position};
 use std::time::Duration;
 
@@ -26,13 +25,13 @@ impl Replays {
     }
 
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
-    fn expire_barrier(&mut self, key: &Key, source: BrokerId, journal: &Journal, net: &mut Network) {
+    fn expire_barrier(&mut self, key: &Key, source: BrokerId, base: &Base, net: &mut Network) {
         if self.has_barrier_expired(key, source, net)
             && let Some(replay) = self.replays.get_mut(key)
         {
             replay.sources.entry(source).and_modify(|progress| progress.read.barrier = Barrier::Done);
             self.overdue.insert(source);
-            self.report_unreachable(key, source, Cause::Absence, journal, net);
+            self.report_unreachable(key, source, Cause::Absence, base, net);
         }
     }
 
@@ -52,16 +51,20 @@ impl Replays {
         Some((key, source))
     }
 
-    /// Adds a newly discovered source of durable events to all replays.
+    /// Adds a newly discovered source to all replays.
     pub(crate) fn add_replay_source(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
         for key in self.askers_of(source) {
-            if let Some(replay) =
-                self.replays.get_mut(&key).filter(|it| it.target.leaf().is_none_or(|(leaf, _)| leaf != source))
-            {
-                replay.sources.entry(source).or_insert(Progress::by_time());
-            }
+            self.add_source(&key, source, base, net);
         }
         self.fetch_for_replays(source, base, net);
+    }
+
+    pub(super) fn add_source(&mut self, key: &Key, source: BrokerId, base: &Base, net: &Network) {
+        if self.needs_source(key, source, base, net)
+            && let Some(replay) = self.replays.get_mut(key)
+        {
+            replay.sources.entry(source).or_insert(Progress::by_time());
+        }
     }
 
     /// Lets all replays fetch from a source that may have become available.
@@ -83,14 +86,18 @@ impl Replays {
     }
 
     pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, base: &mut Base, net: &mut Network) {
-        if !self.pass_head(key, source, base, net) {
+        let may_fetch = match self.stream {
+            Stream::Reliable => self.pass_ended_runs(key, source, base, net),
+            Stream::Durable => self.pass_head(key, source, base, net),
+        };
+        if !may_fetch {
             return;
         }
         let origin = (source, self.stream);
         let proxy = base.readers.proxy_or_source(origin);
-        let can_fetch = base.readers.is_reachable(source, base.sources, net)
+        let can_fetch = self.can_reach(source, base, net)
             && !base.readers.cursors().get(&origin).is_some_and(Cursor::awaits_verdict)
-            && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
+            && has_filters(proxy, self.stream, net);
         let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.can_read()) else {
             return;
         };
@@ -121,7 +128,7 @@ impl Replays {
         let (origin, request) = ((source, self.stream), Request::Replay(net.cx.own_position(fetch_id)));
         let proxy = base.readers.proxy_or_source(origin);
         let is_local = proxy == net.cx.identity.id;
-        let can_query = is_local || base.pacer.is_paced(proxy) && base.readers.is_reachable(source, base.sources, net);
+        let can_query = is_local || base.pacer.is_paced(proxy) && self.can_reach(source, base, net);
         let step = match fetching {
             Fetching::Open(fetch) => fetch.on_timeout(proxy, can_query, net),
             Fetching::Idle | Fetching::Resting(_) => Step::Repeat,
@@ -160,7 +167,7 @@ impl Replays {
                 // A former proxy reports its end only to a reader of the stream.
                 base.readers.confirm_proxy(origin, base.pacer, base.journal, net);
             }
-            self.expire_barrier(&key, source, base.journal, net);
+            self.expire_barrier(&key, source, base, net);
             self.fetch_for_replay(&key, source, base, net);
             self.check_caught_up(&key, base, net);
         }

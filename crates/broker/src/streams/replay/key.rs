@@ -25,7 +25,6 @@ impl Namespace {
         Namespace(match receiver {
             Receiver::Client(client) => client.0,
             Receiver::Internal(Subsystem::Intake) => 0x7e7a << 48,
-            Receiver::Internal(Subsystem::Retrieval) => 0x7e7b << 48,
             Receiver::Internal(Subsystem::Backfill(number)) => u64::MAX - number,
         })
     }
@@ -38,7 +37,7 @@ impl Namespace {
         Namespace::of(Receiver::Internal(subsystem))
     }
 
-    /// The namespace of a leaf's feed, its relays and its audit.
+    /// The namespace of a leaf's feeds and its relays.
     pub(crate) fn of_leaf(leaf: BrokerId) -> Namespace {
         Namespace(leaf.0)
     }

@@ -17,14 +17,17 @@ mod catch_up;
 mod feed;
 mod fetch;
 mod fetching_from_leaves;
+mod gaps;
 mod invariants;
 mod key;
 mod live;
 mod options;
+mod passing;
 mod plain_copies;
 mod read_ahead;
 mod relay;
 mod relaying;
+mod reliable;
 mod response;
 mod resume;
 mod roll_call;
@@ -36,7 +39,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use archived::Finding;
 pub(crate) use key::{Key, Namespace};
 pub(crate) use options::{AsksLeaves, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use relay::{Relay, RelayState, Relayed};
@@ -44,16 +46,14 @@ pub(crate) use resume::Reach;
 
 use super::archive::Archive;
 use super::base::Base;
-use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
 use super::readers::ReplayLag;
-use super::roster::{concerns, state_bound};
-use super::shared::{gap_of, unknown_age_mark};
+use super::roster::concerns;
+use super::shared::unknown_age_mark;
 use crate::common::{Batch, FilterIndex, PeerFilter, Room, Window};
-use crate::context::{Context, Crossing, Received, Receiver, Timer};
-use crate::envelope::event_id;
+use crate::context::{Context, Received, Receiver, Timer};
 use crate::envelope::{
-    Age, ArchiveEntry, EntryKind, EventRange, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
+    Age, ArchiveEntry, EntryKind, EventRange, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
 use crate::journal::Journal;
 use crate::output::Output;
@@ -73,8 +73,10 @@ use std::time::Duration;
 
 /// The interval at which waiting replays are checked and dropped events are reported.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The most messages that a feed may leave unacknowledged. The queue of a link holds as many events.
+const FEED_WINDOW: usize = 65_536;
 
-/// All replays of this broker.
+/// All replays of this broker in one kind of stream. Only feeds read the reliable ones.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
     /// The kind of stream that they read.
@@ -104,9 +106,13 @@ pub(crate) struct Replays {
     unarchived: BTreeSet<BrokerId>,
     /// The pending reads from the archive, each with its replay and the last entry at its start.
     scans: BTreeMap<u64, (Key, Position)>,
-    /// The entries that are appended, and the findings that reach their audits, at the end of the current input.
+    /// The entries that are appended at the end of the current input.
     to_archive: Vec<(ArchiveEntry, Option<Event>)>,
-    findings: Vec<(BrokerId, Finding)>,
+    /// The number of feeds.
+    feeds: usize,
+    passing: passing::Passing,
+    /// Whether this broker has published in its own stream in this run, so that all feeds know that.
+    has_own_events: bool,
 }
 
 /// The receiver of a replay.
@@ -114,14 +120,12 @@ pub(crate) struct Replays {
 pub(crate) enum Target {
     /// A client or a subsystem of this broker.
     Local(Receiver),
-    /// The durable subscriptions of a leaf broker, through this [feed].
+    /// The readers of a leaf broker, through this [feed].
     Feed(BrokerId, Position),
     /// A client of a leaf broker, through this [relay].
     Relay(BrokerId, Position),
     /// This broker's archive.
     Archive,
-    /// The audit for a leaf broker, which only reads the archive.
-    Audit(BrokerId),
     /// A [roll call](roll_call), of all sources or of one. It has no receiver, and never gives a reachable source up.
     RollCall(Option<BrokerId>),
 }
@@ -129,7 +133,7 @@ pub(crate) enum Target {
 impl Target {
     fn leaf(self) -> Option<(BrokerId, Position)> {
         match self {
-            Target::Local(_) | Target::Archive | Target::Audit(_) | Target::RollCall(_) => None,
+            Target::Local(_) | Target::Archive | Target::RollCall(_) => None,
             Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
         }
     }
@@ -137,7 +141,7 @@ impl Target {
     fn receiver(self) -> Option<Receiver> {
         match self {
             Target::Local(receiver) => Some(receiver),
-            Target::Feed(..) | Target::Relay(..) | Target::Archive | Target::Audit(_) | Target::RollCall(_) => None,
+            Target::Feed(..) | Target::Relay(..) | Target::Archive | Target::RollCall(_) => None,
         }
     }
 
@@ -213,7 +217,7 @@ impl Replay {
     /// Whether the receiver could have received an event of a gap.
     fn is_concerned(&self, gap: Gap, journal: &Journal, net: &Network) -> bool {
         let leaf = match self.target {
-            Target::Feed(leaf, _) | Target::Relay(leaf, _) | Target::Audit(leaf) => Some(leaf),
+            Target::Feed(leaf, _) | Target::Relay(leaf, _) => Some(leaf),
             Target::Local(_) => None,
             Target::Archive | Target::RollCall(_) => return true,
         };
@@ -266,6 +270,8 @@ struct Progress {
     abandoned: Position,
     /// Whether a feed has skipped events, so that the leaf needs the position at the end of the response.
     needs_mark: bool,
+    /// Whether the leaf of a feed has been told that it needs no position.
+    is_dispensable: bool,
 }
 
 /// Reports the events that a replay has dropped. A subsystem needs no report, because those were only early deliveries.
@@ -287,6 +293,19 @@ impl Progress {
 }
 
 impl Replays {
+    pub(crate) fn of(stream: Stream) -> Replays {
+        Replays { stream, ..Replays::default() }
+    }
+
+    /// Whether some broker can serve the stream of a source now.
+    fn can_reach(&self, source: BrokerId, base: &Base, net: &Network) -> bool {
+        match self.stream {
+            Stream::Durable => base.readers.is_reachable(source, base.sources, net),
+            Stream::Reliable if source == net.cx.identity.id => base.sources.serves((source, self.stream)),
+            Stream::Reliable => base.readers.is_source_reachable((source, self.stream), base.sources, net),
+        }
+    }
+
     pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
         self.index.match_batch(batch);
     }
@@ -321,6 +340,7 @@ impl Replays {
     fn deliver(&mut self, key: &Key, id: EventId, event: &Event, durable: bool, age: Age, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         if replay.target.leaf().is_some_and(|(leaf, _)| net.interest.leaves.is_barred_from(leaf, event)) {
+            replay.sources.entry(id.origin).and_modify(|it| it.needs_mark |= replay.target.is_feed());
             return;
         }
         let pruning = replay.options.pruned_by.zip(replay.target.leaf());
@@ -345,7 +365,7 @@ impl Replays {
                 let id = net.cx.next_control_id();
                 self.unsent.push(Outgoing {
                     to: leaf,
-                    origin: (leaf, Stream::Durable),
+                    origin: (leaf, self.stream),
                     flow: Flow::Feed(feed),
                     id,
                     message,
@@ -394,7 +414,7 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some((leaf, feed)) = replay.target.leaf() else { return };
         let (id, message) = encode(leaf, feed, replay.track_delivery(key, bytes).number);
-        self.unsent.push(Outgoing { to: leaf, origin: (leaf, Stream::Durable), flow: Flow::Feed(feed), id, message });
+        self.unsent.push(Outgoing { to: leaf, origin: (leaf, self.stream), flow: Flow::Feed(feed), id, message });
     }
 
     fn send_item(&mut self, key: &Key, item: FeedItem) {
@@ -429,83 +449,6 @@ impl Replays {
         of_clients.filter(|(_, it)| it.created <= latest && wants(&it.filter)).map(|(client, _)| client).collect()
     }
 
-    /// Reports a source that is given up to all replays that do not know yet. Returns whether a client or a leaf lacks it.
-    pub(crate) fn report_given_up(
-        &mut self,
-        source: BrokerId,
-        read: Position,
-        cause: Cause,
-        journal: &Journal,
-        net: &mut Network,
-    ) -> bool {
-        // The source's next response ends the outage.
-        self.suspend_live_replays(source, read);
-        for key in self.askers_of(source) {
-            self.report_unreachable(&key, source, cause, journal, net);
-        }
-        let mut external =
-            self.replays.values().filter(|it| it.target.leaf().is_some() || it.target.client().is_some());
-        external.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
-    }
-
-    /// Whether a feed or a relay has reported a source as unreachable.
-    pub(crate) fn has_told_leaf_of(&self, source: BrokerId) -> bool {
-        let mut of_leaves = self.replays.values().filter(|it| it.target.leaf().is_some());
-        of_leaves.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
-    }
-
-    /// Reports an unreachable source to a replay, once per outage.
-    fn report_unreachable(&mut self, key: &Key, source: BrokerId, cause: Cause, journal: &Journal, net: &mut Network) {
-        let Some(replay) = self.replays.get_mut(key) else { return };
-        let Some(offset) = replay.sources.get(&source).filter(|it| !it.is_reported).map(|it| it.offset) else { return };
-        let gap = Gap::unreachable(event_id(source, offset));
-        if !replay.is_concerned(gap, journal, net) {
-            return;
-        }
-        replay.sources.entry(source).and_modify(|progress| progress.is_reported = true);
-        if let Target::Feed(leaf, _) = replay.target {
-            state_bound(leaf, (source, Stream::Durable), journal, net);
-        }
-        match replay.target {
-            Target::Local(receiver) => {
-                // The archive may be about to bring the last events of a retired leaf.
-                let is_lost =
-                    receiver.client().is_some() && journal.is_retired(source) && !self.archive.is_catching_up();
-                report(gap, if is_lost { Cause::Loss } else { cause }, Audience::only(receiver), &mut net.cx);
-            }
-            Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
-            Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
-        }
-    }
-
-    /// Reports to a replay that the events between two positions are lost. They have at least this age.
-    fn report_gap(
-        &mut self,
-        key: &Key,
-        FeedGap { after, until, age, lost }: FeedGap,
-        journal: &Journal,
-        net: &mut Network,
-    ) {
-        let Some(replay) = self.replays.get(key).filter(|it| !it.target.is_roll_call()) else { return };
-        if replay.target == Target::Archive {
-            return self.archive_gap(after, until, lost, age);
-        } else if let Target::Feed(leaf, _) = replay.target {
-            self.read_ahead.forget(leaf, &mut net.cx);
-        }
-        if let Some((leaf, _)) = replay.target.leaf() {
-            // The leaf has to move its position, so it selects the audience itself.
-            state_bound(leaf, (until.origin, Stream::Durable), journal, net);
-            return self.send_item(key, FeedItem::Gap(FeedGap { after, until, age, lost }));
-        }
-        let gap = gap_of(until.origin, [after, until.into()], lost);
-        if let Some(receiver) = replay.target.receiver().filter(|_| replay.is_concerned(gap, journal, net)) {
-            let crossing =
-                Crossing { resume: until, latest: net.cx.latest_publish_time(age), is_damage: lost.is_some() };
-            let audience = Audience { crossing: Some(crossing), ..Audience::only(receiver) };
-            report(gap, Cause::Loss, audience, &mut net.cx);
-        }
-    }
-
     pub(crate) fn replays_of(&self, namespace: Namespace) -> impl Iterator<Item = &Key> {
         let from_first = self.replays.range((namespace, "".into())..);
         from_first.map(|(key, _)| key).take_while(move |key| key.0 == namespace)
@@ -517,11 +460,11 @@ impl Replays {
         let mut upto = upto;
         if let Some((leaf, feed)) = replay.target.leaf() {
             // A leaf cannot have the messages that still wait in its outbox.
-            let outbox = base.pacer.outbox((leaf, Stream::Durable));
-            let queued = outbox.map_or(0, |outbox| outbox.queued(Flow::Feed(feed)).count());
+            let outbox = base.pacer.outbox((leaf, self.stream));
+            let queued = outbox.map_or(0, |outbox| outbox.queue_length(Flow::Feed(feed)));
             upto.number = upto.number.min(replay.delivered.saturating_sub(queued as u64));
         }
-        let was_held_up = !replay.window.has_room() || !replay.is_caught_up;
+        let was_held_up = !replay.has_room() || !replay.is_caught_up;
         replay.window.acknowledge(upto);
         self.acknowledge_relay(key, net);
         if was_held_up {
@@ -550,18 +493,19 @@ impl Replays {
     /// Cancels the requests of a replay that has ended or has been replaced.
     fn discard_replay(&mut self, replay: Replay, base: &mut Base, net: &mut Network) {
         report_drops(replay.target, replay.dropped, &mut net.cx);
+        self.feeds -= usize::from(matches!(replay.target, Target::Feed(..)));
         if let Some(relay) = &replay.relay {
             self.end_relay(relay, net);
         }
         if let Some((leaf, feed)) = replay.target.leaf() {
             self.unsent.retain(|outgoing| (outgoing.to, outgoing.flow) != (leaf, Flow::Feed(feed)));
-            base.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
+            base.pacer.drop_flow((leaf, self.stream), Flow::Feed(feed));
         }
         for (source, progress) in replay.sources {
             let Some(fetch_id) = progress.read.fetching.number() else { continue };
             self.fetches.remove(&fetch_id);
             net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
-            base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
+            base.readers.cancel_fetch((source, self.stream), fetch_id, base.sources, base.pacer, net);
         }
     }
 

@@ -62,6 +62,8 @@ pub(crate) struct ReplayOptions {
     pub(crate) takes_earlier_reliable: bool,
     /// Whether it reports an unreachable source even if it starts at the present.
     pub(crate) reports_every_absence: bool,
+    /// Whether it also reports the absent members of the roster that have never offered a durable stream.
+    pub(crate) expects_members: bool,
     /// Whether it gets an event that may follow its request, even if the source's downtime puts it before the window.
     pub(crate) doubts_downtime: bool,
     /// Whether its window includes events by their source's running time alone, which no wall clock affects. An
@@ -81,6 +83,7 @@ impl ReplayOptions {
         delivers_early: false,
         takes_earlier_reliable: false,
         reports_every_absence: false,
+        expects_members: false,
         doubts_downtime: false,
         ignores_downtime: false,
         pruned_by: None,
@@ -98,8 +101,10 @@ impl ReplayOptions {
 
     /// The options of a client's replay. It asks the leaves unless it starts at the present.
     pub(crate) fn for_client(selection: &Selection) -> ReplayOptions {
+        let has_past = !selection.since.is_zero() || !selection.after.is_empty();
         ReplayOptions {
-            asks_leaves: AsksLeaves::until_caught_up_if(!selection.since.is_zero() || !selection.after.is_empty()),
+            asks_leaves: AsksLeaves::until_caught_up_if(has_past),
+            expects_members: has_past,
             adds_interest: true,
             reads_archive: true,
             sends_bookmarks: true,

@@ -1,14 +1,15 @@
-//! Lets the plain copy of a new event serve the feed and the relays of its leaf too, if they are up to date.
+//! Lets the plain copy of a new event serve the relays of its leaf too, if they are up to date, and the feed of a leaf of
+//! release 0.1.7. Any other feed stays within its window, because a full queue drops copies.
 //!
 //! A plain copy does not wait for the window. A long list of readers could therefore fill the uplink, and delay the plain
 //! subscribers. Such a list needs room in the window, and without room its readers get a paced copy.
 
 use super::Replays;
 use crate::envelope::is_control_id;
-use crate::envelope::{SharedReplay, Stream, is_durable_copy};
+use crate::envelope::{FeedKind, SharedReplay, Stream, is_durable_copy};
 use crate::output::Output;
 use crate::overlay::interest::Network;
-use crate::streams::pacing::{Outbox, Outgoing, Pacer, can_share_replays};
+use crate::streams::pacing::{Flow, Outbox, Outgoing, Pacer, can_share_replays};
 use crate::{BrokerId, EventId, LinkId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +23,17 @@ impl Replays {
     /// the same leaf, if no earlier message of their flows would then be overtaken.
     pub(super) fn share_plain_copies(&mut self, id: EventId, pacer: &mut Pacer, net: &mut Network) {
         let copies = plain_copies(id, &net.cx.out);
+        if copies.is_empty() {
+            return self.send_unsent(pacer, net);
+        }
         let mut frames = BTreeMap::new();
         let mut rest = Vec::new();
         let mut flows_in_rest = BTreeSet::new();
         for outgoing in std::mem::take(&mut self.unsent) {
             let Outgoing { to, flow, .. } = outgoing;
-            let is_next = outgoing.id == id && !flows_in_rest.contains(&(to, flow));
+            let is_paced =
+                matches!(flow, Flow::Feed(feed) if !FeedKind::of(feed).is_relay()) && net.has_plain_feeds(to);
+            let is_next = !is_paced && outgoing.id == id && !flows_in_rest.contains(&(to, flow));
             let outbox = pacer.outbox((to, Stream::Durable)).filter(|outbox| is_next && !outbox.has_queued(flow));
             let copy = direct_link(to, net).and_then(|link| copies.get(&link)).zip(outbox);
             if !copy.is_some_and(|(index, outbox)| join(frames.entry((*index, to)), &outgoing, outbox, net)) {

@@ -14,7 +14,8 @@ use crate::common::FOREVER;
 use crate::context::Context;
 use crate::envelope::event_id;
 use crate::envelope::{
-    Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, is_bookmark,
+    Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage,
+    is_bookmark,
 };
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
@@ -373,7 +374,7 @@ impl Replays {
             }
             FeedItem::Position(id) => _ = relay.advance(id, false),
             FeedItem::Downtime { .. } => {}
-            FeedItem::Unreachable(source) => {
+            FeedItem::Unreachable(Absence { source, .. }) => {
                 relay.answered.remove(&source);
                 relay.reported.insert(source);
                 if !relay.absent_at_pause.remove(&source) {
@@ -534,7 +535,10 @@ impl Replays {
     fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.options.delivers_early) else { return };
         let Some(relay) = &mut replay.relay else { return };
-        if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
+        // An event can pass twice, as a copy and in the feed.
+        if relay.offset.get(&id.origin).is_some_and(|it| Position::from(id) <= *it)
+            || relay.delivered_early.contains(&id)
+        {
             return;
         }
         if relay.delivered_early.len() >= MAX_DELIVERED_EARLY {

@@ -35,8 +35,10 @@ impl Replays {
         {
             return;
         }
+        let has_past = FeedKind::of(feed) != FeedKind::LiveRelay;
         let options = ReplayOptions {
-            asks_leaves: AsksLeaves::until_caught_up_if(FeedKind::of(feed) != FeedKind::LiveRelay),
+            asks_leaves: AsksLeaves::until_caught_up_if(has_past),
+            expects_members: has_past,
             // A relay must not go live before the sources know its filter.
             adds_interest: true,
             ..ReplayOptions::FOR_LEAF

@@ -3,16 +3,13 @@
 use super::source_read::{Barrier, Content, Fetching, Found, Outcome, Sequel};
 use super::{Key, Replay, Replays, Target};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FeedGap, FeedItem, FetchResponse, FetchStatus, PositionKind, event_id};
+use crate::envelope::{Age, FeedGap, FeedItem, FetchResponse, FetchStatus, PositionKind, Stream, event_id};
 use crate::overlay::interest::Network;
 use crate::streams::base::{Base, Fetcher};
 use crate::streams::readers::Cursor;
 use crate::streams::shared::gap_of;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
-
-/// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
-const MAX_BACKLOG_FOR_CREDIT: usize = 1_000;
 
 impl Replay {
     /// Whether a response's event or gap is older than the time window.
@@ -41,7 +38,7 @@ impl Fetcher for Replays {
         let Some((key, source)) = fetch.cloned() else { return };
         let Some(replay) = self.replays.get_mut(&key) else { return };
         let origin = (source, self.stream);
-        let keeps_up = replay.can_read() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
+        let keeps_up = replay.grants_credit();
         let must_be_on_time = replay.target.has_subscribers() && source != net.cx.identity.id;
         let is_caught_up = part.status == FetchStatus::CaughtUp;
         let is_dispensable = is_caught_up
@@ -50,6 +47,7 @@ impl Fetcher for Replays {
         let needs_end = is_caught_up && part.at.is_set() && self.relay_needs_end(&key, source);
         let Some((_, progress)) = self.progress_of(number) else { return };
         let before = progress.offset;
+        progress.is_dispensable = is_dispensable;
         let awaited_barrier = progress.read.barrier != Barrier::Done;
         let outcome = progress.read.on_message(part, before, must_be_on_time, keeps_up, net.cx.now);
         if awaited_barrier {
@@ -125,7 +123,7 @@ impl Replays {
                 if !lost.zip(progress.last_gap).is_some_and(|(it, gap)| before < at && it.repeats(gap)) =>
             {
                 progress.last_gap = Some(gap_of(source, [before, at], lost));
-                self.report_gap(key, FeedGap { after: before, until: id, age: age.running, lost }, base.journal, net);
+                self.report_scoped_gap(key, FeedGap { after: before, until: id, age: age.running, lost }, base, net);
             }
             Content::Gap(_) | Content::Position if is_dispensable => {}
             Content::Gap(_) | Content::Position => self.send_position(key, id),
@@ -134,7 +132,7 @@ impl Replays {
                 delivered = event.filter(|event| self.deliver_fetched(key, id, event, age, base, net));
             }
         }
-        if !is_gap && source != net.cx.identity.id {
+        if !is_gap && source != net.cx.identity.id && self.stream == Stream::Durable {
             self.keep_read_ahead(key, before, id, delivered.map(|event| (event, age)), &mut net.cx);
         }
     }

@@ -2,24 +2,38 @@
 //! [memory of all readers](crate::common::ReaderMemory).
 
 use super::key::reader_id;
-use super::{Key, Replay, Replays};
+use super::{FEED_WINDOW, Key, Replay, Replays, Target};
 use crate::EventId;
-use crate::common::Room;
+use crate::common::{MAX_UNACKNOWLEDGED_EVENTS, Room};
 use crate::context::Context;
-use crate::envelope::Stream;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use bytes::Bytes;
 
+/// A source gets credit only while the window has room for this many deliveries. Credit lets it exceed the window.
+const ROOM_FOR_CREDIT: usize = 3_096;
+
 impl Replay {
+    fn window_size(&self) -> usize {
+        if matches!(self.target, Target::Feed(..)) { FEED_WINDOW } else { MAX_UNACKNOWLEDGED_EVENTS }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.window.is_below(self.window_size())
+    }
+
+    pub(super) fn grants_credit(&self) -> bool {
+        self.can_read() && self.window.len() < self.window_size() - ROOM_FOR_CREDIT
+    }
+
     /// Whether it may ask for further events.
     pub(super) fn can_read(&self) -> bool {
-        self.window.has_room() && self.room == Room::Open
+        self.has_room() && self.room == Room::Open
     }
 
     /// Whether it may take a new event.
     pub(super) fn can_receive(&self) -> bool {
-        self.window.has_room() && self.room != Room::Full
+        self.has_room() && self.room != Room::Full
     }
 
     /// Counts an event of a feed or relay until it leaves the outbox.
@@ -38,7 +52,7 @@ impl Replays {
     /// Ends a fetch whose further events have no room. The replay fetches them again when it has some.
     pub(super) fn cut_fetch(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
         if let Some((_, source)) = self.close_fetch(fetch_id, &mut net.cx) {
-            base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
+            base.readers.cancel_fetch((source, self.stream), fetch_id, base.sources, base.pacer, net);
         }
     }
 

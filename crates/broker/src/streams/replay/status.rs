@@ -12,6 +12,11 @@ impl Replays {
         self.replays.iter().filter_map(|((_, name), it)| Some((it.target.client()?, &**name, &*it.filter)))
     }
 
+    /// The filters of those replays, each after the time of its creation.
+    pub(crate) fn filters_of_clients(&self) -> impl Iterator<Item = (Time, &Filter)> {
+        self.replays.values().filter(|it| it.target.client().is_some()).map(|it| (it.created, &*it.filter))
+    }
+
     pub(crate) fn lags(&self) -> impl Iterator<Item = &ReplayLag> {
         self.replays.values().map(|replay| &replay.lag)
     }

@@ -2,8 +2,10 @@ use super::*;
 use crate::RequestId;
 use crate::common::FOREVER;
 use crate::context::Subsystem;
+use crate::envelope::{FeedGap, event_id};
 use crate::fixtures::{PEER, at, event, network};
 use crate::streams::base::{OwnedBase, base};
+use crate::streams::gaps::Cause;
 
 const CLIENT: Receiver = Receiver::Client(ClientId(1));
 
@@ -43,14 +45,14 @@ fn a_replay_delivers_the_past_and_then_each_new_event_once() {
 fn an_unreachable_source_is_reported_once_before_the_replay_catches_up() {
     let (mut lower, net) = (OwnedBase::default(), &mut network());
     let mut replays = replay(CLIENT, "n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
-    replays.report_given_up(PEER, at(5), Cause::Outage(Stream::Durable), &lower.journal, net);
+    replays.report_given_up(PEER, at(5), Cause::Outage(Stream::Durable), &base!(owned lower), net);
     assert_eq!(take_outputs(net), ["gap after 5", "caught up"]);
 }
 
 #[test]
 fn a_subsystem_gets_its_results_in_its_queue_and_is_no_audience_of_a_gap() {
     let (mut lower, net) = (OwnedBase::default(), &mut network());
-    let receiver = Receiver::Internal(Subsystem::Retrieval);
+    let receiver = Receiver::Internal(Subsystem::Intake);
     let mut replays = replay(receiver, "n > 1", Vec::new(), base!(lower), net);
     let (key, resume) = ((Namespace::of(receiver), "history".into()), event_id(PEER, at(5)));
     replays.report_gap(
@@ -59,7 +61,7 @@ fn a_subsystem_gets_its_results_in_its_queue_and_is_no_audience_of_a_gap() {
         &lower.journal,
         net,
     );
-    let [.., Received::CaughtUp, Received::Gap(gap, Some(crossing))] = net.cx.queues.retrieval[..] else {
+    let [.., Received::CaughtUp, Received::Gap(gap, Some(crossing))] = net.cx.queues.intake[..] else {
         panic!("{:?}", net.cx.queues)
     };
     assert_eq!((gap.after.sequence, crossing.resume, crossing.is_damage), (2, resume, false));

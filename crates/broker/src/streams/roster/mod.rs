@@ -84,15 +84,6 @@ fn send_to_hub(message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
     }
 }
 
-/// Sends a core broker's goodbye to all leaves, behind its reliable events.
-pub(crate) fn send_goodbye_down(id: crate::EventId, goodbye: Goodbye, net: &mut Network) {
-    let leaves = &net.interest.leaves;
-    for link in leaves.links().into_iter().filter(|link| leaves.is_confirmed(*link)) {
-        let body = signal(RosterMessage::Goodbye(goodbye)).to_bytes(Stream::Reliable, None);
-        leaves.send_to_child(link, id, body, &mut net.cx);
-    }
-}
-
 /// Sends a message to a leaf at or below a link.
 fn send_down(link: LinkId, leaf: BrokerId, message: RosterMessage, net: &mut Network) {
     let leaves = &net.interest.leaves;

@@ -11,13 +11,14 @@
 //! 6. The source records that branch. Unless the loss is known, the record is a gap for everyone who reads past it.
 //!    The record also leads other positions on the branch, such as those of leaves and resume tokens, to the fork.
 //!
-//! Only core brokers present trails. A client could otherwise cause a gap for everyone with an invented position. A
-//! proxy passes the trails and verdicts of its leaves on.
+//! Only core brokers present trails, and a proxy passes the trails and verdicts of its leaves on. The position of a leaf's
+//! feed in its hub counts as a trail once in each run. A client could otherwise cause a gap for everyone at will.
 
 use super::Sources;
 use super::outlets::Outlets;
 use super::source::Moment;
-use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict, Witness};
+use crate::context::Context;
+use crate::envelope::{Origin, PositionKind, Signal, Stream, StreamMessage, Verdict, Witness};
 use crate::journal::{Branch, Journal};
 use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
@@ -54,6 +55,20 @@ impl Sources {
             return None;
         }
         Some((verdict, findings.branches))
+    }
+
+    /// Examines the position of a leaf's feed in this broker's log. Returns the branches that the caller has to record.
+    pub(crate) fn examine_feed(&mut self, at: Position, journal: &Journal, cx: &Context) -> Vec<Branch> {
+        let positions = journal.positions(cx);
+        if self.has_leaf_witness || !at.is_entry() || positions.contains(at) {
+            return Vec::new();
+        }
+        // A leaf sends no trail. It has probably read the runs before its position, except those of this process.
+        let before = positions.end_before(at.min(Position::start_of(cx.first_incarnation)));
+        let trail = Some(positions.likely_fork(at).unwrap_or(before)).filter(Position::is_set).into_iter().collect();
+        let branches = positions.examine(&trail, at).branches;
+        self.has_leaf_witness = !branches.is_empty();
+        branches
     }
 
     /// Handles a trail for a prompt that no longer holds, as a fetch for it would be handled.

@@ -84,6 +84,8 @@ pub(crate) struct Sources {
     lower_readers: LowerReaders,
     /// The number of offers that this leaf broker has made.
     offers: u64,
+    /// Whether a leaf has revealed a branch of this broker's log in this run.
+    has_leaf_witness: bool,
 }
 
 impl Sources {
@@ -96,11 +98,6 @@ impl Sources {
     pub(crate) fn has_whole_stream(&self, origin: Origin) -> bool {
         let source = &self.streams[origin];
         !source.is_partial && source.evicted.is_some_and(|evicted| !evicted.at.is_entry())
-    }
-
-    /// Whether this broker serves a stream, and its leaf withholds none of its new events.
-    pub(crate) fn knows_head(&self, origin: Origin) -> bool {
-        self.serves(origin) && !self.streams[origin].is_partial
     }
 
     pub(crate) fn head(&self, origin: Origin) -> Position {
@@ -419,6 +416,11 @@ impl Sources {
         if self.find_response(broker, origin, Request::Fetch(fetch_id)).is_none() {
             pacer.send_to_reader(broker, origin, message, net);
         }
+    }
+
+    /// Whether a reader has been out of contact since its last fetch, or has sent none.
+    pub(crate) fn is_reader_returning(&self, origin: Origin, reader: BrokerId) -> bool {
+        self.streams[origin].readers.get(&reader).is_some_and(|it| it.was_cut_off || it.state == ReaderState::Prompted)
     }
 
     /// Handles a reader's acknowledgement. Returns false if there is no such reader.

@@ -185,22 +185,6 @@ impl Sources {
         unsent.or_else(|| self.holdup_problem(pacer, journal, net))
     }
 
-    /// The position of the last event of this leaf that is still in memory.
-    pub(crate) fn last_event(&self, stream: Stream, cx: &Context) -> Position {
-        self.streams[cx.own_stream(stream)].events.back().map(|kept| kept.at).unwrap_or_default()
-    }
-
-    pub(crate) fn has_sent_up(&self, stream: Stream, at: Position, cx: &Context) -> bool {
-        at <= self.streams[cx.own_stream(stream)].sent_up
-    }
-
-    /// Whether this leaf has a stream that it will offer on its path once it has a lease.
-    pub(crate) fn is_offer_due(&self, stream: Stream, net: &Network) -> bool {
-        self.serves(net.cx.own_stream(stream))
-            && !self.upstreams[stream as usize].is_offered()
-            && !net.interest.scope().is_nobody()
-    }
-
     pub(crate) fn send_streams_upstream(&mut self, outlets: &mut Outlets, net: &mut Network) {
         for stream in Stream::ALL {
             self.send_stream_upstream(stream, outlets, net);

@@ -327,7 +327,7 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
 }
 
 #[test]
-fn a_leaf_gets_a_gap_for_a_dropped_event_of_a_session_without_a_log() {
+fn a_full_queue_to_a_leaf_drops_no_event_of_a_session_without_a_log() {
     let mut world = World::new();
     let hub = world.start("hub");
     let leaf = world.start_leaf("leaf");
@@ -341,5 +341,5 @@ fn a_leaf_gets_a_gap_for_a_dropped_event_of_a_session_without_a_log() {
     publish(&mut world, 1);
     world.overflow(hub, link, |world| publish(world, 2));
     publish(&mut world, 3);
-    assert_eq!((world.values(leaf, 2), world.gaps(leaf, 2).len()), (vec![1, 3], 1));
+    assert_eq!((world.values(leaf, 2), world.gaps(leaf, 2).len()), (vec![1, 2, 3], 0));
 }

@@ -1,6 +1,6 @@
 //! Hubs that keep a copy of their leaves' durable events.
 
-use super::retrieval;
+use super::clean_sessions;
 use crate::support::*;
 use enroute_broker::*;
 use enroute_types::*;
@@ -125,16 +125,16 @@ fn a_leaf_retrieves_the_mqtt_messages_of_another_leaf() {
         fleet.start_leaf("van", "a");
         fleet.start_leaf("shop", "a");
         let world = &mut fleet.world;
-        retrieval::subscribe(world, shop, CONSUMER, "x > 0");
+        clean_sessions::subscribe(world, shop, CONSUMER, "x > 0");
         world.advance(SETTLE_TIME);
-        retrieval::send(world, id("van"), [1]);
+        clean_sessions::send(world, id("van"), [1]);
         world.advance(SECOND);
         world.cut(shop, id("a"));
-        retrieval::send(world, id("van"), [2, 3]);
+        clean_sessions::send(world, id("van"), [2, 3]);
         world.advance(SETTLE_TIME);
         world.attach(shop, id(hub));
         for x in 4..=30 {
-            retrieval::send(world, id("van"), [x]);
+            clean_sessions::send(world, id("van"), [x]);
             world.advance(DELAY);
         }
         world.advance(2 * SETTLE_TIME);

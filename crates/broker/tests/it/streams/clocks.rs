@@ -7,11 +7,13 @@ use enroute_types::*;
 
 #[test]
 fn a_machine_whose_clocks_have_stood_still_gets_the_events_of_its_pause() {
-    for (is_leaf, has_read_before) in [(false, false), (false, true), (true, false), (true, true)] {
+    let choices = [(false, false), (false, true), (true, false), (true, true)];
+    for ((is_leaf, has_read_before), is_set) in choices.into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let mut world = World::new();
         let source = world.start_with_log("source");
         let reader = if is_leaf { world.start_leaf_with_log("reader") } else { world.start_with_log("reader") };
         let connect = if is_leaf { World::attach } else { World::link };
+        world.set_clock(source, 0);
         world.set_clock(reader, 0);
         connect(&mut world, reader, source);
         world.advance(60 * SECOND);
@@ -21,11 +23,14 @@ fn a_machine_whose_clocks_have_stood_still_gets_the_events_of_its_pause() {
         world.cut(reader, source);
         world.publish_in(Mode::Durable, source, 2);
         world.pause(reader, HOUR);
-        world.set_clock(reader, 0);
+        // Otherwise only the time of the source shows the pause.
+        if is_set {
+            world.set_clock(reader, 0);
+        }
         connect(&mut world, reader, source);
         world.advance(SETTLE_TIME);
         let expected = if has_read_before { &[1, 2][..] } else { &[2] };
-        assert_eq!(world.consumed(reader, 1), expected, "leaf: {is_leaf}");
+        assert_eq!(world.consumed(reader, 1), expected, "leaf: {is_leaf}, set: {is_set}");
     }
 }
 

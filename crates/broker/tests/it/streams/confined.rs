@@ -117,6 +117,8 @@ fn local_events_before_and_during_an_outage_cause_no_gap() {
 fn a_subscription_beyond_the_invitation_downloads_nothing_and_misses_nothing() {
     for mode in MODES {
         let mut site = Site::new();
+        // The feed gets its first position in that source.
+        site.publish(mode, site.core[1], [1]);
         site.take_uplink_frames();
         site.publish(mode, site.core[1], [1, 2]);
         assert_eq!(site.take_uplink_frames(), 0, "{mode:?}");

@@ -193,7 +193,9 @@ fn a_replay_learns_that_a_source_is_complete_even_on_another_connection() {
         sides.publish(Mode::Durable, 2);
         sides.subscribe();
         let reader = id(sides.reader);
-        let [gap] = *sides.world.gaps(reader, REPLAYER) else { panic!("no single gap") };
+        // The replay also reports the hub of a source, which may have begun a stream of its own.
+        let gaps = sides.world.gaps(reader, REPLAYER).iter().filter(|gap| gap.after.origin == id(sides.source));
+        let [&gap] = Vec::from_iter(gaps)[..] else { panic!("no single gap") };
         assert!(sides.completions(REPLAYER).is_empty());
         sides.join();
         assert_eq!(sides.completions(REPLAYER), [2]);
@@ -408,7 +410,8 @@ fn the_outage_of_a_leaf_concerns_only_the_readers_that_match_the_advertisements(
         sides.world.attach(id("edge"), id("near"));
         sides.world.advance(SETTLE_TIME);
         assert_eq!((sides.gaps(), sides.table()), ([0; 3], (0, 0)), "{source}, {crashes}");
-        assert_eq!(sides.world.gaps(id("edge"), ADMIN).len(), 1, "{source}, {crashes}");
+        let alarms = (sides.world.values(id("edge"), ADMIN), sides.world.gaps(id("edge"), ADMIN).len());
+        assert_eq!(alarms, if crashes { (vec![], 1) } else { (vec![-1], 0) }, "{source}, {crashes}");
     }
 }
 

@@ -250,8 +250,7 @@ fn a_leaf_gets_no_duplicates_when_its_parent_restarts() {
     publish(&mut world, line[0], 3);
     world.link(line[2], line[1]);
     world.advance(SETTLE_TIME);
-    // The parent has not stored its cursor, and cannot tell that event 1 is older than the leaf's subscription.
-    assert_eq!(world.values(leaf, 1), [2, 1, 3]);
+    assert_eq!(world.values(leaf, 1), [2, 3]);
 }
 
 #[test]

@@ -131,7 +131,8 @@ impl Fleet {
         self.world.command(id("hub"), REPLAYER, replay_command(HOUR, after));
         self.world.advance(SETTLE_TIME);
         self.world.disconnect(id("hub"), REPLAYER);
-        self.world.inboxes.remove(&(id("hub"), ClientId(REPLAYER))).expect("a reply").gaps_when_caught_up[0]
+        let inbox = self.world.inboxes.remove(&(id("hub"), ClientId(REPLAYER))).expect("a reply");
+        inbox.gaps[..inbox.gaps_when_caught_up[0]].iter().filter(|gap| gap.after.origin == id("van")).count()
     }
 
     fn last_id(&self) -> EventId {

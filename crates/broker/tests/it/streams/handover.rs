@@ -1,6 +1,6 @@
 //! Readers that change from one way of delivery to another: backfills, relays and retrievals.
 
-use super::retrieval::{send, subscribe};
+use super::clean_sessions::{send, subscribe};
 use crate::support::*;
 use enroute_broker::*;
 use enroute_types::*;
@@ -172,7 +172,7 @@ fn a_late_relay_keeps_the_order_of_a_replay() {
 }
 
 #[test]
-fn a_leaf_that_starts_offline_audits_that_time() {
+fn a_leaf_that_starts_offline_gets_the_events_of_that_time() {
     let (mut world, hub, van) = hub_and_site(false);
     let leaf = world.start_leaf_with_log("leaf");
     world.await_subscribe(leaf, ADMIN, "s", "x > 0");
@@ -186,7 +186,7 @@ fn a_leaf_that_starts_offline_audits_that_time() {
     world.attach(van, hub);
     world.advance(2 * SETTLE_TIME);
     assert_eq!((world.values(leaf, READER), world.gaps(leaf, READER)), (vec![1], &[][..]));
-    assert_eq!(world.gaps(leaf, ADMIN).len(), 1);
+    assert_eq!((world.values(leaf, ADMIN), world.gaps(leaf, ADMIN)), (vec![1], &[][..]));
 }
 
 #[test]

@@ -76,7 +76,13 @@ impl Fleet {
         self.world.command(hub, REPLAYER, replay_command(HOUR, Vec::new()));
         self.world.advance(SECOND);
         self.world.disconnect(hub, REPLAYER);
-        assert_eq!(self.world.gaps(hub, REPLAYER), []);
+        // A dead hub may have begun a stream of its own.
+        assert!(
+            self.world
+                .gaps(hub, REPLAYER)
+                .iter()
+                .all(|gap| !self.world.is_running(gap.after.origin) && gap.after.origin != self.van)
+        );
         self.world.consumed(hub, REPLAYER)
     }
 

@@ -115,9 +115,8 @@ impl Pair {
 fn a_lag_is_a_problem_while_it_has_grown_for_minutes() {
     for path in PATHS {
         let mut pair = Pair::new(path);
-        // While a feed is behind, each new event also crosses the uplink as a plain copy.
-        let rate = if path == Path::Feed { 4 } else { 10 };
-        pair.build_backlog(rate, if path == Path::Feed { 100 } else { 3 });
+        let rate = 10;
+        pair.build_backlog(rate, 3);
         assert_eq!(pair.publish(rate, 110), 0, "{path:?}");
         pair.publish(rate, 40);
         assert_eq!(pair.publish(rate, 330), 330, "{path:?}");

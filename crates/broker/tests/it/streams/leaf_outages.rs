@@ -1,5 +1,6 @@
-//! Gaps for the plain subscriptions of a leaf broker, which get no events while the leaf has no path.
+//! The subscriptions of a leaf broker get the events of an outage afterwards, or a gap.
 
+use super::statements::without_plain_feeds;
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event};
 use enroute_broker::*;
 use enroute_types::*;
@@ -27,14 +28,20 @@ fn network(mode: Mode) -> (World, [BrokerId; 3], [BrokerId; 2]) {
     (world, [a, b, sensor], [site, device])
 }
 
+const MODES: [Mode; 2] = [Mode::Reliable, Mode::Durable];
+
+/// What a leaf's subscriber has got since the first three events: the values, and the sources of its gaps.
+fn outcome(world: &World, leaf: BrokerId) -> (Vec<i64>, Vec<BrokerId>) {
+    (world.values(leaf, 1)[3..].to_vec(), world.gaps(leaf, 1).iter().map(|gap| gap.until.origin).collect())
+}
+
 #[test]
-fn events_that_a_leaf_misses_while_it_reconnects_are_reported_as_a_gap() {
-    for mode in [Mode::Reliable, Mode::Durable] {
+fn the_events_of_an_outage_arrive_unless_their_source_has_evicted_them() {
+    for mode in MODES {
         for (source, parent, outage) in [(0, 0, SECOND), (1, 0, SECOND), (2, 1, SECOND), (1, 1, HOUR)] {
             let (mut world, sources, leaves) = network(mode);
             world.cut(leaves[0], sources[0]);
-            let request = world.publish_as(sources[source], 9, Purpose::Event(mode), event("x", 2));
-            let Reply::Published(Receipt { id, .. }) = world.answer(sources[source], 9, request) else { panic!() };
+            world.publish_in(mode, sources[source], 2);
             world.advance(outage);
             world.attach(leaves[0], sources[parent]);
             world.advance(SECOND);
@@ -42,34 +49,33 @@ fn events_that_a_leaf_misses_while_it_reconnects_are_reported_as_a_gap() {
                 world.attach(leaves[1], leaves[0]);
             }
             world.advance(SETTLE_TIME);
+            let is_evicted = mode == Mode::Reliable && outage == HOUR;
+            let expected = if is_evicted { (vec![], vec![sources[source]]) } else { (vec![2], vec![]) };
             for leaf in leaves {
-                let covers = |gap: &Gap| gap.after < id && id <= gap.until && gap.until.origin == id.origin;
-                assert!(world.gaps(leaf, 1).iter().any(covers), "{mode:?} from source {source} after {outage:?}");
-                assert!(world.status(leaf).counters.gaps > 0);
+                assert_eq!(outcome(&world, leaf), expected, "{mode:?} from source {source} after {outage:?}");
             }
         }
     }
 }
 
 #[test]
-fn an_old_backlog_that_passes_during_an_outage_is_a_gap_if_it_matches() {
-    for (mode, value) in [(Mode::Reliable, 0), (Mode::Reliable, 2), (Mode::Durable, 0), (Mode::Durable, 2)] {
+fn an_old_backlog_that_passes_during_an_outage_arrives() {
+    for mode in MODES {
         let (mut world, [a, b, sensor], [site, _]) = network(mode);
         world.cut(sensor, b);
-        world.publish_in(mode, sensor, value);
+        world.publish_in(mode, sensor, 2);
         world.advance(120 * SECOND);
         world.cut(site, a);
         world.attach(sensor, b);
         world.advance(SETTLE_TIME);
         world.attach(site, a);
         world.advance(SETTLE_TIME);
-        let sources: Vec<_> = world.gaps(site, 1).iter().map(|gap| gap.until.origin).collect();
-        assert_eq!(sources, Vec::from_iter((value > 0).then_some(sensor)), "{mode:?}");
+        assert_eq!(outcome(&world, site), (vec![2], vec![]), "{mode:?}");
     }
 }
 
 #[test]
-fn an_audit_finds_an_event_that_still_waits_at_the_parent_leaf() {
+fn an_event_that_still_waits_at_the_parent_leaf_arrives() {
     let (mut world, [core, ..], [site, device]) = network(Mode::Durable);
     world.publish_in(Mode::Durable, site, 0);
     world.advance(SETTLE_TIME);
@@ -81,7 +87,7 @@ fn an_audit_finds_an_event_that_still_waits_at_the_parent_leaf() {
     world.advance(SECOND);
     world.attach(device, site);
     world.advance(10 * SETTLE_TIME);
-    assert_eq!(world.gaps(device, 1).iter().map(|gap| gap.until.origin).collect::<Vec<_>>(), [site]);
+    assert_eq!(outcome(&world, device), (vec![2], vec![]));
 }
 
 #[test]
@@ -142,50 +148,93 @@ fn a_later_best_effort_event_does_not_hide_a_missed_reliable_one() {
     world.advance(SETTLE_TIME);
     world.attach(leaf, core);
     world.advance(SETTLE_TIME);
-    assert_eq!((&world.values(leaf, 1)[3..], world.gaps(leaf, 1).len()), (&[3][..], 1));
+    assert_eq!((&world.values(leaf, 1)[3..], world.gaps(leaf, 1).len()), (&[3, 2][..], 0));
 }
 
-/// Cuts a leaf off while a source publishes some values.
-fn miss(world: &mut World, [leaf, hub]: [BrokerId; 2], source: BrokerId, values: &[i64]) {
-    world.cut(leaf, hub);
-    for value in values {
-        world.publish_in(Mode::Durable, source, *value);
+#[test]
+fn a_reliable_run_that_ends_during_an_outage_is_one_gap_unless_the_leaf_has_all_of_it() {
+    for (source, is_clean, is_missed) in
+        [1, 2].into_iter().flat_map(|it| [(it, true, true), (it, true, false), (it, false, true)])
+    {
+        let (mut world, sources @ [a, ..], [site, _]) = network(Mode::Reliable);
+        world.cut(site, a);
+        if is_missed {
+            world.publish_in(Mode::Reliable, sources[source], 2);
+            world.advance(SETTLE_TIME);
+        }
+        if is_clean {
+            world.stop(sources[source]);
+        } else {
+            world.kill(sources[source]);
+            let restarted = if source == 1 { world.start_with_log("b") } else { world.start_leaf_with_log("sensor") };
+            if source == 1 { world.link(restarted, a) } else { world.attach(restarted, sources[1]) }
+        }
+        for _ in 0..2 {
+            world.advance(SETTLE_TIME);
+            world.attach(site, a);
+            world.advance(SETTLE_TIME);
+            let expected = Vec::from_iter(is_missed.then_some(sources[source]));
+            assert_eq!(outcome(&world, site), (vec![], expected), "{source} {is_clean} {is_missed}");
+            world.cut(site, a);
+        }
     }
-    world.advance(SECOND);
-    world.attach(leaf, hub);
-    world.advance(30 * SECOND);
 }
 
-/// A leaf whose last audit is provisional, because it has moved to the other hub.
-fn moved_leaf() -> (World, [BrokerId; 3], [BrokerId; 2]) {
-    let (mut world, sources @ [a, b, _], [site, _]) = network(Mode::Durable);
+#[test]
+fn a_source_that_comes_and_goes_during_an_outage_is_a_gap_for_the_subscriptions_of_that_time() {
+    let (mut world, [a, b, _], [site, _]) = network(Mode::Reliable);
     world.cut(site, a);
-    world.attach(site, b);
+    let visitor = world.start_leaf_with_log("visitor");
+    world.attach(visitor, b);
+    world.publish_in(Mode::Reliable, visitor, 2);
     world.advance(SETTLE_TIME);
-    (world, sources, [site, b])
+    world.stop(visitor);
+    world.advance(SETTLE_TIME);
+    world.subscribe(site, 2, "s", "x > 0");
+    world.attach(site, a);
+    world.advance(SETTLE_TIME);
+    assert_eq!((outcome(&world, site), world.gaps(site, 2)), ((vec![], vec![visitor]), &[][..]));
 }
 
 #[test]
-fn a_later_audit_reports_only_the_events_that_have_had_no_gap() {
-    for source in 0..3 {
-        let (mut world, sources, link @ [site, _]) = moved_leaf();
-        let counts = [&[2][..], &[], &[3]].map(|values| {
-            miss(&mut world, link, sources[source], values);
-            world.status(site).counters.gaps
-        });
-        assert_eq!(counts, [1, 1, 2], "source {source}");
+fn a_hub_that_stops_cleanly_leaves_no_gap() {
+    let (mut world, [a, b, _], [site, _]) = network(Mode::Reliable);
+    world.publish_in(Mode::Reliable, a, 2);
+    world.publish_in(Mode::Reliable, a, 0);
+    world.input(a, Input::Leaving);
+    world.stop(a);
+    world.attach(site, b);
+    world.advance(HOUR);
+    assert_eq!(outcome(&world, site), (vec![2], vec![]));
+}
+
+#[test]
+fn a_durable_subscription_gets_the_reliable_events_of_a_stop() {
+    let (mut world, [a, ..], [site, _]) = network(Mode::Reliable);
+    world.subscribe_durably(site, 2);
+    world.advance(SETTLE_TIME);
+    world.stop(site);
+    world.publish_in(Mode::Reliable, a, 2);
+    world.advance(10 * SECOND);
+    world.start_leaf_with_log("site");
+    world.attach(site, a);
+    world.subscribe_durably(site, 2);
+    world.advance(SETTLE_TIME);
+    assert_eq!((world.consumed(site, 2), world.gaps(site, 2)), (vec![2], &[][..]));
+}
+
+#[test]
+fn on_a_path_without_a_reliable_feed_an_outage_is_a_gap_only_for_reliable_events() {
+    for mode in MODES {
+        let (mut world, [a, ..], leaves @ [site, _]) = network(mode);
+        world.tampering.insert([site, a], without_plain_feeds);
+        world.cut(site, a);
+        world.publish_in(mode, a, 2);
+        world.attach(site, a);
+        world.advance(SETTLE_TIME);
+        world.publish_in(mode, a, 3);
+        world.advance(SETTLE_TIME);
+        let expected = if mode == Mode::Reliable { (vec![3], vec![a]) } else { (vec![2, 3], vec![]) };
+        assert_eq!(leaves.map(|leaf| outcome(&world, leaf)), [expected.clone(), expected], "{mode:?}");
     }
-}
-
-#[test]
-fn an_audit_applies_a_filter_only_to_the_events_since_its_subscription() {
-    let (mut world, [source, ..], link @ [site, _]) = moved_leaf();
-    world.publish_in(Mode::Durable, source, -1);
-    world.advance(30 * SECOND);
-    world.await_subscribe(site, 2, "s", "x < 0");
-    let counts = [&[][..], &[-2]].map(|values| {
-        miss(&mut world, link, source, values);
-        world.status(site).counters.gaps
-    });
-    assert_eq!(counts, [0, 1]);
 }

@@ -1,6 +1,7 @@
-//! The copies that the full queue of a link to a leaf drops.
+//! The full queue of a link to a leaf, which drops copies and keeps the messages of feeds.
 
-use super::retrieval;
+use super::clean_sessions;
+use super::statements::without_plain_feeds;
 use crate::support::*;
 use enroute_broker::*;
 use enroute_types::*;
@@ -20,9 +21,16 @@ struct Site {
 
 impl Site {
     fn new(mode: Mode) -> Site {
+        Site::with_path(mode, false)
+    }
+
+    fn with_path(mode: Mode, is_old: bool) -> Site {
         let mut world = World::new();
         let hub = world.start_with_log("hub");
         let leaves = ["upper", "lower"].map(|name| world.start_leaf_with_log(name));
+        if is_old {
+            world.tampering.insert([leaves[0], hub], without_plain_feeds);
+        }
         let links = [(leaves[0], hub), (leaves[1], leaves[0])].map(|(leaf, parent)| {
             world.attach(leaf, parent);
             world.advance(SETTLE_TIME);
@@ -55,35 +63,43 @@ impl Site {
 }
 
 #[test]
-fn plain_subscribers_below_a_full_queue_get_one_gap() {
+fn all_subscribers_below_a_full_queue_get_their_events() {
     for (mode, level) in [(Mode::Reliable, 0), (Mode::Reliable, 1), (Mode::Durable, 0), (Mode::Durable, 1)] {
         let mut site = Site::new(mode);
+        clean_sessions::subscribe(&mut site.world, site.leaves[1], 4, "x > 0");
+        site.world.advance(SETTLE_TIME);
         site.overflow(level, mode);
-        site.world.publish_in(mode, site.hub, 5);
+        for leaf in site.leaves {
+            assert_eq!([site.world.values(leaf, PLAIN), site.world.consumed(leaf, DURABLE)], [[1, 2, 3, 4]; 2]);
+            assert_eq!(site.world.status(leaf).counters.gaps, 0, "{mode:?} {level}");
+        }
+        assert_eq!(site.world.values(site.leaves[1], 4), [2, 3, 4]);
+    }
+}
+
+#[test]
+fn without_a_reliable_feed_the_dropped_copies_are_one_gap() {
+    for level in 0..2 {
+        let mut site = Site::with_path(Mode::Reliable, true);
+        site.overflow(level, Mode::Reliable);
+        site.world.publish_in(Mode::Reliable, site.hub, 5);
         site.world.advance(SETTLE_TIME);
         for (index, leaf) in site.leaves.into_iter().enumerate() {
             let expected = if index < level { (vec![1, 2, 3, 4, 5], vec![]) } else { (vec![1, 5], vec![3]) };
-            assert_eq!((site.world.values(leaf, PLAIN), site.gap_sizes(leaf, PLAIN)), expected, "{mode:?} {level}");
+            assert_eq!((site.world.values(leaf, PLAIN), site.gap_sizes(leaf, PLAIN)), expected, "{level}");
+            assert_eq!((site.world.consumed(leaf, DURABLE), site.gap_sizes(leaf, DURABLE)), expected, "{level}");
         }
     }
 }
 
 #[test]
-fn durable_subscriptions_get_durable_events_from_their_feed_without_a_gap() {
-    for level in 0..2 {
-        let mut site = Site::new(Mode::Durable);
-        site.overflow(level, Mode::Durable);
-        for leaf in site.leaves {
-            assert_eq!((site.world.consumed(leaf, DURABLE), site.gap_sizes(leaf, DURABLE)), (vec![1, 2, 3, 4], vec![]));
-        }
+fn a_dropped_copy_that_is_also_a_message_of_the_feed_is_fetched_again() {
+    let mut site = Site::with_path(Mode::Durable, true);
+    site.overflow(0, Mode::Durable);
+    for leaf in site.leaves {
+        assert_eq!([site.world.values(leaf, PLAIN), site.world.consumed(leaf, DURABLE)], [[1, 2, 3, 4]; 2]);
+        assert_eq!(site.world.status(leaf).counters.gaps, 0);
     }
-}
-
-#[test]
-fn durable_subscriptions_get_a_gap_for_reliable_events() {
-    let mut site = Site::new(Mode::Reliable);
-    site.overflow(0, Mode::Reliable);
-    assert_eq!(site.leaves.map(|leaf| site.gap_sizes(leaf, DURABLE)), [[3], [3]]);
 }
 
 #[test]
@@ -97,23 +113,13 @@ fn a_replay_gets_the_events_from_its_relay_without_a_gap() {
 }
 
 #[test]
-fn a_clean_session_gets_the_gap() {
-    let mut site = Site::new(Mode::Durable);
-    let leaf = site.leaves[0];
-    retrieval::subscribe(&mut site.world, leaf, 4, "x > 0");
-    site.world.advance(SETTLE_TIME);
-    site.overflow(0, Mode::Durable);
-    assert_eq!(site.gap_sizes(leaf, 4), [3]);
-}
-
-#[test]
 fn best_effort_events_and_later_subscriptions_get_no_gap() {
-    let mut site = Site::new(Mode::Durable);
+    let mut site = Site::with_path(Mode::Reliable, true);
     site.overflow(0, Mode::BestEffort);
     let leaf = site.leaves[0];
     assert_eq!(site.world.gaps(leaf, PLAIN), []);
     site.world.overflow(site.hub, site.links[0].1, |world| {
-        world.publish_in(Mode::Durable, site.hub, 5);
+        world.publish_in(Mode::Reliable, site.hub, 5);
         world.advance(SECOND);
         world.await_subscribe(leaf, 4, "s", "x > 0");
     });

@@ -9,7 +9,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const STATEMENT: u64 = 0x0efa_3f5f;
+const STATEMENT: u64 = 0x1efa_3f5f;
+const STATEMENT_OF_0_1_7: u64 = 0x0efa_3f5f;
 const STATEMENT_OF_0_1_6: u64 = 0x02fa_3f5f;
 
 /// The place of the stated bits in a frame that is not packed.
@@ -17,13 +18,22 @@ fn place_of_bits(frame: &EventFrame) -> Option<usize> {
     frame.event.windows(8).position(|bytes| bytes == STATEMENT.to_le_bytes())
 }
 
-fn with_old_statement(mut frame: EventFrame) -> Option<EventFrame> {
+fn restate(mut frame: EventFrame, bits: u64) -> Option<EventFrame> {
     if let Some(place) = place_of_bits(&frame) {
         let mut bytes = frame.event.to_vec();
-        bytes[place..place + 8].copy_from_slice(&STATEMENT_OF_0_1_6.to_le_bytes());
+        bytes[place..place + 8].copy_from_slice(&bits.to_le_bytes());
         frame.event = Bytes::from(bytes);
     }
     Some(frame)
+}
+
+fn with_old_statement(frame: EventFrame) -> Option<EventFrame> {
+    restate(frame, STATEMENT_OF_0_1_6)
+}
+
+/// Makes both ends of a path treat each other as release 0.1.7.
+pub(super) fn without_plain_feeds(frame: EventFrame) -> Option<EventFrame> {
+    restate(frame, STATEMENT_OF_0_1_7)
 }
 
 fn without_statement(frame: EventFrame) -> Option<EventFrame> {

@@ -175,7 +175,6 @@ impl Reader<'_> {
                 (.., at, NOWHERE) => format!("verdict: {at} is valid"),
                 (.., at, resume) => format!("verdict: leave {at}, and continue after {}", position(resume)),
             },
-            14 | 17 => format!("continuation of audit {}", self.text()),
             19 => {
                 let _offer = self.position();
                 format!("question whether {} is stored", self.text())

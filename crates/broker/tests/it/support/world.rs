@@ -225,6 +225,10 @@ impl World {
         self.kill(id);
     }
 
+    pub(crate) fn is_running(&self, id: BrokerId) -> bool {
+        self.brokers.contains_key(&id)
+    }
+
     /// Crashes a broker. Its neighbours detect the dead links immediately.
     pub(crate) fn kill(&mut self, id: BrokerId) {
         self.brokers.remove(&id);

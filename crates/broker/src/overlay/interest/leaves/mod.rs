@@ -30,8 +30,6 @@ use std::sync::Arc;
 
 /// The maximum number of closed links on which events of moved leaves are still accepted.
 const MAX_MOVED: usize = 1_024;
-/// The most filters of a leaf that are compared with the filter of its feed, which takes quadratic time.
-const MAX_COMPARED: usize = 64;
 
 /// A connected leaf, which may not have attached yet.
 #[derive(Debug)]
@@ -322,11 +320,14 @@ impl Leaves {
         filter.conjunctions().iter().all(|part| wanted.iter().any(|it| enroute_covering::covers(it, part)))
     }
 
-    /// The link towards a leaf, if its interest may be narrower than a filter.
-    pub(crate) fn narrower_link(&self, leaf: BrokerId, filter: &Filter) -> Option<LinkId> {
-        let link = self.link_to_source(leaf)?;
-        (self.by_link.get(&link)?.filters.announced.len() > MAX_COMPARED || !self.is_wanted_below(leaf, filter))
-            .then_some(link)
+    /// The link to a child, if no other leaf is behind it.
+    pub(crate) fn link_to_only(&self, leaf: BrokerId) -> Option<LinkId> {
+        self.link_to(leaf).filter(|link| self.sources.is_alone_on(*link, leaf))
+    }
+
+    /// Whether any link leads to several leaves.
+    pub(crate) fn has_lower_leaves(&self) -> bool {
+        self.sources.len() > self.sources.link_count()
     }
 
     /// Whether a link still leads to a leaf, and its interest excludes an event.

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct SourceLinks {
     by_leaf: BTreeMap<BrokerId, LinkId>,
-    by_link: BTreeSet<(LinkId, BrokerId)>,
+    /// No set is empty.
+    by_link: BTreeMap<LinkId, BTreeSet<BrokerId>>,
     /// The previous link of each leaf whose path has not ended there, and whether the leaf has returned from it. Delayed
     /// messages can move a leaf to a path that it has left.
     displaced: BTreeMap<BrokerId, (LinkId, bool)>,
@@ -22,7 +23,15 @@ impl SourceLinks {
     }
 
     pub(crate) fn leaves_on(&self, link: LinkId) -> Vec<BrokerId> {
-        self.by_link.range((link, BrokerId(0))..=(link, BrokerId(u64::MAX))).map(|(_, leaf)| *leaf).collect()
+        self.by_link.get(&link).into_iter().flatten().copied().collect()
+    }
+
+    pub(crate) fn link_count(&self) -> usize {
+        self.by_link.len()
+    }
+
+    pub(crate) fn is_alone_on(&self, link: LinkId, leaf: BrokerId) -> bool {
+        self.by_link.get(&link).is_some_and(|leaves| leaves.len() == 1 && leaves.contains(&leaf))
     }
 
     /// Sets the link of a leaf, and returns its previous one.
@@ -32,7 +41,7 @@ impl SourceLinks {
             let has_returned = self.remove(leaf) == Some(link);
             self.displaced.extend(earlier.map(|earlier| (leaf, (earlier, has_returned))));
             self.by_leaf.insert(leaf, link);
-            self.by_link.insert((link, leaf));
+            self.by_link.entry(link).or_default().insert(leaf);
         }
         earlier
     }
@@ -40,7 +49,9 @@ impl SourceLinks {
     /// Removes a leaf, and returns the other link on which it may still be.
     pub(crate) fn remove(&mut self, leaf: BrokerId) -> Option<LinkId> {
         let link = self.by_leaf.remove(&leaf)?;
-        self.by_link.remove(&(link, leaf));
+        if self.by_link.get_mut(&link).is_some_and(|leaves| leaves.remove(&leaf) && leaves.is_empty()) {
+            self.by_link.remove(&link);
+        }
         self.displaced.remove(&leaf).map(|(link, _)| link)
     }
 

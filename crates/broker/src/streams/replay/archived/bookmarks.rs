@@ -6,19 +6,17 @@ use crate::envelope::event_id;
 use crate::envelope::{FeedItem, Stream, is_same_run, to_bookmark};
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
-use crate::streams::replay::{Key, Replay, Replays, Target};
+use crate::streams::replay::passing::DURABLE_INTERVAL;
+use crate::streams::replay::{Key, Replay, Replays};
 use crate::{BrokerId, Position, Reply, RequestId};
-use std::time::Duration;
 
-/// While the archive grows, an idle reader gets its bookmark this often.
-const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A busy reader gets it after this many events.
 const MAX_UNMARKED_EVENTS: u32 = 256;
 /// A leaf that names more positions than this learns which of them are dispensable.
 const MAX_NAMED_POSITIONS: usize = 16;
 
 pub(super) fn schedule(cx: &mut Context) {
-    cx.timers.start(Timer::SendBookmarks, cx.now + IDLE_INTERVAL);
+    cx.timers.start(Timer::PassSources(Stream::Durable), cx.now + DURABLE_INTERVAL);
 }
 
 /// The events from the archive since the last bookmark.
@@ -45,27 +43,11 @@ impl Replays {
     /// Sends their bookmarks to the readers that have had none since a position.
     pub(crate) fn refresh_bookmarks(&mut self, since: Position, base: &Base, net: &mut Network) {
         let is_stale = |replay: &Replay| {
-            replay.window.has_room()
+            replay.has_room()
                 && replay.reading.as_ref().is_some_and(|it| it.sent.get(&net.cx.identity.id) < Some(&since))
         };
         for key in self.replays.iter().filter(|(_, it)| is_stale(it)).map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.send_bookmark(&key, None, base, net);
-            self.pass_idle_sources(&key, base, net);
-        }
-    }
-
-    /// Moves a feed past the events of core brokers that it did not want, so that their deletion is no gap for it.
-    fn pass_idle_sources(&mut self, key: &Key, base: &Base, net: &Network) {
-        for (source, at) in self.replay_positions(key, base.readers, base.journal, &net.cx) {
-            let is_own = source == net.cx.identity.id;
-            let at = if is_own { at.min(base.sources.head((source, Stream::Durable))) } else { at };
-            let feed = self.replays.get_mut(key).filter(|it| matches!(it.target, Target::Feed(..)));
-            if let Some(progress) = feed.and_then(|it| it.sources.get_mut(&source)).filter(|it| it.offset < at)
-                && (is_own || net.router.topology().route(source).is_some())
-            {
-                progress.offset = at;
-                self.send_position(key, event_id(source, at));
-            }
         }
     }
 

@@ -10,11 +10,8 @@
 //!    replay does that for a range that the archive has never had.
 
 mod archiver;
-mod audit;
 mod bookmarks;
 mod scan;
-
-pub(crate) use audit::Finding;
 
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
@@ -95,7 +92,6 @@ impl Replay {
     pub(super) fn asks(&self, source: BrokerId, archive: &Archive) -> bool {
         match (self.target, &self.reading) {
             (Target::Archive, _) => self.sources.contains_key(&source),
-            (Target::Audit(_), _) => false,
             (Target::RollCall(Some(leaf)), _) => source == leaf,
             (_, None) => true,
             (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains_key(&source),
@@ -226,10 +222,6 @@ impl Replays {
             return;
         }
         let (age, is_feed) = (item.age(base.journal, &net.cx), replay.target.is_feed());
-        if let Target::Audit(leaf) = replay.target {
-            let elapsed = net.cx.now.since(replay.created);
-            return self.suspect(leaf, source, age.total(), elapsed);
-        }
         // No wall clock decides what durable subscriptions get.
         let ignores_clocks = is_feed || replay.has_bookmark_for(source, base.journal, &net.cx);
         let counted = if item.event.is_some() { replay.options.counted(age) } else { age.total() };
@@ -312,7 +304,7 @@ impl Replays {
             }
             (EntryKind::Unreachable, _) => {
                 self.send_position(key, id);
-                self.report_unreachable(key, source, base.readers.cause_of_absence(source), base.journal, net);
+                self.report_unreachable(key, source, base.readers.cause_of_absence(source), base, net);
             }
             (_, Some(event)) if !is_expired(event, age.total()) => self.deliver(key, id, event, true, age, net),
             _ => {}

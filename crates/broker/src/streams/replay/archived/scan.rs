@@ -1,6 +1,6 @@
 //! Brings a replay to the end of the archive, from memory or with filtered reads from the log.
 
-use super::{Detachment, Finding, Phase};
+use super::{Detachment, Phase};
 use crate::common::FOREVER;
 use crate::common::PeerFilter;
 use crate::envelope::{FeedGap, PositionKind, Stream, to_bookmark};
@@ -126,9 +126,6 @@ impl Replays {
     fn end_scan(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
         reading.phase = Phase::Live;
-        if let Target::Audit(leaf) = *target {
-            return self.findings.push((leaf, Finding::Scanned));
-        }
         if let Target::Relay(leaf, _) = *target
             && !reading.asks_all
         {
@@ -197,9 +194,7 @@ impl Replays {
         for (&source, head) in
             base.journal.archive().heads.iter().filter(|(_, it)| it.first <= until && after < it.last)
         {
-            if let Target::Audit(leaf) = *target {
-                self.findings.push((leaf, Finding::Suspect(source)));
-            } else if target.leaf().is_none_or(|(leaf, _)| leaf != source)
+            if target.leaf().is_none_or(|(leaf, _)| leaf != source)
                 && (until < head.last || !base.readers.is_source_retired(source, base.journal, &net.cx))
                 && sources.entry(source).or_insert(Progress::by_time()).offset < head.at
             {

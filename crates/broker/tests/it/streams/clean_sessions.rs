@@ -1,4 +1,4 @@
-//! Plain subscriptions at a leaf that retrieve the MQTT messages of an outage.
+//! Plain subscriptions at a leaf that get the MQTT messages of an outage.
 
 use crate::support::*;
 use enroute_broker::*;
@@ -7,7 +7,7 @@ use enroute_types::*;
 
 const VALVE: u64 = 2;
 
-/// A hub and a leaf with one retrieving subscription, which has received message 1.
+/// A hub and a leaf with one such subscription, which has received message 1.
 fn site() -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
     (world.config.retained.is_wanted_only, world.config.retained.is_kept_from_start) = (true, true);
@@ -43,7 +43,7 @@ fn assert_complete(world: &mut World, leaf: BrokerId, last: i64) {
 }
 
 #[test]
-fn only_the_subscriptions_that_asked_in_time_get_the_messages() {
+fn each_subscription_gets_the_messages_since_its_start() {
     let (mut world, hub, leaf) = site();
     world.await_subscribe(leaf, 3, "s", "x > 0");
     world.cut(leaf, hub);
@@ -54,7 +54,7 @@ fn only_the_subscriptions_that_asked_in_time_get_the_messages() {
     send(&mut world, hub, [3]);
     world.attach(leaf, hub);
     assert_complete(&mut world, leaf, 3);
-    assert_eq!((world.values(leaf, 3), world.gaps(leaf, 3).len(), world.values(leaf, 4)), (vec![], 1, vec![3]));
+    assert_eq!((world.values(leaf, 3), world.gaps(leaf, 3).len(), world.values(leaf, 4)), (vec![2, 3], 0, vec![3]));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn messages_arrive_once_and_in_order_wherever_the_uplink_breaks_again() {
 }
 
 #[test]
-fn clients_that_come_and_go_stall_neither_the_retrieval_nor_the_feed() {
+fn clients_that_come_and_go_do_not_stall_the_feed() {
     let (mut world, hub, leaf) = site();
     world.subscribe_durably(leaf, 3);
     world.cut(leaf, hub);
@@ -98,7 +98,7 @@ fn a_change_of_qos_drops_no_message() {
     for x in 2..=40 {
         send(&mut world, hub, [x]);
         world.advance(DELAY);
-        // The gateway replaces the subscription, and asks for a retrieval only with QoS 1 or 2.
+        // The gateway replaces the subscription, and asks for missed messages only with QoS 1 or 2.
         match x % 2 {
             0 => _ = world.subscribe(leaf, VALVE, "s", "x > 0"),
             _ => subscribe(&mut world, leaf, VALVE, "x > 0"),
@@ -122,7 +122,7 @@ fn a_hung_disk_delays_neither_subscribing_nor_any_message() {
 }
 
 #[test]
-fn messages_that_retention_has_deleted_are_a_gap_that_names_the_leaf() {
+fn messages_that_retention_has_deleted_are_a_gap() {
     let (mut world, hub, leaf) = site();
     world.cut(leaf, hub);
     send(&mut world, hub, [2]);
@@ -135,7 +135,7 @@ fn messages_that_retention_has_deleted_are_a_gap_that_names_the_leaf() {
     world.attach(leaf, hub);
     world.advance(2 * SETTLE_TIME);
     assert_eq!(world.values(leaf, VALVE), [1, 3]);
-    assert_eq!(world.gaps(leaf, VALVE).last().map(|gap| gap.after.origin), Some(leaf));
+    assert_eq!(world.gaps(leaf, VALVE).last().map(|gap| gap.after.origin), Some(hub));
 }
 
 /// A site that has received message 2, and has missed message 3 of a van that is now absent.
@@ -155,7 +155,7 @@ fn site_and_absent_van() -> (World, BrokerId, BrokerId, BrokerId) {
 }
 
 #[test]
-fn durable_events_without_a_qos_are_retrieved_in_order() {
+fn durable_events_without_a_qos_arrive_in_order() {
     let (mut world, hub, leaf) = site();
     world.cut(leaf, hub);
     world.publish_in(Mode::Durable, hub, 2);
@@ -168,8 +168,7 @@ fn durable_events_without_a_qos_are_retrieved_in_order() {
 }
 
 #[test]
-fn a_message_that_is_overtaken_during_a_brief_return_is_reported() {
-    let mut skips = 0;
+fn no_message_is_overtaken_during_a_brief_return() {
     for steps in 1..16 {
         let (mut world, hub, leaf, van) = site_and_absent_van();
         send(&mut world, van, [4]);
@@ -182,20 +181,14 @@ fn a_message_that_is_overtaken_during_a_brief_return_is_reported() {
         world.attach(leaf, hub);
         world.attach(van, hub);
         world.advance(4 * SETTLE_TIME);
-        if world.values(leaf, VALVE) != [1, 2, 3, 4] {
-            skips += 1;
-            assert_eq!(world.values(leaf, VALVE), [1, 2, 4]);
-            assert!(!world.gaps(leaf, VALVE).is_empty(), "no gap after {steps} steps");
-        }
+        assert_complete(&mut world, leaf, 4);
     }
-    assert!(skips > 0);
 }
 
 #[test]
-fn an_audit_waits_for_an_absent_site_while_that_is_expected() {
+fn an_absent_site_is_one_gap_when_it_is_no_longer_expected() {
     let (mut world, hub, leaf, _) = site_and_absent_van();
-    // One gap is for the events that the hub has never had, and one for those that the audit cannot search.
-    for (hours, gaps) in [(7 * 24 - 1, 0), (2, 2), (0, 2)] {
+    for (hours, gaps) in [(7 * 24 - 1, 0), (2, 1), (0, 1)] {
         world.advance(hours * HOUR);
         world.cut(leaf, hub);
         world.attach(leaf, hub);
@@ -213,7 +206,7 @@ fn the_messages_of_an_absent_site_follow_when_it_returns() {
 }
 
 #[test]
-fn a_new_leaf_and_a_lower_leaf_retrieve_too() {
+fn a_new_leaf_and_a_lower_leaf_get_the_messages_too() {
     let (mut world, hub, leaf) = site();
     let lower = world.start_leaf("lower");
     subscribe(&mut world, lower, VALVE, "x > 0");
@@ -228,7 +221,8 @@ fn a_new_leaf_and_a_lower_leaf_retrieve_too() {
     world.advance(SECOND);
     world.attach(leaf, hub);
     assert_complete(&mut world, leaf, 4);
-    assert_eq!((world.values(lower, VALVE), world.gaps(lower, VALVE)), (vec![2, 3, 4], &[][..]));
+    // Events of different sources have no order.
+    assert_eq!((world.values(lower, VALVE), world.gaps(lower, VALVE)), (vec![2, 4, 3], &[][..]));
 }
 
 #[test]

@@ -1,0 +1,92 @@
+//! The plain subscriptions of a leaf that are **tracked**: they get reliable and durable events from its feeds.
+//!
+//! Every native subscription is tracked. One of MQTT, whose client follows retained messages, is tracked only if it has
+//! asked for missed messages, and not for retained messages with QoS 0. Those are durable only for the map.
+
+use super::audience::is_internal;
+use super::{Clients, Subscription};
+use crate::context::{Context, Receiver};
+use crate::envelope::Stream;
+use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
+use crate::{ClientId, EventId, Refusal, Time};
+use enroute_filter::{Event, Filter, Limits};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
+
+/// The events for which an MQTT subscription can be tracked.
+static TRACKED_MESSAGES: LazyLock<Filter> = LazyLock::new(|| {
+    Filter::parse(&format!("{MQTT_QOS} IS NOT NULL OR {MQTT_RETAIN} IS NULL OR {MQTT_RETAIN} = FALSE"))
+        .expect("the filter is a constant")
+});
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tracking {
+    Native,
+    Mqtt,
+}
+
+impl Tracking {
+    /// The filter that a feed needs for such a subscription.
+    fn filter(self, filter: &Filter, stream: Stream) -> Cow<'_, Filter> {
+        if self == Tracking::Native || stream == Stream::Reliable {
+            return Cow::Borrowed(filter);
+        }
+        filter.and(&TRACKED_MESSAGES, &Limits::default()).map_or(Cow::Borrowed(filter), Cow::Owned)
+    }
+}
+
+impl Clients {
+    pub(crate) fn follow_retained(&mut self, id: ClientId) {
+        self.clients.entry(id).or_default().follows_retained = true;
+    }
+
+    /// Tracks an MQTT subscription until its end, also if its filter is replaced.
+    pub(crate) fn retrieve_missed(&mut self, id: ClientId, name: Arc<str>) -> Result<(), Refusal> {
+        let client = self.clients.get_mut(&id).filter(|it| it.subscriptions.get(&name, &self.index).is_some());
+        let Some(client) = client else { return Err(Refusal::UnknownName { name }) };
+        client.retrieving.insert(name);
+        Ok(())
+    }
+
+    fn tracking(&self, id: ClientId, subscription: &Subscription) -> Option<Tracking> {
+        let client = self.clients.get(&id).filter(|_| Receiver::of(id).client().is_some())?;
+        if client.follows_retained {
+            return client.retrieving.contains(subscription.name.text()).then_some(Tracking::Mqtt);
+        }
+        (!is_internal(subscription)).then_some(Tracking::Native)
+    }
+
+    /// The filter that a feed needs for one subscription, if that is tracked.
+    pub(crate) fn tracked_filter(&self, id: ClientId, name: &str, stream: Stream) -> Option<Cow<'_, Filter>> {
+        let subscription = &self.index[self.clients.get(&id)?.subscriptions.get(name, &self.index)?];
+        Some(self.tracking(id, subscription)?.filter(&subscription.filter, stream))
+    }
+
+    /// The filters that a feed needs for all tracked subscriptions, each after the time of its creation.
+    pub(crate) fn tracked_filters(&self, stream: Stream) -> impl Iterator<Item = (Time, Cow<'_, Filter>)> {
+        self.all_subscriptions()
+            .filter_map(move |(id, it)| Some((it.created_at, self.tracking(id, it)?.filter(&it.filter, stream))))
+    }
+
+    /// Whether a subscription is tracked for an event.
+    pub(crate) fn tracks(&mut self, event: &Event) -> bool {
+        let slots = self.index.matches(event);
+        let mut kinds = slots.into_iter().filter_map(|slot| self.tracking(self.index.client(slot), &self.index[slot]));
+        kinds.any(|kind| kind == Tracking::Native || TRACKED_MESSAGES.matches(event))
+    }
+
+    /// Delivers a copy of a retained message to some subscriptions of the clients that have asked for copies.
+    pub(crate) fn deliver_copy(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        is_chosen: impl Fn(ClientId, &Subscription) -> bool,
+        cx: &mut Context,
+    ) {
+        let matching = self.index.matches(event).into_iter().map(|slot| self.index.client(slot));
+        let following: BTreeSet<ClientId> =
+            matching.filter(|id| self.clients.get(id).is_some_and(|client| client.follows_retained)).collect();
+        self.deliver_if(id, event, |client, it| following.contains(&client) && is_chosen(client, it), cx);
+    }
+}
