@@ -133,8 +133,8 @@ pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, Ret
 pub use enroute_covering::{Budget, MergingConfig};
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{
-    Lane, announced_run, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control,
-    is_housekeeping, is_recoverable, is_statement, is_urgent, response_without_event, restore_tests, without_event,
+    Lane, announced_run, event_of, forbidden_as_gap, group_event_of, invites_to, invites_to_durable, is_about_request,
+    is_control, is_housekeeping, is_recoverable, is_statement, is_urgent, restore_tests, without_event,
     without_retained,
 };
 pub use io::{After, Fetched, Input, Interested, LeafInvitation, LogEntry, Membership, Neighbour, Notice, Recovered};

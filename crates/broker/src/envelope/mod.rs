@@ -145,11 +145,21 @@ pub fn without_event(body: &Bytes) -> Option<Bytes> {
     split_event(body).map(|(_, rest)| rest)
 }
 
-/// The same for a leaf's response to a fetch, and `None` for any other message. Its proxy would take a dropped response
-/// for a lost one, and fetch again.
-pub fn response_without_event(body: &Bytes) -> Option<Bytes> {
-    let is_response = matches!(StreamMessage::read(body)?.message, StreamMessage::ReplayResponse(_));
-    without_event(body).filter(|_| is_response)
+/// The body that replaces a leaf's stream message whose event the leaf may not publish, so that the readers get a gap.
+/// Returns `None` for any other body, which the driver drops.
+pub fn forbidden_as_gap(body: &Bytes) -> Option<Bytes> {
+    let StreamEnvelope { stream, named, message } = StreamMessage::read(body)?;
+    let replacement = match message {
+        StreamMessage::ReplayResponse(part) if !part.event.is_empty() => {
+            StreamMessage::ReplayResponse(FetchResponse { status: FetchStatus::Gap, event: Bytes::new(), ..part })
+        }
+        // Only a response can have a gap. Without a predecessor, the proxy lets all readers fetch.
+        StreamMessage::Live { event, .. } if !event.is_empty() => {
+            StreamMessage::Live { previous: crate::Position::default(), event: Bytes::new() }
+        }
+        _ => return None,
+    };
+    Some(replacement.to_bytes(stream, named))
 }
 
 /// The events in a page of an archive, if the body has all of that page. Only the simulator uses it, and it may change.

@@ -6,6 +6,9 @@
 //!
 //! While no reader is live, the leaf is asked to hold back its new events. They would overflow the cache before any
 //! reader could use them, and then cross the uplink again.
+//!
+//! Each [forbidden](crate::forbidden_as_gap) event arrives as a gap of its own. A gap therefore waits for the next
+//! message, so that adjacent ones reach the readers as one.
 
 use super::Sources;
 use super::outlets::Outlets;
@@ -95,6 +98,8 @@ struct LeafFetch {
     sent: Fetch,
     /// The downtime that the leaf has last announced.
     downtime: Duration,
+    /// The last gap, while the next message may extend it.
+    gap: Option<FetchResponse>,
     /// The position before `items`.
     after: Position,
     items: VecDeque<Item>,
@@ -125,6 +130,26 @@ impl LeafFetch {
     /// The position that the leaf's response has reached.
     fn position(&self) -> Position {
         self.items.back().map_or(self.after, |last| last.at)
+    }
+
+    /// Takes the next message of the leaf, and returns those that can be passed on.
+    fn join_gaps(&mut self, part: FetchResponse) -> [Option<FetchResponse>; 2] {
+        let held = self.gap.take();
+        if part.status != FetchStatus::Gap || part.lost.is_some() || part.at < part.previous {
+            return [held, Some(part)];
+        }
+        // A reader's trail has to name each run.
+        let is_adjacent = |held: &FetchResponse| held.at == part.previous && held.at.incarnation == part.at.incarnation;
+        match held {
+            Some(held) if is_adjacent(&held) => {
+                self.gap = Some(FetchResponse { previous: held.previous, ..part });
+                [None, None]
+            }
+            held => {
+                self.gap = Some(part);
+                [held, None]
+            }
+        }
     }
 
     fn keep(&mut self, item: Item) {
@@ -241,6 +266,7 @@ impl Sources {
             queried_at: now,
             sent: Fetch::with_filter(key.number),
             downtime: Duration::ZERO,
+            gap: None,
             after: response.at,
             items: VecDeque::new(),
             bytes: 0,
@@ -337,15 +363,24 @@ impl Sources {
             // longer have the events that it offered, so fetching them would never end. It offers what it has again.
             return self.stop_serving(origin, outlets, net);
         }
-        let selection = self.selection_for(origin, net);
         let Some(fetch) = self.leaf_fetches.fetches.get_mut(&key) else { return };
         let is_first = fetch.sent.heard_at().is_none();
         fetch.sent.note(&part, net.cx.now);
+        let starting = if is_first && part.downtime().is_some() { fetch.waiting.clone() } else { Vec::new() };
+        for part in fetch.join_gaps(part).into_iter().flatten() {
+            self.pass_on_from_leaf(key, part, outlets, net);
+        }
+        for response in starting {
+            self.confirm_start(&response, outlets, net);
+        }
+    }
+
+    fn pass_on_from_leaf(&mut self, key: Key, part: FetchResponse, outlets: &mut Outlets, net: &mut Network) {
+        let origin = key.origin;
+        let selection = self.selection_for(origin, net);
+        let Some(fetch) = self.leaf_fetches.fetches.get_mut(&key).filter(|it| it.state == State::Open) else { return };
         if let Some(announced) = part.downtime() {
             fetch.downtime = announced;
-            for response in if is_first { fetch.waiting.clone() } else { Vec::new() } {
-                self.confirm_start(&response, outlets, net);
-            }
             return;
         }
         if part.previous > fetch.position() {

@@ -14,6 +14,7 @@ mod eviction;
 mod feeds;
 mod filter_sets;
 mod fleet;
+mod forbidden;
 mod gaps;
 mod handover;
 mod hub_restarts;

@@ -1,14 +1,14 @@
 //! Applies the [`Rights`] of a leaf broker to the frames on its link, and so to all clients below it.
 //!
-//! An event that the rights forbid is removed from its frame, and its stream moves past it. A leaf without any right
-//! would lose everything in that way, so it is [refused](LeafGate::admit) instead, and its backlog waits.
+//! An event that the rights forbid is removed from its frame. If the leaf has published it in a stream, the readers get
+//! a gap. A leaf without any right would lose everything in that way, so it is [refused](LeafGate::admit) instead, and
+//! its backlog waits.
 
 use super::rights::has_any_right;
 use super::{Access, Permit, Principal, Rights};
 use crate::Invitation;
 use enroute_broker::{
-    Bound, event_of, group_event_of, is_about_request, is_revocation, response_without_event, without_event,
-    without_retained,
+    Bound, event_of, forbidden_as_gap, group_event_of, is_about_request, is_revocation, without_event, without_retained,
 };
 use enroute_filter::{Event, Filter, Limits};
 use enroute_types::{EventFrame, Right};
@@ -160,7 +160,7 @@ impl LeafGate {
         // A leaf also offers the retained messages that it has only read, so this is no violation.
         let rest = without_retained(&frame.event).or_else(|| {
             self.access.audit.denied(&denial, link, Some(&event), None);
-            response_without_event(&frame.event)
+            forbidden_as_gap(&frame.event)
         });
         rest.map(|rest| frame.event = rest).is_some()
     }
