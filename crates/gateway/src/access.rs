@@ -10,7 +10,7 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_client_core::{Client, ClientError, Notice};
-use enroute_filter::{Event, Filter, Limit, Limits, ValueRef};
+use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_types::attribute::ROWS;
 use enroute_types::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
 use enroute_types::{
@@ -221,6 +221,10 @@ fn forbidden(detail: &str) -> Problem {
 fn topic(event: &Event) -> Option<&str> {
     event.get("topic").and_then(ValueRef::as_str)
 }
+
+/// The reason for refusing a consumer whose filter [cannot be narrowed](Caller::narrow_to_readable).
+pub(crate) const RIGHT_TOO_LARGE: &str = "this user's subscribe filter tests for absence, and is too large to be added \
+                                          to the filter of a group or a durable subscription; shorten one of the filters";
 
 /// The reason that a caller is given when a reload revokes it.
 const REVOKED: &str = "the gateway's configuration was reloaded, and this user or its rights were changed or removed";
@@ -463,19 +467,19 @@ impl Caller {
     /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
     /// from one of their consumers would reach no other, so the caller must be able to read all that match.
     pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
-        Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?))
+        self.narrow_to_readable(self.authorize_without_denials(requested)?).ok_or_else(|| forbidden(RIGHT_TOO_LARGE))
     }
 
     /// Removes the events from an authorised filter that [`Caller::may_read`] would withhold for the user's filter.
-    /// If the result would exceed a limit, the filter is unchanged, and only the deliveries are checked.
-    pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Filter {
-        let readable = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter());
-        let narrowed = readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok());
-        // The home of a durable subscription reads the filter as text. With other limits than these, a gateway would
-        // ask for another filter than the one that an existing subscription has.
-        let limits = Limits::default().lowered(Limit::FilterText, 16 << 10).lowered(Limit::Tokens, 1_000);
-        let fits = |filter: &Filter| Filter::parse_with(&format!("{filter:#}"), &limits).is_ok();
-        narrowed.filter(fits).unwrap_or(filter)
+    /// Returns `None` if the result would exceed a limit.
+    pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Option<Filter> {
+        let Some(readable) = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter()) else {
+            return Some(filter);
+        };
+        let narrowed = readable.and(&filter, &Limits::default()).ok();
+        // The home of a durable subscription reads the filter as text.
+        let fits = |filter: &Filter| Filter::parse(&format!("{filter:#}")).is_ok();
+        narrowed.filter(fits)
     }
 
     fn authorize_without_denials(&self, requested: Filter) -> Result<Filter, Problem> {

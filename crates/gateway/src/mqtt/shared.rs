@@ -12,7 +12,7 @@ use super::service::Service;
 use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
-use crate::access::Caller;
+use crate::access::{Caller, RIGHT_TOO_LARGE};
 use crate::app::{App, DELIVERY_WINDOW};
 use crate::config::MqttLimits;
 use crate::task::spawn;
@@ -86,7 +86,9 @@ pub(super) async fn join(
     let client = member.client.clone();
     let filter = if member.has_queue { with_qos(&selection.filter, "IS NULL") } else { selection.filter.clone() };
     // A message that is withheld from this member would reach no other.
-    let guarded = if member.has_queue { member.caller.narrow_to_readable(filter.clone()) } else { filter.clone() };
+    let guarded =
+        if member.has_queue { member.caller.narrow_to_readable(filter.clone()) } else { Some(filter.clone()) };
+    let guarded = guarded.ok_or_else(|| RejectionKind::InvalidArgument.refusal(RIGHT_TOO_LARGE))?;
     let has_guards = guarded != filter;
     let live = client.consumer(guarded).group(group).max_in_flight(MAX_IN_FLIGHT).ignore_losses().await?;
     let live = live.filter_map(|message| {

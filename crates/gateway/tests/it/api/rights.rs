@@ -317,3 +317,12 @@ async fn guards_do_not_make_a_durable_filter_too_long() {
     bob.ok("PUT /v1/durable/bob:long", json!({ "filter": terms.join(" OR ") })).await;
     bob.ok("GET /v1/durable/bob:long", Value::Null).await;
 }
+
+#[tokio::test]
+async fn a_consumer_is_refused_if_its_filter_has_no_room_for_the_guards() {
+    let site = site("no-guards", &(user("bob", "bob's") + WITHOUT_CARDS)).await;
+    let [_, bob] = ann_and_bob(&site);
+    let terms: Vec<_> = (0..120).map(|n| format!("k{n} = 1")).collect();
+    let filter = terms.join(" OR ");
+    assert_eq!(bob.error("PUT /v1/durable/bob:long", json!({ "filter": filter })).await, "403 not_allowed");
+}
