@@ -76,6 +76,8 @@ pub(crate) struct RetainedStore {
     outdated_upto: u64,
     /// The origin of the frame from the parent that the current input has brought.
     arriving_from_parent: Option<BrokerId>,
+    /// The messages that the current input has fetched before the map had them, each with its latest publish time.
+    late: Vec<(Event, Time)>,
     /// The last change that the parent and all dependents are known to have.
     passed: Position,
     counts: RetainedStatus,
@@ -190,6 +192,21 @@ impl RetainedStore {
         if cx.retains_on_demand() && self.keeps_retained() && id.origin != cx.identity.id && !id.is_request() {
             self.retain_event(id.origin, event, Duration::ZERO, journal, cx);
         }
+    }
+
+    /// Notes an event that only the subscriptions up to `latest` get, before the map is offered it. If it is a new
+    /// retained message, the later subscriptions have found only its predecessor.
+    #[inline]
+    pub(crate) fn note_late(&mut self, event: &Event, latest: Time, journal: &Journal, cx: &Context) {
+        let is_new = |topic| journal.retained().get(topic).is_none_or(|current| current.event != *event);
+        if self.keeps_retained() && latest < cx.now && retained_topic(event).is_some_and(is_new) {
+            self.late.push((event.clone(), latest));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn take_late(&mut self) -> Vec<(Event, Time)> {
+        std::mem::take(&mut self.late)
     }
 
     /// Records an event of a stream, if it is a retained message and the latest of its topic. A live event has no age.

@@ -429,6 +429,7 @@ impl Streams {
             // The cursor has moved past it, so it is not fetched again.
             Ok(event) if !net.interest.is_authorized(proxy, &event, &mut net.cx) => {}
             Ok(event) => {
+                self.durables.retained.note_late(&event, latest, &self.journal, &net.cx);
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
                 let takers = replays_in!(self, stream).takers(id, Some(stream), &event, age, net);

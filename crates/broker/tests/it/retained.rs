@@ -3,6 +3,7 @@
 mod clocks;
 mod demand;
 mod forgotten;
+mod late;
 mod memory;
 mod sweep;
 

@@ -122,6 +122,7 @@ impl Retained {
                 streams.durables.retained.correct_lag(lag, &mut streams.journal, &mut net.cx);
             }
         }
+        let mut fetched = streams.durables.retained.take_late();
         let has_results = !net.cx.queues.intake.is_empty();
         if has_results {
             let results = std::mem::take(&mut net.cx.queues.intake);
@@ -133,8 +134,15 @@ impl Retained {
             for event in late {
                 if let Some((version, event)) = withheld::current(event, streams.journal.retained(), &net.cx) {
                     withheld::pass_up(Occasion::UnaskedWithEvent, version, &event, &self.peers, net);
-                    withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
+                    fetched.retain(|(other, _)| *other != event);
+                    let age = withheld::age_of(version, &net.cx);
+                    withheld::deliver(&event, age, self.last_lookup, streams, local, &mut net.cx);
                 }
+            }
+        }
+        for (event, latest) in fetched {
+            if withheld::current(event.as_bytes().clone(), streams.journal.retained(), &net.cx).is_some() {
+                withheld::deliver(&event, net.cx.now.since(latest), self.last_lookup, streams, local, &mut net.cx);
             }
         }
         streams.durables.retained.set_arriving_from_parent(None);
@@ -456,12 +464,12 @@ impl Retained {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let withheld = match &message {
-            RetainedMessage::Entry { occasion: Occasion::Unasked | Occasion::UnaskedWithEvent, event, .. } => {
-                Some(event.clone())
+        let (entry, is_withheld) = match &message {
+            RetainedMessage::Entry { occasion, event, .. } => {
+                let is_unasked = matches!(occasion, Occasion::Unasked | Occasion::UnaskedWithEvent);
+                (Some(event.clone()), is_unasked || self.peers[&from].may_withhold())
             }
-            RetainedMessage::Entry { event, .. } if self.peers[&from].may_withhold() => Some(event.clone()),
-            _ => None,
+            _ => (None, false),
         };
         let has_event = matches!(message, RetainedMessage::Entry { occasion: Occasion::UnaskedWithEvent, .. });
         let head = streams.journal.retained().head();
@@ -476,15 +484,16 @@ impl Retained {
             demand::forward_copies(head, &self.peers, map, net);
         }
         // The intake may have that event already, without knowing that it was withheld.
-        let withheld = withheld.filter(|_| has_event || map.head() != head);
-        let Some((version, event)) = withheld.and_then(|event| withheld::current(event, map, &net.cx)) else { return };
-        if matches!(path, Path::Leaf(_)) {
+        let entry = entry.filter(|_| has_event || map.head() != head);
+        let Some((version, event)) = entry.and_then(|event| withheld::current(event, map, &net.cx)) else { return };
+        if is_withheld && matches!(path, Path::Leaf(_)) {
             withheld::pass_up(Occasion::Unasked, version, &event, &self.peers, net);
         }
-        if !has_event {
+        if is_withheld && !has_event {
             withheld::pass_down(version, &event, &self.peers, net);
         }
-        withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
+        let age = withheld::age_of(version, &net.cx);
+        withheld::deliver(&event, age, self.last_lookup, streams, local, &mut net.cx);
     }
 
     fn on_message(

@@ -4,6 +4,7 @@
 //! 2. A broker passes a new entry of such a leaf on to the peers whose clients want it, also unasked.
 //! 3. Each of these brokers delivers it to the MQTT subscriptions that are newer than the message, and older than the
 //!    last lookup. Earlier subscriptions get the original event, and later ones find the entry themselves.
+//!    This rule applies to every new value that comes late from another broker, also if it was not held back.
 
 use super::sync::Peer;
 use crate::common::is_expired;
@@ -127,16 +128,20 @@ pub(super) fn late_event(received: &Received, peers: &BTreeMap<BrokerId, Peer>, 
     (peer.may_withhold() && !age.is_zero()).then(|| event.clone())
 }
 
+/// The age of a message by its version.
+pub(super) fn age_of(version: u64, cx: &Context) -> Duration {
+    Duration::from_micros(cx.unix_micros().saturating_sub(version))
+}
+
 /// Applies rule 3.
 pub(super) fn deliver(
-    version: u64,
     event: &Event,
+    age: Duration,
     last_lookup: Time,
     streams: &mut Streams,
     local: &mut Recipients,
     cx: &mut Context,
 ) {
-    let age = Duration::from_micros(cx.unix_micros().saturating_sub(version));
     let published = cx.latest_publish_time(age);
     if published < last_lookup && !is_expired(event, age) {
         let id = cx.next_event_id();
