@@ -258,7 +258,7 @@ impl Retention {
             let is_full = self.pressure == Pressure::Size && net.cx.config.retention == RetentionPolicy::Refuse;
             self.set_full(is_full, lower.journal, &mut net.cx);
         } else {
-            sweep.keep_delays(consumers, lower.journal, &mut net.cx);
+            sweep.keep_gaps(consumers, lower.journal, &mut net.cx);
             let losses = losses.into_iter().map(|loss| loss.eviction).collect();
             self.evict(sweep, losses, consumers, sessions, lower, net);
         }

@@ -5,7 +5,9 @@ use super::scan::Scan;
 use super::subscriptions::{SubscriptionStore, Waiting};
 use crate::common::is_expired;
 use crate::context::Context;
+use crate::envelope::Stream;
 use crate::journal::{Carried, Entry, Eviction, Journal, LogRecord, Subscription};
+use crate::streams::gaps::{Cause, report};
 use crate::{After, Gap, Position, RetentionPolicy, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,10 +36,8 @@ pub(super) struct Sweep {
     /// The last entry that had been appended at the start.
     started: Position,
     tallies: BTreeMap<Arc<str>, Tally>,
-    /// The position of the last loss that is recorded in the segment.
-    last_missing: Option<Position>,
-    /// The gaps of open delays in the segment.
-    delays: Vec<Delay>,
+    /// The losses and the open delays that are recorded in the segment.
+    gaps: Vec<StoredGap>,
     has_unreadable: bool,
     pub(super) carried: Carried,
 }
@@ -53,9 +53,9 @@ struct Tally {
     dead_letters: u64,
 }
 
-/// The stored gap of an open delay.
+/// A gap of all subscriptions, with the position of its entry.
 #[derive(Clone, Copy, Debug)]
-struct Delay {
+struct StoredGap {
     at: Position,
     gap: Gap,
 }
@@ -102,8 +102,7 @@ impl Sweep {
             policy,
             started: journal.last_appended(),
             tallies,
-            last_missing: None,
-            delays: Vec::new(),
+            gaps: Vec::new(),
             has_unreadable: false,
             carried: Carried { sets, bundles: Vec::new() },
         };
@@ -122,11 +121,8 @@ impl Sweep {
         cx: &Context,
     ) {
         match &entry.record {
-            LogRecord::GapForAll(gap) if journal.log_history().is_delay(*gap) => {
-                self.delays.push(Delay { at: entry.at, gap: *gap })
-            }
             LogRecord::GapForAll(gap) if journal.is_past_delay(*gap) => {}
-            LogRecord::GapForAll(_) => self.last_missing = Some(entry.at),
+            LogRecord::GapForAll(gap) => self.gaps.push(StoredGap { at: entry.at, gap: *gap }),
             record if let Some((name, ..)) = record.as_dead_letter() => {
                 let subscription = journal.ledger().subscriptions.get(name);
                 let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
@@ -176,13 +172,18 @@ impl Sweep {
         is_kept.then_some(Kept { upto: self.upto, blockers, swept_at: cx.now })
     }
 
-    /// Stores the open delays of a segment again, for the subscriptions that have not acknowledged them.
-    pub(super) fn keep_delays(&self, consumers: &Consumers, journal: &mut Journal, cx: &mut Context) {
-        for &Delay { at, gap } in &self.delays {
-            for name in self.tallies.keys() {
-                if journal.ledger().subscriptions.get(name).is_some_and(|it| it.cursor() < at) {
-                    consumers.record_gap(name, gap, journal, cx);
-                }
+    /// Stores the gaps of a segment again, for the subscriptions that have not acknowledged them.
+    pub(super) fn keep_gaps(&self, consumers: &Consumers, journal: &mut Journal, cx: &mut Context) {
+        for &StoredGap { at, gap } in &self.gaps {
+            let is_delay = journal.log_history().is_delay(gap);
+            // Earlier releases have stored some losses without an end.
+            let gap = if gap.is_unreachable() && !is_delay { Gap::dismissed(gap.after) } else { gap };
+            let lacks = |it: &Subscription| it.cursor() < at && (is_delay || !it.details.pending_gaps.contains(&gap));
+            let names = self.tallies.keys().filter(|name| journal.ledger().subscriptions.get(*name).is_some_and(lacks));
+            let names: Vec<Arc<str>> = names.cloned().collect();
+            if !names.is_empty() {
+                let cause = if is_delay { Cause::Outage(Stream::Durable) } else { Cause::Stored };
+                report(gap, cause, consumers.audience_named(names, journal), cx);
             }
         }
     }
@@ -196,7 +197,7 @@ pub(super) fn losses_of(sweep: &Sweep, journal: &Journal, cx: &Context) -> Vec<L
         let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
         let events = open.len() as u64 + if Some(cursor) < tally.last { tally.found } else { 0 };
         let expired = if cursor < sweep.upto { tally.expired } else { 0 };
-        let has_gap = events > 0 || Some(cursor) < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
+        let has_gap = events > 0 || sweep.has_unreadable && cursor < sweep.upto;
         let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
         let eviction = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
         let last = tally.last.max(open.last().copied());

@@ -105,8 +105,9 @@ impl Positions<'_> {
     }
 
     pub(crate) fn loss(self, after: Position, until: Position) -> Loss {
-        let is_open =
-            !until.is_entry() && self.lineage.runs.get(&until.incarnation).is_some_and(|it| it.is_clock_behind);
+        // No start can tell that its clock is right, so the lost end of a log may have had any incarnation.
+        let follows_restore = |run: &Run| run.base > 0 || run.is_clock_behind;
+        let is_open = !until.is_entry() && self.lineage.runs.get(&until.incarnation).is_some_and(follows_restore);
         let range = match self.lineage.branches.get(&until) {
             Some(&Branch { fork, until: Some(until), .. }) => LostRange { after: fork, until },
             _ => LostRange { after, until: if is_open { LostRange::OPEN_END } else { until } },

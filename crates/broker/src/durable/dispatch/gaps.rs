@@ -102,7 +102,7 @@ impl Durables {
             // The gap comes first: after a crash between the two entries, the driver reports the loss again.
             let mut range = lower.journal.positions(&net.cx).loss(after, until).range;
             // An empty log has no record of this start yet.
-            if until == net.cx.own_position(0) && net.cx.config.run.is_clock_behind {
+            if until == net.cx.own_position(0) && net.cx.ids.base > 0 {
                 range.until = LostRange::OPEN_END;
             }
             self.report_own_loss(range, lower.journal, &mut net.cx);

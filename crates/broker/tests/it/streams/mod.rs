@@ -38,6 +38,7 @@ mod skipping;
 mod slow_links;
 mod small_disks;
 mod statements;
+mod stored_gaps;
 mod unwanted;
 mod uplink;
 mod upload;
