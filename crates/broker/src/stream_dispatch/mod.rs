@@ -369,6 +369,7 @@ impl Streams {
             }
             Signal::Inquiry(inquiry) if is_from_leaf => self.on_inquiry(from, stream, inquiry, net),
             Signal::Outcome { inquiry, number, is_lost } if is_leaf => {
+                self.replays.on_relay_outcome(inquiry, number, is_lost, &net.cx);
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }

@@ -8,6 +8,7 @@
 //! 3. The backfill ends when its replay has reached all owed positions. An unreachable source keeps it open.
 //! 4. A source that is retired before that is a gap. One that was retired before the request is a gap only
 //!    [if it returns](super::retired).
+//! 5. If a leaf's relay ends before an owed position, only its hub can tell whether the source is retired.
 
 use super::retired::store_position;
 use super::{Backfill, Backfills, Stage};
@@ -168,6 +169,9 @@ impl Backfills {
         net: &mut Network,
     ) -> bool {
         let reach = reach(key, source, owed, lower, net);
+        if matches!(reach, Reach::Absent(_)) && !is_bookmark(owed.upto) {
+            lower.replays.inquire_about(key, source, lower.pacer, net);
+        }
         let Some(backfill) = self.running.get_mut(namespace) else { return false };
         let (Stage::HandingOver(debts), Reach::Reached | Reach::Retired(_)) = (&mut backfill.stage, reach) else {
             return false;
@@ -212,14 +216,14 @@ impl Backfills {
         lower.journal.append(&LogRecord::BackfillEnded { name: name.clone() }, None, OnCommit::Nothing, &mut net.cx);
     }
 
-    /// Settles the debts behind the first open one, and repeats the relays that a core broker had no room for.
+    /// Settles the debts behind the first open one, and repeats the relays that cannot bring the rest.
     pub(crate) fn review(&mut self, consumers: &Consumers, stores: &mut Stores, lower: &mut Lower, net: &mut Network) {
         // A position counts only when the events before it are in the log.
         while self.run(consumers, stores, lower, net) {}
         let open = self.running.values().map(|it| (it.key(), it.stage.clone()));
         for (key, stage) in open.collect::<Vec<_>>() {
             let (namespace, _) = &key;
-            if lower.replays.relay_of(&key).is_some_and(|relay| relay.state() == RelayState::Refused) {
+            if lower.replays.relay_of(&key).is_some_and(Relay::needs_new_request) {
                 lower.replays.ask_relay_about(&key, [], net);
             }
             if let Stage::HandingOver(debts) = stage {

@@ -58,6 +58,9 @@ pub(super) struct Backfills {
     stored_upto: BTreeMap<BrokerId, Position>,
     /// The run of each source that a backfill may have found before the cursor has noticed a restore.
     restored_runs: BTreeMap<BrokerId, RestoredRun>,
+    /// How far each subscription's backfill has read a run that a restore has abandoned, and the entry that had
+    /// defined the subscription. A further restore can bring that run back.
+    abandoned: BTreeMap<(Arc<str>, BrokerId), (Position, Position)>,
     /// The [retired] sources whose history some subscription lacks.
     skipped: BTreeSet<BrokerId>,
 }
@@ -192,6 +195,25 @@ impl Backfills {
     /// A position in an earlier run that an incarnation of a source has served, and therefore has in its log.
     fn run_served_in(&self, source: BrokerId, incarnation: u64) -> Option<Position> {
         self.restored_runs.get(&source).filter(|run| run.served_in == Some(incarnation)).map(|run| run.at)
+    }
+
+    /// Remembers the last events that a move of the cursor leaves behind.
+    fn note_abandoned(&mut self, source: BrokerId, to: Position, journal: &Journal) {
+        for (name, subscription) in &journal.ledger().subscriptions {
+            if let Some(&last) = subscription.details.backfilled.get(&source).filter(|last| !is_same_run(**last, to))
+                && to < last
+            {
+                self.abandoned.insert((name.clone(), source), (last, subscription.defined_at));
+            }
+        }
+    }
+
+    /// Takes the last events that backfills have stored of a run to which the cursor returns.
+    fn take_abandoned(&mut self, source: BrokerId, to: Position, journal: &Journal) -> Vec<(Arc<str>, Position)> {
+        let subscriptions = &journal.ledger().subscriptions;
+        self.abandoned.retain(|(name, _), (_, at)| subscriptions.get(name).is_some_and(|it| it.defined_at == *at));
+        let returned = self.abandoned.extract_if(.., |(_, of), (last, _)| *of == source && is_same_run(*last, to));
+        returned.map(|((name, _), (last, _))| (name, last)).filter(|(_, last)| to < *last).collect()
     }
 
     /// Excludes the subscriptions with a backfill from a received event, even if it does not match them. After a change
@@ -385,14 +407,16 @@ impl Backfills {
 /// no longer hide the events below them, unless they are in the run of the source's `prompt` or in one that it has
 /// served. An open backfill also keeps its place in a lost run that the archive has, or it would get those events again.
 pub(super) fn note_rewind(
-    backfills: &Backfills,
+    backfills: &mut Backfills,
     source: BrokerId,
     [from, to]: [Position; 2],
     prompt: Position,
     journal: &mut Journal,
     cx: &mut Context,
 ) {
+    let returned = backfills.take_abandoned(source, to, journal);
     if to < from {
+        backfills.note_abandoned(source, to, journal);
         let head = journal.archive().head(source);
         let is_archived =
             |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
@@ -412,5 +436,8 @@ pub(super) fn note_rewind(
         for record in [LogRecord::Rewound { source, from, to }].into_iter().chain(current).collect::<Vec<_>>() {
             journal.append(&record, None, OnCommit::Nothing, cx);
         }
+    }
+    for (name, last) in returned {
+        retired::store_position(&name, event_id(source, last), journal, cx);
     }
 }

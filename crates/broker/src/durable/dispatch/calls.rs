@@ -126,7 +126,7 @@ impl Durables {
     }
 
     pub(crate) fn note_rewind(
-        &self,
+        &mut self,
         source: BrokerId,
         between: [Position; 2],
         prompt: Position,
@@ -134,7 +134,7 @@ impl Durables {
         cx: &mut Context,
     ) {
         if self.has_durable_subscriptions() {
-            note_rewind(&self.backfills, source, between, prompt, journal, cx);
+            note_rewind(&mut self.backfills, source, between, prompt, journal, cx);
         }
     }
 }

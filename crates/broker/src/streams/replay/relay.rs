@@ -14,7 +14,7 @@ use crate::common::FOREVER;
 use crate::context::Context;
 use crate::envelope::event_id;
 use crate::envelope::{
-    Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage,
+    Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, Inquiry, PositionKind, Request, Signal, Stream, StreamMessage,
     is_bookmark,
 };
 use crate::journal::Journal;
@@ -69,6 +69,8 @@ pub(crate) struct Relay {
     answered: BTreeSet<BrokerId>,
     /// The sources that have been reported as unreachable in answer to that request.
     reported: BTreeSet<BrokerId>,
+    /// The sources that the core broker has been asked about since that request, each with its answer.
+    outcomes: BTreeMap<BrokerId, Option<Outcome>>,
     /// The sources that were absent at a pause. The client knows that, so the next report is not passed on.
     absent_at_pause: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
@@ -91,6 +93,15 @@ pub(crate) enum RelayState {
     Overdue,
     /// The core broker has no room for the relay.
     Refused,
+}
+
+/// The core broker's answer to an [`Inquiry`] about a source.
+#[derive(Clone, Copy, Debug)]
+struct Outcome {
+    /// Whether the source is no longer expected. Otherwise the relay has all events that the core broker knows of.
+    is_lost: bool,
+    /// The answer holds from the message with this number on.
+    number: u64,
 }
 
 #[derive(Debug, Default)]
@@ -163,6 +174,11 @@ impl Relay {
         !self.has_reported(source) && !self.answered.contains(&source) && !self.reads_archive()
     }
 
+    /// Whether only a new request can bring the rest, because the core broker has refused this one or knows no more.
+    pub(crate) fn needs_new_request(&self) -> bool {
+        self.state == RelayState::Refused || self.outcomes.values().flatten().any(|it| !it.is_lost)
+    }
+
     fn reads_archive(&self) -> bool {
         self.offset.values().any(|at| is_bookmark(*at))
     }
@@ -179,7 +195,14 @@ impl Relay {
         } else if is_answered && !self.has_reported(source) {
             // The core broker also marks each named source that it has read.
             let is_short = self.offset.contains_key(&source);
-            if is_short || self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
+            let outcome = self.outcomes.get(&source).copied().flatten();
+            let is_retired = outcome.is_some_and(|it| it.is_lost && it.number <= self.messages.received());
+            match is_short || self.has_omitted(source) {
+                true if is_retired => Reach::Retired(at),
+                // The core broker may not have heard of the rest yet.
+                true => Reach::Absent(at),
+                false => Reach::Reached,
+            }
         } else if !net.interest.has_path_to_core() || !(self.is_behind() || self.state == RelayState::CaughtUp) {
             Reach::Unknown
         } else if self.is_absent(source) {
@@ -235,6 +258,27 @@ impl Replays {
         self.request_relay(key, net);
     }
 
+    /// Asks the core broker whether a source is retired, unless the relay has reported it as unreachable.
+    pub(crate) fn inquire_about(&mut self, key: &Key, source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        let Some(relay) = self.relay(key).filter(|it| it.state == RelayState::CaughtUp) else { return };
+        if relay.has_reported(source) || relay.outcomes.contains_key(&source) || !net.has_confirmed_path() {
+            return;
+        }
+        relay.outcomes.insert(source, None);
+        let inquiry = Inquiry { source, feed: Some(net.cx.own_position(relay.number)) };
+        let question = StreamMessage::Signal(Signal::Inquiry(inquiry));
+        pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &question, net);
+    }
+
+    /// Handles the answer to an inquiry, if that was about a current relay.
+    pub(crate) fn on_relay_outcome(&mut self, inquiry: Inquiry, number: u64, is_lost: bool, cx: &Context) {
+        let feed = inquiry.feed.filter(|it| it.incarnation == cx.identity.incarnation);
+        let Some(key) = feed.and_then(|feed| self.relays.keys.get(&feed.number)).cloned() else { return };
+        if let Some(outcome) = self.relay(&key).and_then(|relay| relay.outcomes.get_mut(&inquiry.source)) {
+            *outcome = Some(Outcome { is_lost, number });
+        }
+    }
+
     pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<FlowProgress> {
         let relay = self.replays.get(key)?.relay.as_ref()?;
         Some(FlowProgress { feed: cx.own_position(relay.number), received: relay.messages.received() })
@@ -272,6 +316,7 @@ impl Replays {
         relay.active_at = net.cx.now;
         relay.answered.clear();
         relay.reported.clear();
+        relay.outcomes.clear();
         relay.messages = NumberedReceiver::default();
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);

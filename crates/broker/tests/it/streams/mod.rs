@@ -3,6 +3,7 @@
 mod absent_homes;
 mod administration;
 mod archive;
+mod backfills;
 mod catch_up;
 mod clean_sessions;
 mod clean_stops;
