@@ -68,7 +68,13 @@ impl From<ClientError> for Failure {
             ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => true,
             ClientError::Refused(Refusal::ShuttingDown | Refusal::StorageFailed { .. }) => true,
             ClientError::Refused(refusal @ Refusal::Limit { .. }) => refusal.rejection().is_none_or(|rejection| {
-                matches!(rejection.kind, RejectionKind::LogFull | RejectionKind::HomeUnreachable | RejectionKind::InUse)
+                matches!(
+                    rejection.kind,
+                    RejectionKind::LogFull
+                        | RejectionKind::HomeUnreachable
+                        | RejectionKind::InUse
+                        | RejectionKind::NotRecorded
+                )
             }),
             _ => false,
         };

@@ -130,6 +130,9 @@ pub struct Config {
     /// Whether a leaf broker keeps the durable events that no other broker wants in its log, instead of sending them
     /// upstream. Replays and durable subscriptions still fetch them from there.
     pub keep_unwanted_local: bool,
+    /// Whether a broker without a working log declares its reliable stream at its start, so that it accepts its first
+    /// reliable event while it is cut off. Its crash is then a gap even without such an event.
+    pub declares_reliable: bool,
     /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`], the
     /// leaf asks for leases of five intervals, and renews them just before every fourth heartbeat.
     pub keep_alive: Duration,
@@ -203,6 +206,7 @@ impl Default for Config {
             retention_age: None,
             retained: RetainedConfig::default(),
             keep_unwanted_local: false,
+            declares_reliable: false,
             keep_alive: Duration::ZERO,
             run: RunConfig::default(),
             client_ids: ClientIds::default(),

@@ -39,12 +39,7 @@ impl<P> PublicationQueue<P> {
         self.queue.front().map(|(.., deadline)| *deadline)
     }
 
-    /// Queues a publication for at most [`Config::publish_wait`], or refuses it if the queue is full.
-    pub(crate) fn push(&mut self, publisher: P, event: &Event, now: Time, config: &Config) -> Result<(), Refusal> {
-        self.push_until(publisher, event, now + config.publish_wait, config)
-    }
-
-    /// As [`PublicationQueue::push`], with another deadline.
+    /// Queues a publication until a deadline, or refuses it if the queue is full.
     pub(crate) fn push_until(
         &mut self,
         publisher: P,

@@ -1,7 +1,7 @@
 //! The entries of the roster, and the messages about them. A message is a [signal](super::Signal) whose content is in
 //! bincode. The log stores entries too, so their encoding never changes.
 
-use super::{Profile, PublishBound, Stream, content, is_same_run};
+use super::{PositionKind, Profile, PublishBound, Stream, content, is_same_run};
 use crate::{BrokerId, Position};
 
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,8 @@ pub(crate) struct RosterEntry {
     pub(crate) is_archiving: bool,
     /// Its last goodbye, which may be from an earlier incarnation.
     pub(crate) goodbye: Option<Goodbye>,
-    /// The end of a leaf's last reliable stream that had events and a goodbye, or 0.0.
+    /// The end of its last reliable stream that had events and a goodbye, or the start of a later run that has
+    /// [declared](crate::streams::sources) its stream. It is 0.0 if there is neither.
     pub(crate) reliable_end: Position,
     /// The time since the last contact, when the entry was sent or stored.
     pub(crate) age: Duration,
@@ -99,6 +100,42 @@ impl RosterEntry {
         self.revision.number == 1
     }
 
+    /// The run that has declared a reliable stream, unless it has said goodbye.
+    pub(crate) fn declared_run(&self) -> Option<u64> {
+        (self.reliable_end.is_set() && !self.reliable_end.is_entry()).then_some(self.reliable_end.incarnation)
+    }
+
+    /// The positions that enclose the last run which has ended, and may have had reliable events.
+    pub(crate) fn ended_run(&self) -> Option<[Position; 2]> {
+        let end = self.reliable_end;
+        match self.declared_run() {
+            Some(run) => (run < self.incarnation).then(|| [end, Position::start_of(run + 1)]),
+            None => end.is_entry().then(|| [Position::start_of(end.incarnation), end]),
+        }
+    }
+
+    /// Records a goodbye, and the end of its reliable events.
+    pub(crate) fn note_goodbye(&mut self, goodbye: Goodbye) {
+        self.goodbye = Some(goodbye);
+        let head = goodbye.heads[Stream::Reliable as usize];
+        if head.is_entry() {
+            self.reliable_end = head;
+        } else if self.declared_run() == Some(goodbye.incarnation) {
+            self.reliable_end = Position::default();
+        }
+    }
+
+    /// Keeps what an earlier entry says about reliable events, if this one says nothing. A broker without a log does not
+    /// remember its runs.
+    pub(crate) fn inherit_reliable_end(&mut self, earlier: &RosterEntry) {
+        if self.reliable_end.is_unset() {
+            self.reliable_end = earlier.reliable_end;
+        }
+        if let Some(goodbye) = self.goodbye.filter(|it| self.declared_run() == Some(it.incarnation)) {
+            self.note_goodbye(goodbye);
+        }
+    }
+
     /// The goodbye, unless the broker has been connected since.
     pub(crate) fn final_goodbye(&self) -> Option<Goodbye> {
         self.goodbye.filter(|goodbye| goodbye.incarnation == self.incarnation)
@@ -108,9 +145,15 @@ impl RosterEntry {
 /// See the [module documentation](self).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RosterMessage {
-    /// A leaf introduces itself on a new path.
-    Hello { name: String, has_log: bool },
-    /// A leaf stops, or the core broker above it.
+    /// A leaf introduces itself on a new path, and again when it declares its reliable stream.
+    Hello {
+        name: String,
+        has_log: bool,
+        /// It is encoded after the message.
+        #[serde(skip)]
+        has_declared: bool,
+    },
+    /// A leaf stops, or the core broker above it. A leaf also repeats the goodbye of an earlier run.
     Goodbye(Goodbye),
     /// Another process has used a leaf's key. If this incarnation is still running, there are two.
     KeyUsed { incarnation: u64 },
@@ -137,10 +180,10 @@ pub(crate) enum RosterMessage {
 impl RosterMessage {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = content::encode(self);
-        if let RosterMessage::Entries { profiles, .. } = self
-            && !profiles.is_empty()
-        {
-            bytes.extend(content::encode(profiles));
+        match self {
+            RosterMessage::Entries { profiles, .. } if !profiles.is_empty() => bytes.extend(content::encode(profiles)),
+            RosterMessage::Hello { has_declared: true, .. } => bytes.extend(content::encode(&true)),
+            _ => {}
         }
         bytes
     }
@@ -148,8 +191,10 @@ impl RosterMessage {
     /// Unreadable profiles count as missing, so that the entries still arrive.
     pub(super) fn read(bytes: &[u8]) -> Option<RosterMessage> {
         let (mut message, rest) = content::decode_first(bytes)?;
-        if let RosterMessage::Entries { profiles, .. } = &mut message {
-            *profiles = content::decode(rest).unwrap_or_default();
+        match &mut message {
+            RosterMessage::Entries { profiles, .. } => *profiles = content::decode(rest).unwrap_or_default(),
+            RosterMessage::Hello { has_declared, .. } => *has_declared = content::decode(rest).unwrap_or_default(),
+            _ => {}
         }
         Some(message)
     }

@@ -9,7 +9,7 @@ use super::notes::Note;
 use crate::context::{Context, Timer};
 use crate::envelope::{Goodbye, PositionKind, RosterEntry, RosterState, Stream};
 use crate::overlay::interest::Network;
-use crate::{BrokerId, Time};
+use crate::{BrokerId, Position, Time};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -24,6 +24,12 @@ impl RosterRecord {
     /// The time since the last recorded contact.
     pub(crate) fn age(&self, cx: &Context) -> Duration {
         self.entry.age.saturating_add(self.known_for(cx))
+    }
+
+    /// The positions that enclose the last run which has ended and may have had reliable events, and the least age of
+    /// its end. That run has either said goodbye, or has declared its stream and been followed by another.
+    pub(crate) fn ended_reliable_run(&self, cx: &Context) -> Option<([Position; 2], Duration)> {
+        Some((self.entry.ended_run()?, self.age(cx)))
     }
 
     /// The running time since this broker recorded the entry.
@@ -109,7 +115,7 @@ impl Journal {
         true
     }
 
-    /// Stores this broker's last entry. Its next run shows the goodbye to the readers that have stopped earlier.
+    /// Stores this broker's last entry. Its later runs show the goodbye to the readers that have missed it.
     pub(crate) fn store_own_goodbye(&mut self, entry: RosterEntry, cx: &mut Context) {
         if self.records_lineage() {
             let record = RosterRecord { entry, at: cx.uptime() };

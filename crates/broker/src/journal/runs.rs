@@ -91,26 +91,23 @@ impl Journal {
         }
     }
 
-    /// Whether a reliable event may be acknowledged now. The first call of an incarnation stores the marker, which lets
-    /// the next start report those events to the readers that have never heard of them.
+    /// Whether the marker of a reliable event is stored. The first call of an incarnation appends it. It lets the next
+    /// start report those events to the readers that have never heard of them. The log must record its lineage.
     pub(crate) fn mark_reliable_events(&mut self, event: &Event, net: &mut Network) -> bool {
-        if !self.records_lineage() {
-            return true;
-        }
         if self.extend_marker(event, net) {
             self.awaited_marker = self.last_appended();
         }
         self.awaited_marker <= self.stored
     }
 
-    /// Lets reliable events pass without their marker, because the disk has not stored it in time.
-    pub(crate) fn stop_waiting_for_marker(&mut self) {
-        self.awaited_marker = Position::default();
+    /// Whether the next start will find the marker, and so report the reliable events.
+    pub(crate) fn has_marker(&self) -> bool {
+        self.records_lineage() && self.ledger.lineage.unconfirmed_reliable.is_some()
     }
 
     /// Clears the marker, because all readers have the reliable events or have been notified of their loss.
     pub(crate) fn confirm_reliable_events(&mut self, cx: &mut Context) {
-        if self.ledger.lineage.unconfirmed_reliable.is_some() && self.records_lineage() {
+        if self.has_marker() {
             self.append(&LogRecord::ReliableEvents { are_confirmed: true }, None, OnCommit::Nothing, cx);
         }
     }

@@ -53,7 +53,7 @@ impl Streams {
     }
 
     pub(crate) fn note_purge(&mut self, broker: BrokerId, net: &mut Network) {
-        self.sources.note_purge(broker);
+        self.sources.note_purge(broker, &self.journal, &net.cx);
         self.sources.review_purged(broker, &self.journal, net);
     }
 

@@ -60,6 +60,7 @@ impl Streams {
         self.update_archive(net);
         self.readers.watch_stored_sources(net);
         self.roster.on_started(&mut self.journal, net);
+        self.declare_if_configured(net);
     }
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
@@ -166,20 +167,10 @@ impl Streams {
             let state = record.entry.state;
             let is_leaf = record.entry.is_leaf();
             let incarnation = record.entry.incarnation;
-            // Only while the leaf is stopped does the age of an entry show whether its run was before this broker's time.
-            let has_new_goodbye = match &before {
-                Some(before) => before.reliable_end != record.entry.reliable_end,
-                None => state == RosterState::Stopped && record.age(&net.cx) < self.journal.subscribed_since(&net.cx),
-            };
             let has_restarted = before.as_ref().is_some_and(|it| it.incarnation < incarnation);
             let before = before.map(|it| it.state);
-            if is_leaf
-                && has_new_goodbye
-                && let Some(skipped) = self.readers.unheard_run(broker, &self.journal, &net.cx)
-            {
-                self.report_gap((broker, Stream::Reliable), skipped, local, net);
-            }
-            self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
+self.review_unheard_runs(broker, local, net);
+self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
             if is_leaf && has_restarted {
                 // A leaf that has stopped with a lost goodbye offers no reliable stream that would end the last one.
                 self.on_source_restarted(broker, incarnation, local, net);

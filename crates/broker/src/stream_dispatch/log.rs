@@ -57,6 +57,7 @@ impl Streams {
         self.durables.on_storage_failed(reason, &mut self.journal, &mut net.cx);
         self.update_archive(net);
         self.sources.answer_calls(&mut self.journal, net);
+        self.declare_if_configured(net);
         self.publish_queued(local, net);
     }
 

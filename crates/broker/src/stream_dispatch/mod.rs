@@ -4,6 +4,7 @@ mod archive;
 mod calls;
 mod copies;
 mod feed;
+mod declarations;
 mod fleet;
 mod leaves;
 mod log;
@@ -391,7 +392,8 @@ impl Streams {
                 self.roster.on_message_from_leaf(from, *message, &mut self.journal, net)
             }
             Signal::Roster(message) => {
-                self.roster.on_message_from_core(from, *message, &mut self.pacer, &mut self.journal, net)
+                self.roster.on_message_from_core(from, *message, &mut self.pacer, &mut self.journal, net);
+                self.publish_queued(local, net)
             }
             Signal::Archive(message) if !is_leaf && !is_from_leaf => self.on_archive_message(from, *message, net),
             Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, net),

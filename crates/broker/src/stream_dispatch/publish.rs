@@ -26,6 +26,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
+        self.declare_for(event, net);
         if self.sources.admit(publisher, event, &mut self.journal, net)? {
             self.publish_now(publisher, event, local, net);
         }
@@ -34,6 +35,7 @@ impl Streams {
 
     /// Publishes the queued reliable events for which there is room, or whose deadline has passed.
     pub(crate) fn publish_queued(&mut self, local: &mut Recipients, net: &mut Network) {
+        self.review_declaration(net);
         while let Some((publisher, event)) = self.sources.admit_queued(&mut self.journal, net) {
             self.publish_now(publisher, &event, local, net);
         }
@@ -130,7 +132,8 @@ impl Streams {
             Some(event) => {
                 if let Some(event) = self.durables.publish_for_session(record, event.unshared(), &mut self.journal, net)
                 {
-                    self.send_reliable(net.cx.next_event_id(), &event, local, net);
+self.declare_for(&event, net);
+self.send_reliable(net.cx.next_event_id(), &event, local, net);
                 }
             }
             None => self.journal.append_session(record, &mut net.cx),

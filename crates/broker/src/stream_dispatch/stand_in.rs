@@ -152,6 +152,7 @@ impl Streams {
             return net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + COPY_TIME));
         }
         self.check_stand_in(origin.0, net);
+        self.give_up_unheard_run(origin, local, net);
         self.on_give_up_due(origin, local, net);
     }
 

@@ -47,6 +47,10 @@ pub struct Settings {
     /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
     /// keeps them and refuses publishers while the log is too large. Default: `evict`.
     pub retention_policy: RetentionPolicy,
+    /// Whether a broker without a working data directory tells its neighbours at its start that it will have reliable
+    /// events. It then accepts the first one while it is cut off, and its crash is always a gap. A broker with an MQTT
+    /// gateway does that in any case. Default: false.
+    pub declare_reliable: bool,
     /// Whether a leaf broker keeps the durable events that no subscriber wants in its own log, instead of sending them
     /// to its parent. A later replay fetches them from there. Default: false.
     pub keep_unwanted_local: bool,
@@ -141,6 +145,7 @@ impl Default for Settings {
             retention_age: None,
             log_days: DEFAULT_LOG_DAYS,
             retention_policy: RetentionPolicy::Evict,
+            declare_reliable: false,
             keep_unwanted_local: false,
             keep_forbidden_local: false,
             leaf_teams_and_rates: false,
@@ -183,6 +188,7 @@ const NAMES: &[&str] = &[
     "retention_size",
     "retention_age",
     "retention_policy",
+    "declare_reliable",
     "keep_unwanted_local",
     "keep_forbidden_local",
     "leaf_teams_and_rates",

@@ -108,6 +108,7 @@ fn core_config(mut config: Config, context: &LoopContext, clock: RunClock) -> Co
     config.retention_size = Some(settings.log_bytes);
     config.retention_age = Some(settings.max_age());
     config.keep_unwanted_local = settings.keep_unwanted_local;
+    config.declares_reliable = settings.declare_reliable || settings.expects_mqtt;
     config.client_ids = settings.client_ids;
     if settings.archive {
         let archive = config.archive.get_or_insert_default();

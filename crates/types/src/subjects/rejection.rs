@@ -45,9 +45,11 @@ pub enum RejectionKind {
     Unknown,
     /// The hubs have not confirmed in time that they have stored a leaf's durable events.
     NotUploaded,
+    /// Neither the broker's disk nor a neighbour has recorded in time that the broker has reliable events.
+    NotRecorded,
 }
 
-const CODES: [(RejectionKind, &str); 11] = [
+const CODES: [(RejectionKind, &str); 12] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -59,6 +61,7 @@ const CODES: [(RejectionKind, &str); 11] = [
     (RejectionKind::HomeUnreachable, "home-unreachable"),
     (RejectionKind::KeyReused, "key-reused"),
     (RejectionKind::NotUploaded, "not-uploaded"),
+    (RejectionKind::NotRecorded, "not-recorded"),
 ];
 
 impl RejectionKind {

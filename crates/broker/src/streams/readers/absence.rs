@@ -4,8 +4,8 @@
 //! 2. An absent leaf with a log is awaited without a gap.
 //! 3. A source that is retired, or has been absent for longer than it is expected, is **dismissed**. It is then given
 //!    up unless rule 1 applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
-//! 4. A leaf's goodbye is a gap if it names a reliable stream that this broker was never offered. The leaf cannot know
-//!    that, because it sees only its proxy.
+//! 4. The end of a run with reliable events is a gap if this broker was never offered its stream. The source cannot
+//!    know that if it is a leaf, which sees only its proxy, or if it has no log.
 
 use super::cursor::{Cursor, Discovery, Ending, Presence};
 use super::{Readers, Skipped};
@@ -16,6 +16,18 @@ use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+impl Cursor {
+    /// Whether the reliable run with this start has been offered here, or lies in a reported gap. The prompt of a later
+    /// run proves neither, because it can overtake the roster.
+    fn has_heard_of(&self, start: Position) -> bool {
+        let has_passed = self.start.offset >= start
+            || self.ending.is_some_and(|it| it.next > start)
+            || self.losses.is_some_and(|it| it.until > start);
+        self.prompted_in == start.incarnation || self.prompted_in > start.incarnation && has_passed
+    }
+}
 
 impl Readers {
     /// Ends a reliable stream without a gap, if it has been read up to the goodbye of its incarnation.
@@ -24,7 +36,12 @@ impl Readers {
         let goodbye = journal.roster_record(source).and_then(|it| it.entry.goodbye);
         let Some((cursor, goodbye)) = self.cursors.get_mut(&origin).zip(goodbye) else { return };
         let next = Position::start_of(goodbye.incarnation.saturating_add(1));
-        if cursor.prompt < next && cursor.offset.is_entry() && goodbye.is_reached(Stream::Reliable, cursor.offset) {
+        let has_all = match goodbye.heads[Stream::Reliable as usize] {
+            head if head.is_entry() => cursor.offset.is_entry() && goodbye.is_reached(Stream::Reliable, cursor.offset),
+            // A declared stream can end without an event.
+            head => head.is_set() && cursor.prompt.incarnation == head.incarnation && !cursor.offset.is_entry(),
+        };
+        if cursor.prompt < next && has_all {
             cursor.ending = Some(Ending { last: cursor.offset, next });
             cursor.offset = next;
             self.close_run(source, next);
@@ -46,17 +63,25 @@ impl Readers {
             && journal.roster_record(source).is_none_or(|it| !it.entry.is_leaf() && it.entry.incarnation < incarnation)
     }
 
-    /// The reliable events before a source's goodbye, if this broker has never been prompted for their run.
+    /// The reliable events of a source's last ended run, if this broker has never been prompted for it.
     pub(crate) fn unheard_run(&self, source: BrokerId, journal: &Journal, cx: &Context) -> Option<Skipped> {
-        let record = journal.roster_record(source)?;
-        let head = record.entry.reliable_end;
-        let is_wanted = record.age(cx) < journal.first_contact_span(Stream::Reliable, cx);
+        let (between, age) = journal.roster_record(source)?.ended_reliable_run(cx)?;
+        let is_wanted = age < journal.first_contact_span(Stream::Reliable, cx);
+        let has_heard = self.cursors.get(&(source, Stream::Reliable)).is_some_and(|it| it.has_heard_of(between[0]));
+        (is_wanted && !has_heard).then(|| Skipped { between, lost: None, latest: cx.latest_publish_time(age) })
+    }
+
+    /// The time for which a source may be absent, if its last run has declared a stream that has not been offered here.
+    pub(crate) fn patience_with_declared_run(
+        &self,
+        source: BrokerId,
+        journal: &Journal,
+        cx: &Context,
+    ) -> Option<Duration> {
+        let entry = &journal.roster_record(source).filter(|_| source != cx.identity.id)?.entry;
         let prompted_in = self.cursors.get(&(source, Stream::Reliable)).map(|it| it.prompted_in);
-        (is_wanted && head.is_entry() && prompted_in < Some(head.incarnation)).then(|| Skipped {
-            between: [Position { number: 0, ..head }, head],
-            lost: None,
-            latest: cx.latest_publish_time(record.age(cx)),
-        })
+        let is_unheard = entry.declared_run() == Some(entry.incarnation) && prompted_in < Some(entry.incarnation);
+        is_unheard.then_some(if entry.is_leaf() { cx.config.stream_age } else { cx.config.grace })
     }
 
     /// Whether a source has said goodbye, and this broker needs no more of one of its streams.
@@ -68,6 +93,7 @@ impl Readers {
         match self.cursors.get(&(source, stream)) {
             Some(it) if stream == Stream::Reliable && it.has_ended() => it.offset > head,
             Some(it) => it.prompt.incarnation <= goodbye.incarnation && goodbye.is_reached(stream, it.offset),
+            None if stream == Stream::Reliable && !head.is_entry() => true,
             None => head.is_unset() || record.age(cx) >= journal.subscribed_since(cx),
         }
     }

@@ -31,6 +31,8 @@ pub(super) const UNNUMBERED: u64 = 0;
 pub(crate) struct Exchange {
     neighbours: BTreeMap<BrokerId, Neighbour>,
     last_batch: u64,
+    /// Whether a neighbour has acknowledged this broker's entry since its last change.
+    pub(super) is_own_entry_known: bool,
     /// The neighbours behind quiet links, unless the forest has to be computed again.
     quiet: Option<BTreeSet<BrokerId>>,
 }
@@ -95,6 +97,7 @@ impl Exchange {
         if is_core {
             self.on_forest_changed(&mut net.cx);
         }
+        self.is_own_entry_known &= broker != net.cx.identity.id;
         let linked: BTreeSet<BrokerId> = net.router.neighbours().collect();
         self.neighbours.retain(|id, _| linked.contains(id));
         for id in linked.into_iter().filter(|id| Some(*id) != except) {
@@ -141,7 +144,8 @@ impl Exchange {
 
     pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
         let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.number == batch) else { return };
-        let Neighbour { unsent, held, .. } = std::mem::take(neighbour);
+        let Neighbour { unsent, held, in_flight, .. } = std::mem::take(neighbour);
+        self.is_own_entry_known |= in_flight.brokers.contains(&cx.identity.id) && !unsent.contains(&cx.identity.id);
         *neighbour = Neighbour { has_answered: true, unsent, held, ..Default::default() };
         cx.timers.set(Timer::SendRoster(from), None);
         neighbour.schedule(from, cx);

@@ -8,6 +8,7 @@
 //!    merely overdue.
 //! 5. A leaf has a duplicate key if it still answers after another incarnation has used that key.
 //! 6. The [profile](profiles) of a leaf travels with its entry.
+//! 7. An entry remembers the last [run with reliable events](reliable_runs).
 //!
 //! The [readers](super::readers) decide from the entries whether an absence is a gap.
 
@@ -19,10 +20,12 @@ mod invariants;
 mod listing;
 mod profiles;
 mod regions;
+mod reliable_runs;
 mod standing;
 
 pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
+pub(crate) use reliable_runs::say_hello;
 
 use super::archive::is_archiving;
 use super::pacing::Pacer;
@@ -38,6 +41,7 @@ use crate::overlay::interest::Network;
 use crate::{BrokerId, LinkId, Position, Problem, Time};
 use backlog::BacklogReport;
 use exchange::Exchange;
+use reliable_runs::ReliableRuns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -63,6 +67,7 @@ pub(crate) struct Roster {
     /// The renewed invitations that the driver has for each leaf.
     renewed: BTreeMap<BrokerId, Vec<crate::LeafInvitation>>,
     pub(crate) backlog: BacklogReport,
+    reliable_runs: ReliableRuns,
 }
 
 /// Whether this broker keeps a roster.
@@ -121,12 +126,6 @@ fn own_entry(state: RosterState, journal: &Journal, net: &Network) -> RosterEntr
     }
 }
 
-/// Introduces this leaf to its hub.
-pub(crate) fn say_hello(pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-    let name = printable(&net.cx.config.name);
-    send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log() }, pacer, net);
-}
-
 /// Tells an attached leaf that an earlier incarnation with its key tries to attach on another link.
 pub(crate) fn check_key(link: LinkId, net: &mut Network) {
     let leaves = &net.interest.leaves;
@@ -153,6 +152,7 @@ impl Roster {
     fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
         let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.clone()));
         self.remember_bound(id, journal);
+        self.note_reliable_run(&entry, journal, &net.cx);
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
             self.exchange.queue(id, from, journal, net);
@@ -197,14 +197,18 @@ impl Roster {
 
     /// Sends this broker's goodbye.
     pub(crate) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
-        if !is_kept(&net.cx) {
-            return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
+        let mut entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, net) };
+        // A marker reports the run itself, and spares the subscribers that its scope cannot concern.
+        if !journal.has_marker() {
+            entry.note_goodbye(goodbye);
         }
-        let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, net) };
         if goodbye.heads[Stream::Reliable as usize].is_entry() {
             journal.store_own_goodbye(entry.clone(), &mut net.cx);
         }
-        self.exchange.send_last(entry, pacer, journal, net);
+        match is_kept(&net.cx) {
+            true => self.exchange.send_last(entry, pacer, journal, net),
+            false => send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net),
+        }
     }
 
     fn connect(&mut self, leaf: BrokerId, incarnation: u64, hub: BrokerId, journal: &mut Journal, net: &mut Network) {
@@ -236,6 +240,7 @@ impl Roster {
             send_down(link, leaf, RosterMessage::KeyUsed { incarnation }, net);
         }
         if known != Some(incarnation) {
+            self.note_missing_goodbye(leaf, incarnation, journal);
             self.connect(leaf, incarnation, net.cx.identity.id, journal, net);
         }
     }
@@ -303,12 +308,14 @@ impl Roster {
         let Some(&incarnation) = self.leaves.get(&leaf) else { return };
         let hub = net.cx.identity.id;
         match message {
-            RosterMessage::Hello { name, has_log } => {
+            RosterMessage::Hello { name, has_log, has_declared } => {
                 let entry = revise(leaf, RosterState::Connected, Some(incarnation), journal, &net.cx);
                 let (name, is_transient) = (printable(&name), !has_log);
                 let is_first = journal.roster_record(leaf).is_some_and(|it| it.entry.precedes_hello());
-                if is_first || (&entry.name, entry.is_transient) != (&name, is_transient) {
-                    self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
+                let reliable_end = if has_declared { Position::start_of(incarnation) } else { entry.reliable_end };
+                let has_changed = (&entry.name, entry.is_transient) != (&name, is_transient);
+                if is_first || has_changed || reliable_end != entry.reliable_end {
+                    self.put(RosterEntry { hub, name, is_transient, reliable_end, ..entry }, None, journal, net);
                 }
                 if journal.profile(leaf).is_some() {
                     self.set_backlog(leaf, 0, journal, net);
@@ -318,11 +325,11 @@ impl Roster {
             RosterMessage::Goodbye(goodbye) if goodbye.incarnation >= incarnation => {
                 self.leaves.remove(&leaf);
                 self.confirm_bound(leaf, Position::start_of(goodbye.incarnation.saturating_add(1)), journal, net);
-                let entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
-                let head = goodbye.heads[Stream::Reliable as usize];
-                let reliable_end = if head.is_entry() { head } else { entry.reliable_end };
-                self.put(RosterEntry { hub, goodbye: Some(goodbye), reliable_end, ..entry }, None, journal, net);
+                let mut entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
+                entry.note_goodbye(goodbye);
+                self.put(RosterEntry { hub, ..entry }, None, journal, net);
             }
+            RosterMessage::Goodbye(goodbye) => self.on_repeated_goodbye(leaf, goodbye, journal, net),
             RosterMessage::DuplicateKey => {
                 self.note_duplicate(leaf, &mut net.cx);
                 if !journal.roster_record(leaf).is_some_and(|it| it.is_online(net)) {
@@ -390,6 +397,9 @@ impl Roster {
             (entry.state, entry.incarnation) = (RosterState::Connected, running);
             entry.goodbye.take_if(|it| it.incarnation >= running);
             entry.revision.number = revision.number.saturating_add(1);
+        }
+        if let Some(earlier) = journal.roster_record(id) {
+            entry.inherit_reliable_end(&earlier.entry);
         }
         let is_corrected = entry.revision != revision;
         self.put(entry, Some(from).filter(|_| !is_corrected), journal, net);

@@ -1,12 +1,19 @@
-//! Holds reliable publications back until the stream has room and its [marker](super::unconfirmed) is stored.
+//! Holds reliable publications back until the stream has room and there is evidence of them: a stored
+//! [marker](super::unconfirmed), or an answered [declaration](super::declaration). Without evidence, they are refused.
 
 use super::Sources;
-use crate::context::{Context, Timer};
+use crate::context::{Context, Timer, stretch};
 use crate::envelope::{Stream, max_event_bytes};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
-use crate::{ClientId, Position, Refusal, RequestId, Time};
+use crate::{ClientId, Position, Refusal, RejectionKind, RequestId, Time};
 use enroute_filter::Event;
+
+const NO_MARKER: &str = "the broker's disk has not recorded in time that there are reliable events, so a crash could lose \
+                         this one without a gap; check the disk, and publish again";
+const NO_ANSWER: &str = "this broker has no working data directory and is cut off, so a crash could lose its first \
+                         reliable event without a gap; publish again when it is connected, or start it with \
+                         `data_dir` or `declare_reliable = true`";
 
 impl Sources {
     /// Returns true if a reliable event may be published now, and otherwise queues it.
@@ -20,27 +27,50 @@ impl Sources {
         if event.as_bytes().len() > max_event_bytes() {
             return Err(Refusal::Limit { what: "bytes of a reliable event".into(), limit: max_event_bytes() as u64 });
         }
-        if self.publications.is_empty() && journal.mark_reliable_events(event, net) && self.make_room(event, net) {
+        let has_evidence = self.secure_evidence(event, journal, net);
+        if self.publications.is_empty() && has_evidence && self.make_room(event, net) {
             return Ok(true);
         }
-        self.publications.push(publisher, event, net.cx.now, &net.cx.config)?;
-        net.cx.timers.start(Timer::StreamBufferDeadline, net.cx.now + net.cx.config.publish_wait);
+        let mut wait = net.cx.config.publish_wait;
+        if self.lacks_evidence(journal, &net.cx) {
+            wait = stretch(wait, net.cx.round_trips.across_core().max(net.uplink_round_trip()));
+        }
+        self.publications.push_until(publisher, event, net.cx.now + wait, &net.cx.config)?;
+        net.cx.timers.start(Timer::StreamBufferDeadline, net.cx.now + wait);
         Ok(false)
     }
 
-    /// Takes the oldest queued event if there is room for it, or its deadline has passed.
+    /// Whether a crash would leave a trace of an event. It appends the marker that the event needs.
+    fn secure_evidence(&mut self, event: &Event, journal: &mut Journal, net: &mut Network) -> bool {
+        let has_evidence = match journal.records_lineage() {
+            true => journal.mark_reliable_events(event, net),
+            false if !self.lacks_evidence(journal, &net.cx) || net.interest.is_local(event) => return true,
+            false => self.declaration.is_alone(journal, net),
+        };
+        if has_evidence {
+            self.note_evidence(&net.cx);
+        }
+        has_evidence
+    }
+
+    /// Takes the oldest queued event if there is room for it, or its deadline has passed. It refuses those that have
+    /// no evidence by then.
     pub(crate) fn admit_queued(
         &mut self,
         journal: &mut Journal,
         net: &mut Network,
     ) -> Option<((ClientId, RequestId), Event)> {
-        let (event, deadline) = self.publications.front()?;
-        if !journal.mark_reliable_events(&event, net) {
-            if net.cx.now < deadline {
+        let (event, deadline) = loop {
+            let (event, deadline) = self.publications.front()?;
+            if self.secure_evidence(&event, journal, net) {
+                break (event, deadline);
+            } else if net.cx.now < deadline {
                 return None;
             }
-            journal.stop_waiting_for_marker();
-        }
+            let (client, request) = self.publications.pop()?;
+            let cause = if journal.records_lineage() { NO_MARKER } else { NO_ANSWER };
+            net.cx.refuse(client, request, RejectionKind::NotRecorded.refusal(cause));
+        };
         if !self.make_room(&event, net) {
             if net.cx.now < deadline {
                 return None;

@@ -5,6 +5,7 @@
 
 mod admission;
 mod allowance;
+mod declaration;
 mod invariants;
 mod leaf_fetch;
 mod leaf_proxy;
@@ -40,6 +41,7 @@ use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, Request,
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Time};
+use declaration::Declaration;
 use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
 use lower_readers::LowerReaders;
@@ -72,6 +74,7 @@ pub(crate) struct Sources {
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
     publications: PublicationQueue<(ClientId, RequestId)>,
     unconfirmed: Unconfirmed,
+    declaration: Declaration,
     /// The responses that continue when they get credit or their queues have drained.
     paused: BTreeMap<Destination, BTreeMap<Flow, Response>>,
     /// The responses that wait for a read from the log, by its number.

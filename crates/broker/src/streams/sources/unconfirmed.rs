@@ -67,7 +67,8 @@ impl Sources {
         }
     }
 
-    pub(crate) fn note_purge(&mut self, broker: BrokerId) {
+    pub(crate) fn note_purge(&mut self, broker: BrokerId, journal: &Journal, cx: &Context) {
+        self.declaration.note_purge(broker, journal, cx);
         self.unconfirmed.has_purged |= !self.unconfirmed.departed.contains_key(&broker);
     }
 
@@ -80,7 +81,7 @@ impl Sources {
         let is_informed = |broker: BrokerId| {
             // A broker becomes a reader only when it has answered the scope.
             let reader = source.readers.get(&broker).filter(|it| it.state != ReaderState::Prompted);
-            let has_fetched = reader.is_some_and(|it| is_settled || it.acked >= source.head());
+            let has_fetched = reader.is_some_and(|it| is_settled && !it.is_due() || it.acked >= source.head());
             departed.get(&broker) == Some(&source.head()) || topology.route(broker).is_some() && has_fetched
         };
         let others = topology.link_states().map(|(it, _)| it.origin).chain(departed.keys().copied());
@@ -106,6 +107,10 @@ impl Sources {
 
     /// Asks those readers for their acknowledgements, which they would otherwise delay by up to two seconds.
     pub(crate) fn request_acknowledgements(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        // A reader that wanted none of the last events may have restarted unnoticed, and with other filters.
+        if net.interest.uplink.is_none() && self.serves(net.cx.own_stream(Stream::Reliable)) {
+            self.advance_idle_readers(net.cx.own_stream(Stream::Reliable), pacer, net);
+        }
         for broker in Vec::from_iter(self.unacknowledging_readers(net)) {
             self.remind(net.cx.own_stream(Stream::Reliable), broker, pacer, net);
         }

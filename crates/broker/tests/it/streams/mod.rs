@@ -13,6 +13,7 @@ mod delays;
 pub(crate) mod durable;
 mod eviction;
 mod feeds;
+mod evidence;
 mod filter_sets;
 mod fleet;
 mod forbidden;

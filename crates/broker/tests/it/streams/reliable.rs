@@ -155,6 +155,8 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
     for value in 2..=kept as i64 {
         publish(&mut world, line[0], value);
     }
+    // The broker in the middle wants no event, and acknowledges its position only when it is reminded.
+    world.advance(SETTLE_TIME);
     let before = world.now;
     publish(&mut world, line[0], 1 + kept as i64);
     assert!(world.now.since(before) < Duration::from_millis(10), "the first event has been taken");
