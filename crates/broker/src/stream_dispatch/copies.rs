@@ -11,7 +11,6 @@ use crate::envelope::{LOCAL_CHAIN, Stream};
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::{ANY_TIME, Passage};
 use crate::recipients::Recipients;
-use crate::streams::shared::core_of;
 use crate::{EventId, LinkId, Position};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -51,7 +50,10 @@ impl Streams {
         if stream == Stream::Reliable && !net.interest.is_authorized(id.origin, &event, &mut net.cx) {
             return;
         }
-        let passage = Passage { chain, ..Passage::of(stream) };
+        // The site's own events stay direct for the subscriptions that are not tracked.
+        let is_direct = is_from_site(id, chain, net);
+        let fed = if is_direct { Vec::new() } else { self.leaf_streams.children.fed_links(stream, &event, net) };
+        let passage = Passage { chain, fed: &fed, ..Passage::of(stream) };
         // This leaf has delivered its own events already. One that was late on an old path can return after a restart.
         if id.origin == net.cx.identity.id {
             return local.clients.repeat_to_leaves(id, &event, passage, net);
@@ -75,9 +77,8 @@ impl Streams {
         local: &mut Recipients,
         net: &Network,
     ) -> bool {
-        let is_above = |path: &[_]| id.origin != core_of(net) && path.contains(&id.origin);
-        let is_from_site = passage.chain.is_some() || net.interest.uplink.iter().any(|it| is_above(it.last_path()));
-        let is_direct = self.leaf_streams.has_old_path() && (stream == Stream::Reliable || is_from_site);
+        let is_direct =
+            self.leaf_streams.has_old_path() && (stream == Stream::Reliable || is_from_site(id, passage.chain, net));
         if is_direct || passage.chain == Some(LOCAL_CHAIN) {
             return false;
         }
@@ -114,4 +115,10 @@ impl Streams {
         self.note_delivered(event);
         reached + local.clients.deliver_published_by(id, event, passage, ANY_TIME, net).total()
     }
+}
+
+/// Whether a copy comes directly from a leaf of this site: from one on the path, or through one.
+fn is_from_site(id: EventId, chain: Option<Position>, net: &Network) -> bool {
+    let is_above = |path: &[_]| path.split_last().is_some_and(|(_, leaves)| leaves.contains(&id.origin));
+    chain.is_some() || net.interest.uplink.iter().any(|uplink| is_above(uplink.last_path()))
 }

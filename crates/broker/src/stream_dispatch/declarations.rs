@@ -6,6 +6,7 @@ use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::base::base;
 use crate::streams::readers::GivenUp;
 use crate::streams::shared::core_of;
 use crate::{BrokerId, Position};
@@ -29,6 +30,7 @@ impl Streams {
 
     fn declare(&mut self, net: &mut Network) {
         if self.sources.declare(&mut self.pacer, net) {
+            self.reliable_feeds.add_replay_source(net.cx.identity.id, base!(self), net);
             self.roster.declare(&self.sources, &mut self.pacer, &mut self.journal, net);
             if net.interest.uplink.is_some() {
                 self.sources.send_stream_upstream(Stream::Reliable, outlets!(self), net);
@@ -61,7 +63,7 @@ impl Streams {
         if self.roster.take_ended_run(source)
             && let Some(skipped) = self.readers.unheard_run(source, &self.journal, &net.cx)
         {
-            self.report_gap(origin, skipped, local, &mut net.cx);
+            self.report_gap(origin, skipped, local, net);
         }
         if let Some(timeout) = self.readers.patience_with_declared_run(source, &self.journal, &net.cx) {
             net.cx.timers.start(Timer::SourceUnreachable(origin), net.cx.now + timeout);
@@ -77,6 +79,7 @@ impl Streams {
         if record.is_online(net) {
             net.cx.timers.start(Timer::SourceUnreachable(origin), net.cx.now + timeout);
         } else if record.age(&net.cx) < self.journal.subscribed_since(&net.cx) {
+            self.reliable_feeds.add_replay_source(origin.0, base!(self), net);
             self.report_given_up(origin, GivenUp { offset: Position::default(), is_from_log: false }, local, net);
         }
     }

@@ -130,6 +130,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let (latest, age) = (net.cx.latest_publish_time(running), self.leaf_streams.total_age(stream, running));
+        self.durables.retained.note_late(event, latest, &self.journal, &net.cx);
         self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
         let mut reached = 0;
         // An untracked subscription may have had a copy, which only a recent event would still show.

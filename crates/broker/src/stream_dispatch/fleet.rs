@@ -169,8 +169,8 @@ impl Streams {
             let incarnation = record.entry.incarnation;
             let has_restarted = before.as_ref().is_some_and(|it| it.incarnation < incarnation);
             let before = before.map(|it| it.state);
-self.review_unheard_runs(broker, local, net);
-self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
+            self.review_unheard_runs(broker, local, net);
+            self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
             if is_leaf && has_restarted {
                 // A leaf that has stopped with a lost goodbye offers no reliable stream that would end the last one.
                 self.on_source_restarted(broker, incarnation, local, net);

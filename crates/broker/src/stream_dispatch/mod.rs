@@ -3,8 +3,8 @@
 mod archive;
 mod calls;
 mod copies;
-mod feed;
 mod declarations;
+mod feed;
 mod fleet;
 mod leaves;
 mod log;

@@ -132,8 +132,8 @@ impl Streams {
             Some(event) => {
                 if let Some(event) = self.durables.publish_for_session(record, event.unshared(), &mut self.journal, net)
                 {
-self.declare_for(&event, net);
-self.send_reliable(net.cx.next_event_id(), &event, local, net);
+                    self.declare_for(&event, net);
+                    self.send_reliable(net.cx.next_event_id(), &event, local, net);
                 }
             }
             None => self.journal.append_session(record, &mut net.cx),

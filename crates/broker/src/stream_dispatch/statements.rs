@@ -64,8 +64,8 @@ impl Streams {
             // The answer precedes all messages of a feed whose request has relied on that clock.
             self.leaf_streams.forget_feeds(&net.cx);
         }
-self.request_due_feeds(local, net);
-say_hello(&self.sources, &mut self.pacer, &self.journal, net);
+        self.request_due_feeds(local, net);
+        say_hello(&self.sources, &mut self.pacer, &self.journal, net);
         self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
         self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
     }

@@ -5,6 +5,7 @@
 //! and the events that no feed can bring.
 
 mod audit;
+mod children;
 mod feed;
 mod inquiries;
 mod repairs;
@@ -35,6 +36,7 @@ use transit::Transit;
 pub(crate) struct LeafStreams {
     pub(crate) inquiries: inquiries::Inquiries,
     pub(crate) repairs: repairs::Repairs,
+    pub(crate) children: children::ChildFeeds,
     feeds: [Feed; 2],
     /// The sources whose positions a brief feed request omits.
     dispensable: BTreeSet<BrokerId>,

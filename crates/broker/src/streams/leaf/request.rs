@@ -137,6 +137,9 @@ impl LeafStreams {
         request: FeedRequest,
         net: &mut Network,
     ) {
+        if net.interest.leaves.link_to(id.origin).is_some() {
+            self.children.note((id.origin, stream), &request);
+        }
         let held =
             HeldRequest { request, id, hop_limit, interest_version: net.interest.version(), held_at: net.cx.now };
         self.held_requests.insert((id.origin, stream), held);
@@ -165,13 +168,15 @@ impl LeafStreams {
         }
     }
 
-    /// Discards the held requests of all leaves.
+    /// Discards the requests of all leaves.
     pub(crate) fn drop_held_requests(&mut self) {
         self.held_requests.clear();
+        self.children = Default::default();
     }
 
-    /// Discards the held requests of a lower leaf that has left.
+    /// Discards the requests of a lower leaf that has left.
     pub(crate) fn forget_leaf(&mut self, leaf: BrokerId) {
+        self.children.forget(leaf);
         for stream in Stream::ALL {
             self.held_requests.remove(&(leaf, stream));
         }

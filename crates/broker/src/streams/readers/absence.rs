@@ -22,9 +22,8 @@ impl Cursor {
     /// Whether the reliable run with this start has been offered here, or lies in a reported gap. The prompt of a later
     /// run proves neither, because it can overtake the roster.
     fn has_heard_of(&self, start: Position) -> bool {
-        let has_passed = self.start.offset >= start
-            || self.ending.is_some_and(|it| it.next > start)
-            || self.losses.is_some_and(|it| it.until > start);
+        let has_passed =
+            self.restored >= start || self.ending.is_some_and(|it| it.next > start) || self.lost_until > start;
         self.prompted_in == start.incarnation || self.prompted_in > start.incarnation && has_passed
     }
 }
@@ -46,7 +45,8 @@ impl Readers {
             cursor.offset = next;
             self.close_run(source, next);
             let age = journal.roster_record(source).map(|it| it.age(cx)).unwrap_or_default();
-            self.note_end(source, next, cx.latest_publish_time(age));
+            let has_had_events = goodbye.heads[Stream::Reliable as usize].is_entry();
+            self.note_end(source, has_had_events.then(|| (next, cx.latest_publish_time(age))));
         }
     }
 

@@ -326,6 +326,7 @@ impl Readers {
     pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.last_gap = Some(gap);
+            cursor.lost_until = cursor.lost_until.max(gap.until.into());
         }
     }
 }

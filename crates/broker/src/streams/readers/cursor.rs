@@ -31,6 +31,10 @@ pub(crate) struct Cursor {
     pub(super) validated_under: Position,
     /// The last gap, so that the source's record of the same loss is not reported again.
     pub(super) last_gap: Option<Gap>,
+    /// The highest end of a gap.
+    pub(super) lost_until: Position,
+    /// The position that an earlier run has stored.
+    pub(super) restored: Position,
     /// When the cursor last moved, or its source was given up.
     pub(super) active_at: Option<Time>,
     pub(super) phase: Phase,
@@ -160,7 +164,14 @@ impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
         let completion = if offset.is_unset() { Completion::Never } else { Completion::EarlierRun };
-        Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() }
+        Cursor {
+            prompted_in: offset.incarnation,
+            offset,
+            restored: offset,
+            first_valid_fetch: 1,
+            completion,
+            ..Cursor::default()
+        }
     }
 
     /// A cursor whose first fetch begins at a time.
@@ -233,6 +244,10 @@ impl Cursor {
             self.presence = Presence::Expected;
         }
         applies
+    }
+
+    pub(crate) fn last_gap(&self) -> Option<Gap> {
+        self.last_gap
     }
 
     pub(crate) fn is_given_up(&self) -> bool {

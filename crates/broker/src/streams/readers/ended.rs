@@ -2,7 +2,7 @@
 //! a leaf that was behind gets a gap from this broker instead.
 
 use super::Readers;
-use crate::envelope::{PositionKind, RosterState, Stream, is_same_run};
+use crate::envelope::{PositionKind, RosterEntry, RosterState, Stream, is_same_run};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
@@ -39,9 +39,9 @@ fn after_run(at: Position) -> Position {
 }
 
 impl Readers {
-    /// Records that a source's runs before `next` have ended, and have had events.
-    pub(crate) fn note_end(&mut self, source: BrokerId, next: Position, at: Time) {
-        self.ends.latest.insert(source, (next, at));
+    /// Records that a run of a source has ended. If it has had events, `end` has the start of a later run and the time.
+    pub(super) fn note_end(&mut self, source: BrokerId, end: Option<(Position, Time)>) {
+        self.ends.latest.extend(end.map(|end| (source, end)));
         self.ends.unannounced.push(source);
     }
 
@@ -49,9 +49,9 @@ impl Readers {
     pub(crate) fn note_end_of_gap(&mut self, source: BrokerId, [after, until]: [Position; 2], latest: Time) {
         let prompt = self.cursors.get(&(source, Stream::Reliable)).map(|it| it.prompt).unwrap_or_default();
         if !until.is_entry() && after < until {
-            self.note_end(source, until, latest);
+            self.note_end(source, Some((until, latest)));
         } else if until.is_entry() && !(prompt.is_entry() && prompt.incarnation == until.incarnation) {
-            self.note_end(source, after_run(until), latest);
+            self.note_end(source, Some((after_run(until), latest)));
         }
     }
 
@@ -67,7 +67,8 @@ impl Readers {
     /// The sources that have or have had reliable events.
     pub(crate) fn reliable_sources(&self, sources: &Sources, journal: &Journal, net: &Network) -> Vec<BrokerId> {
         let own = sources.serves(net.cx.own_stream(Stream::Reliable)).then_some(net.cx.identity.id);
-        let listed = journal.ledger().roster.keys().copied().filter(|it| listed_end(*it, journal).is_some());
+        let entries = journal.ledger().roster.values().map(|it| &it.entry);
+        let listed = entries.filter(|it| listed_run(it).is_some() || it.declared_run().is_some()).map(|it| it.id);
         own.into_iter().chain(self.reliable.iter().copied()).chain(listed).collect()
     }
 
@@ -83,7 +84,8 @@ impl Readers {
     /// The start of the next run, if a reader at this position has reached the goodbye of its own.
     pub(crate) fn after_goodbye(&self, source: BrokerId, at: Position, journal: &Journal) -> Option<Position> {
         let read = self.cursors.get(&(source, Stream::Reliable)).and_then(|it| it.ending).map(|it| it.last);
-        let mut heads = read.into_iter().chain(listed_end(source, journal));
+        let listed = journal.roster_record(source).and_then(|it| listed_run(&it.entry)).map(|[_, end]| end);
+        let mut heads = read.into_iter().chain(listed).filter(Position::is_entry);
         heads.find(|head| at.is_entry() && is_same_run(at, *head) && at >= *head).map(after_run)
     }
 
@@ -91,13 +93,24 @@ impl Readers {
     pub(crate) fn last_end(&self, source: BrokerId, journal: &Journal, net: &Network) -> Option<End> {
         let cx = &net.cx;
         let seen = self.ends.latest.get(&source).map(|&(next, at)| End { next, age: cx.now.since(at) });
-        let listed = listed_end(source, journal).zip(journal.roster_record(source)).map(|(head, record)| {
+        let listed = journal.roster_record(source).and_then(|record| {
+            let [start, end] = listed_run(&record.entry)?;
             // An end that this run has not seen precedes it, whenever the source has been heard from since.
-            let is_last_run = record.entry.incarnation == head.incarnation;
-            End { next: after_run(head), age: if is_last_run { record.age(cx) } else { cx.now.since(cx.started_at) } }
+            let is_last_run = record.entry.incarnation == start.incarnation;
+            let age = if is_last_run { record.age(cx) } else { cx.now.since(cx.started_at) };
+            Some(End { next: if end.is_entry() { after_run(end) } else { end }, age })
         });
         // Of two equal ones, this takes the last.
         listed.into_iter().chain(seen).max_by_key(|it| it.next)
+    }
+
+    /// Whether an absent source has declared a stream, and a reader at this position has not passed that run.
+    pub(crate) fn lacks_declared_run(&self, source: BrokerId, at: Position, journal: &Journal, net: &Network) -> bool {
+        let record =
+            journal.roster_record(source).filter(|it| !it.is_online(net) && it.entry.final_goodbye().is_none());
+        record.is_some_and(|it| {
+            it.entry.declared_run() == Some(it.entry.incarnation) && at.incarnation <= it.entry.incarnation
+        })
     }
 
     /// The end of the run that includes an entry, if it is known to be over although no later one has been offered.
@@ -118,9 +131,8 @@ impl Readers {
     }
 }
 
-/// The last event of the latest run that the roster shows to have ended with reliable events.
-fn listed_end(source: BrokerId, journal: &Journal) -> Option<Position> {
-    let entry = &journal.roster_record(source)?.entry;
-    let of_goodbye = entry.goodbye.map(|it| it.heads[Stream::Reliable as usize]);
-    of_goodbye.into_iter().chain([entry.reliable_end]).find(Position::is_entry)
+/// The positions that enclose the latest run that the roster shows to have ended with reliable events.
+fn listed_run(entry: &RosterEntry) -> Option<[Position; 2]> {
+    let head = entry.goodbye.map(|it| it.heads[Stream::Reliable as usize]).filter(Position::is_entry);
+    head.map(|head| [Position::start_of(head.incarnation), head]).into_iter().chain(entry.ended_run()).max()
 }

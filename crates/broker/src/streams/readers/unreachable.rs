@@ -89,9 +89,10 @@ impl Readers {
     /// What a leaf is told of a source that its feed lacks.
     pub(crate) fn absence(&self, origin: Origin, is_lost: bool, journal: &Journal, cx: &Context) -> Absence {
         let given_up_at = self.cursors.get(&origin).and_then(|cursor| cursor.given_up_at);
+        let listed = journal.roster_record(origin.0).filter(|_| origin.1 == Stream::Reliable).map(|it| it.age(cx));
         let age = match is_lost {
             true => journal.dismissed_for(origin.0, cx),
-            false => given_up_at.map(|at| cx.uptime().since(at)).unwrap_or_default(),
+            false => given_up_at.map(|at| cx.uptime().since(at)).or(listed).unwrap_or_default(),
         };
         Absence { source: origin.0, age, is_lost }
     }

@@ -2,7 +2,7 @@
 
 use super::{Key, Replays, Target};
 use crate::context::Crossing;
-use crate::envelope::{Absence, FeedGap, FeedItem, Stream, StreamMessage, event_id};
+use crate::envelope::{Absence, FeedGap, FeedItem, PositionKind, RunScope, Stream, StreamMessage, event_id};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
@@ -11,6 +11,7 @@ use crate::streams::readers::Supply;
 use crate::streams::roster::state_bound;
 use crate::streams::shared::gap_of;
 use crate::{BrokerId, Gap, Position};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Replays {
@@ -113,8 +114,7 @@ impl Replays {
     /// restricted rights, which does not learn what others advertise.
     pub(super) fn report_scoped_gap(&mut self, key: &Key, gap: FeedGap, base: &Base, net: &mut Network) {
         self.report_gap(key, gap, base.journal, net);
-        let known =
-            base.sources.run_scopes.of_gap(self.stream, gap_of(gap.until.origin, [gap.after, gap.until.into()], None));
+        let known = scope_of(gap, self.stream, base, net);
         let leaves = &net.interest.leaves;
         if let Some(last) = self.unsent.last_mut()
             && let StreamMessage::FeedGap { scope, .. } = &mut last.message
@@ -123,4 +123,19 @@ impl Replays {
             *scope = known;
         }
     }
+}
+
+/// The scope of the events in a gap, if it is known. The leaf checks that it covers the range.
+fn scope_of(gap: FeedGap, stream: Stream, base: &Base, net: &Network) -> Option<Arc<RunScope>> {
+    let origin = (gap.until.origin, stream);
+    let mut scope = RunScope::clone(&*base.sources.run_scopes.get(origin)?);
+    if origin.0 == net.cx.identity.id {
+        scope = base.journal.run_scope(base.sources.head(origin))?;
+    }
+    // Without a position, the gap begins before all runs. The earlier ones have gaps of their own if they need any.
+    let own_gap = base.readers.cursors().get(&origin).and_then(|cursor| cursor.last_gap());
+    if gap.after.is_unset() && scope.follows_clean_stop && own_gap.is_none_or(|it| scope.covers(it)) {
+        scope.first_run = 0;
+    }
+    Some(Arc::new(scope))
 }

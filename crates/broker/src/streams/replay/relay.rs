@@ -14,8 +14,8 @@ use crate::common::FOREVER;
 use crate::context::Context;
 use crate::envelope::event_id;
 use crate::envelope::{
-    Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, Inquiry, PositionKind, Request, Signal, Stream, StreamMessage,
-    is_bookmark,
+    Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, Inquiry, PositionKind, Request, Signal, Stream,
+    StreamMessage, is_bookmark,
 };
 use crate::journal::Journal;
 use crate::overlay::interest::Network;

@@ -101,12 +101,13 @@ impl Replays {
         let read = base.readers.cursors().get(&(source, Stream::Reliable)).map(Cursor::offset).unwrap_or_default();
         // The first fetch of a cursor reaches back to this broker's start, and by the implied margin beyond it.
         let is_within_reach = window <= net.cx.now.since(net.cx.started_at) + IMPLIED_MARGIN / 2;
-        let follows = source != net.cx.identity.id && at == read && (at.is_set() || is_within_reach);
+        let is_declared = base.readers.lacks_declared_run(source, at, base.journal, net);
+        let follows = source != net.cx.identity.id && !is_declared && at == read && (at.is_set() || is_within_reach);
         if let Some(progress) = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source)) {
             progress.offset = at;
             progress.is_reported &= at == before;
             progress.is_live = follows && open_run.is_none();
-            if open_run.is_none() && !follows && at.is_entry() {
+            if open_run.is_none() && !follows && (at.is_entry() || is_declared) {
                 net.cx.timers.start(Timer::ReviewUnheardRuns, net.cx.now + net.cx.config.grace);
             }
         }
@@ -116,7 +117,7 @@ impl Replays {
     /// Applies rule 5 to the feeds that have waited for [`Config::grace`](crate::Config).
     pub(crate) fn review_unheard_runs(&mut self, base: &mut Base, net: &mut Network) {
         let waiting = self.replays.iter().flat_map(|(key, replay)| {
-            let idle = replay.sources.iter().filter(|(_, it)| !it.is_live && it.offset.is_entry());
+            let idle = replay.sources.iter().filter(|(_, it)| !it.is_live);
             idle.map(|(source, _)| (key.clone(), *source, replay.created))
         });
         for (key, source, created) in Vec::from_iter(waiting) {
@@ -136,7 +137,9 @@ impl Replays {
     /// Whether a feed's position leaves room for events of a source that is away.
     pub(super) fn may_lack_run(&self, key: &Key, source: BrokerId, base: &Base, net: &Network) -> bool {
         let progress = self.replays.get(key).and_then(|replay| replay.sources.get(&source));
-        progress.is_some_and(|it| it.offset.is_entry()) || base.readers.open_run(source, base.sources, net).is_some()
+        progress.is_some_and(|it| {
+            it.offset.is_entry() || base.readers.lacks_declared_run(source, it.offset, base.journal, net)
+        }) || base.readers.open_run(source, base.sources, net).is_some()
     }
 
     /// Lets a leaf drop its positions in the sources that the network has forgotten.

@@ -29,6 +29,8 @@ fn unsubscribe(world: &mut World, broker: BrokerId, name: &str) {
 
 /// Publishes all points at a broker; returns how many copies that put on links.
 fn publish_all(world: &mut World, broker: BrokerId) -> usize {
+    // A leaf requests its feeds after a new subscription.
+    world.advance(std::time::Duration::from_secs(1));
     world.crossings.clear();
     for (d, x) in (0..4).flat_map(|d| (0..4).map(move |x| (d, x))) {
         world.await_publish(broker, 9, point(d, x));

@@ -36,6 +36,7 @@ fn large(x: i64) -> Event {
 fn a_burst_beyond_the_window_arrives_whole() {
     for mode in MODES {
         let (mut world, hub, leaf) = site(SECOND * 6 / 10);
+        world.publish_in(mode, hub, 0);
         burst(&mut world, hub, mode, (1..=70_000).map(|x| event("x", x)));
         world.advance(10 * SECOND);
         assert!(world.values(leaf, 1).into_iter().eq(1..=70_000), "{mode:?}: {}", world.values(leaf, 1).len());
@@ -81,11 +82,14 @@ fn an_uplink_carries_one_copy_for_its_leaf_and_two_for_eight_lower_ones() {
         }
         world.publish_in(mode, hub, 1);
         world.advance(SETTLE_TIME);
-        let before = world.frame_bytes[&leaf];
+        let measured = Vec::from_iter([hub].into_iter().chain(lower.first().copied()));
+        let before = Vec::from_iter(measured.iter().map(|it| world.frame_bytes[it]));
         burst(&mut world, hub, mode, (2..=500).map(large));
         world.advance(6 * SETTLE_TIME);
-        let copies = (world.frame_bytes[&leaf] - before) as f64 / (499 * EVENT_BYTES) as f64;
-        assert!(copies < most, "{mode:?} with {lower_leaves}: {copies}");
+        for ((broker, before), most) in measured.iter().zip(before).zip([most, 1.1]) {
+            let copies = (world.frame_bytes[broker] - before) as f64 / (499 * EVENT_BYTES) as f64;
+            assert!(copies < most, "{mode:?} with {lower_leaves}: {copies}");
+        }
         assert!(lower.iter().chain([&leaf]).all(|it| world.values(*it, 1).into_iter().eq(1..=500)));
     }
 }

@@ -122,7 +122,8 @@ fn a_lag_is_a_problem_while_it_has_grown_for_minutes() {
         assert_eq!(pair.publish(rate, 330), 330, "{path:?}");
         let cause = pair.problem().expect("a problem").cause;
         assert!(cause.contains(&pair.source.to_string()) && (path == Path::Feed || cause.contains("mill")), "{cause}");
-        pair.publish(2, 70);
+        // A feed knows only the ages of its events, which grow until it has reached the slower ones.
+        pair.publish(2, if path == Path::Feed { 300 } else { 70 });
         assert_eq!(pair.publish(2, 60), 0, "{path:?}");
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn frame_bytes(body: &[u8]) -> u64 {
 
 /// Whether a frame carries a control message instead of an event.
 pub(super) fn is_control(frame: &EventFrame) -> bool {
-    frame.id.sequence >= 3 << 62
+    frame.id.sequence >= 3 << 62 || is_housekeeping(&frame.event)
 }
 
 /// A connection between two brokers: the link number at each end.
