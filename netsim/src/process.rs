@@ -10,12 +10,14 @@ use std::time::Duration;
 pub(crate) struct Process {
     core: Broker,
     started_at: Time,
+    /// The time for which its clock has stood still.
+    paused: Duration,
 }
 
 impl Process {
     /// Starts the core that `create` builds for its first moment.
     pub(crate) fn start(now: Time, create: impl FnOnce(Time) -> Broker) -> Process {
-        Process { core: create(Time(0)), started_at: now }
+        Process { core: create(Time(0)), started_at: now, paused: Duration::ZERO }
     }
 
     /// The reading of the machine's monotonic clock at the core's time zero.
@@ -24,7 +26,12 @@ impl Process {
     }
 
     fn own(&self, now: Time) -> Time {
-        Time(now.0 - self.started_at.0)
+        Time(0) + (now.since(self.started_at) - self.paused)
+    }
+
+    /// Hides a time that has just passed from the core.
+    pub(crate) fn pause(&mut self, length: Duration) {
+        self.paused += length;
     }
 
     pub(crate) fn process(&mut self, input: Input, now: Time, outputs: &mut Vec<Output>) {
@@ -32,7 +39,7 @@ impl Process {
     }
 
     pub(crate) fn wake_at(&self) -> Option<Time> {
-        self.core.wake_at().map(|at| at + self.boot_clock())
+        self.core.wake_at().map(|at| at + self.boot_clock() + self.paused)
     }
 
     pub(crate) fn set_latest_incarnation(&mut self, latest: u64, now: Time) {

@@ -1,17 +1,16 @@
 //! The oracle's rules for gaps, which hold in every scenario.
 //!
 //! 1. A gap that reports a source as unreachable needs an outage between that source and the reader.
-//! 2. Any other gap needs a cause within its range: an entry that a log has lost or is about to delete, a reliable
-//!    event, the end of a run with a reliable stream, or a retirement. A clone or a faulty disk explains any gap. At a
-//!    leaf, an outage may also cost a plain subscription durable events, and so may a full queue above it, which must
-//!    have dropped the gap's last event. A delay becomes a loss when its source is no longer expected, or when a plain
-//!    subscriber reconnects.
+//! 2. Any other gap needs a cause within its range: a damaged entry, a [deletion](super::deletions), a reliable or a
+//!    forbidden event, the end of a run with a reliable stream, or a retirement. A clone or a faulty disk explains any
+//!    gap. A delay becomes a loss when its source is no longer expected, or when a plain subscriber reconnects.
 //! 3. A gap excuses no event that follows one which was published after the gap and has arrived. The gap of an
 //!    unreachable source also ends when the network converges with a path to that source.
 
+use super::deletions::Deletion;
 use super::reliable::{ReliableEvent, ReliableOracle};
 use crate::World;
-use enroute_types::{BrokerId, ClientId, EventId, Gap, Position, Time};
+use enroute_types::{BrokerId, ClientId, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -63,20 +62,29 @@ pub(crate) struct GapCauses {
     horizons: Vec<Time>,
     /// The brokers whose retirement was requested, each with its incarnation at the last request.
     pub(crate) retired: BTreeMap<usize, u64>,
-    /// The last position that retention has tried to delete at each broker. A gap is reported before its entries are
-    /// deleted.
+    /// The last position that retention has tried to delete at each broker.
     pub(crate) over_limit: BTreeMap<usize, Position>,
+    pub(super) deletions: Vec<Deletion>,
     /// The brokers that have had the policy `refuse`, under which a full log drops best-effort events.
     pub(crate) refusing: BTreeSet<usize>,
-    /// The reliable and durable events that the full queue of a link has dropped, each with the leaf at its end.
-    pub(crate) dropped_copies: BTreeSet<(usize, EventId)>,
+    /// The brokers that have begun a reliable stream for an event that they have then refused.
+    pub(crate) declared: BTreeSet<usize>,
+}
+
+fn includes_end_of_run(gap: Gap) -> bool {
+    gap.after.incarnation < gap.until.incarnation || gap.until.sequence == u64::MAX
 }
 
 impl ReliableOracle {
+    /// Whether a gap includes an event of a broker that a rule has forbidden.
+    fn has_forbidden_events(&self, host: usize, gap: Gap) -> bool {
+        self.publications.values().any(|it| it.host == host && it.is_forbidden && (it.id.is_none() || it.is_in(&gap)))
+    }
+
     /// Whether a gap includes a reliable event of a broker, or the end of a run that has a reliable stream. Each run
     /// after the first such event has one.
     fn has_volatile_events(&self, host: usize, gap: Gap) -> bool {
-        let includes_end = gap.after.incarnation < gap.until.incarnation || gap.until.sequence == u64::MAX;
+        let includes_end = includes_end_of_run(gap);
         let mut volatile = self.publications.values().filter(|it| it.host == host && !it.is_durable);
         volatile
             .any(|it| it.is_in(&gap) || it.id.is_none_or(|id| includes_end && id.incarnation <= gap.until.incarnation))
@@ -99,16 +107,10 @@ impl World {
                 *horizon = self.now;
             }
         }
-        // The checks of readers look back to their first events.
-        if !self.readers.is_used() {
+        // The checks of readers look back to their first events, and those of deletions to the time of each.
+        if !self.readers.is_used() && self.oracle.gap_causes.deletions.is_empty() {
             self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
         }
-    }
-
-    /// Whether a full queue has dropped the copy of an event for a leaf, or for one above it.
-    pub(crate) fn has_dropped_copy(&self, host: usize, id: EventId) -> bool {
-        let dropped = &self.oracle.gap_causes.dropped_copies;
-        !dropped.is_empty() && self.upstream_of(host).into_iter().any(|leaf| dropped.contains(&(leaf, id)))
     }
 
     /// Checks rules 1 and 2.
@@ -138,24 +140,19 @@ impl World {
         if gap.is_dismissed() {
             let ages = self.hosts.iter().map(|it| it.disk.retention.max_age.unwrap_or_default());
             let may_be_overdue = self.now.since(Time(0)) >= ages.min().unwrap_or_default().max(EXPECTED_TIME);
-            if may_be_overdue && was_apart(source)
-                || source == host && was_offline()
-                || self.readers.has_orphaned_delay(client, gap.after.origin)
-            {
+            if may_be_overdue && was_apart(source) || self.readers.has_orphaned_delay(client, gap.after.origin) {
                 return true;
             }
         }
-        let is_plain = match self.clients.of(client) {
-            Some(client) => !self.clients[client].subscriptions.is_empty(),
-            None => self.readers.is_plain(client),
-        };
-        self.hosts[source].disk.losses.after(gap.after.into()).next().is_some_and(|at| at <= gap.until.into())
+        let losses = &self.hosts[source].disk.losses;
+        let mut lost = losses.after(gap.after.into()).take_while(|at| *at <= gap.until.into());
+        lost.any(|at| losses.is_damaged(at))
+            || self.is_explained_by_retention(host, source, gap)
             || (0..self.hosts.len()).any(|hub| self.log(hub).has_lost_archive_of(gap.until.origin))
             || self.oracle.reliable.has_volatile_events(source, gap)
-            || causes.over_limit.get(&source).is_some_and(|upto| Position::from(gap.after) < *upto)
+            || self.oracle.reliable.has_forbidden_events(source, gap)
+            || causes.declared.contains(&source) && includes_end_of_run(gap)
             || causes.refusing.contains(&host)
-            || is_plain && was_offline()
-            || (is_plain || self.readers.is_clean_session(client)) && self.has_dropped_copy(host, gap.until)
             || self.upstream_of(host).iter().any(|&hub| self.log(hub).has_damage_within_archive_of(gap.until.origin))
     }
 }
@@ -165,6 +162,7 @@ pub(super) mod tests {
     use super::*;
     use crate::Settings;
     use enroute_filter::Event;
+    use enroute_types::EventId;
 
     /// The id of the durable event that was published at a moment.
     pub(crate) fn id(moment: u64) -> EventId {
@@ -179,8 +177,10 @@ pub(super) mod tests {
             event: Event::builder().build().unwrap(),
             asked: moment,
             time: Time(0),
+            is_calm: false,
             answered: moment,
             revived: None,
+            is_forbidden: false,
             id: Some(id(moment)),
         }
     }

@@ -90,13 +90,6 @@ pub struct Subscription {
     pub withdrawn: Option<u64>,
 }
 
-impl Subscription {
-    /// The moment at which it was confirmed to have reached all brokers.
-    pub(crate) fn active_since(&self) -> Option<u64> {
-        self.in_force
-    }
-}
-
 /// The clients that must or may receive an event.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {

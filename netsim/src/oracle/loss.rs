@@ -3,7 +3,8 @@
 //! An acknowledged durable event must reach each subscriber whose subscription was active before it was published. The
 //! oracle accepts its absence only if a log really lost it, through retention, damage or a restore, and the subscriber
 //! was notified of a gap that covers it. A gap never excuses an event that the logs have always had,
-//! unless a clone of its source has run at the same time, or the source was retired before a backfill had read it.
+//! unless a clone of its source has run at the same time, the source was retired before a backfill had read it, or
+//! the rule of a leaf's parent has forbidden it.
 //! Under the retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
 //! The losses that no surviving process can know of are counted separately, as [undetectable](super::undetectable).
@@ -116,6 +117,8 @@ pub(crate) struct Log<'a> {
     pub(crate) superseded: &'a BTreeSet<u64>,
     /// The lost events that have a witness.
     pub(crate) witnessed: &'a BTreeSet<usize>,
+    /// The ended incarnations whose reliable events have left no evidence.
+    pub(crate) unmarked: &'a BTreeSet<u64>,
     /// Whether its disk has ever hung, failed or gone back.
     pub(crate) has_disk_fault: bool,
 }
@@ -194,12 +197,16 @@ impl Log<'_> {
         matches!(cause, Cause::Evicted | Cause::Released) || self.segments.released_upto().is_some_and(is_passed)
     }
 
-    /// Whether a fault of the disk may have cost the marker of an incarnation's reliable events.
-    pub(crate) fn may_lack_marker(&self, incarnation: u64) -> bool {
+    /// The incarnations whose marker of reliable events a fault has taken from this log.
+    pub(super) fn runs_with_lost_marker(&self) -> impl Iterator<Item = u64> {
         const MARKER: [u8; 2] = [30, 0];
-        let is_marker = |entry: &LogEntry| entry.at.incarnation == incarnation && entry.bytes[..] == MARKER;
-        let was_lost = self.losses.0.values().any(|(entry, cause)| is_marker(entry) && *cause != Cause::Evicted);
-        self.has_disk_fault && (was_lost || !self.segments.entries().any(is_marker))
+        let lost = self.losses.entries().filter(|entry| entry.bytes[..] == MARKER && self.losses.is_damaged(entry.at));
+        lost.map(|entry| entry.at.incarnation)
+    }
+
+    /// Whether a reliable event belongs to an ended run that has left no evidence.
+    pub(crate) fn lacks_marker(&self, event: &ReliableEvent) -> bool {
+        event.id.is_some_and(|id| self.unmarked.contains(&id.incarnation))
     }
 
     /// Whether this log holds an event that it has read from the stream of another broker.
@@ -228,7 +235,7 @@ impl Log<'_> {
         received: impl Fn(usize) -> bool,
     ) -> Option<Excuse> {
         let may_be_cloned = self.has_clone || event.id.is_some_and(|id| self.superseded.contains(&id.incarnation));
-        let cause = self.lost(event).or(may_be_cloned.then_some(Cause::Detectable))?;
+        let cause = self.lost(event).or((may_be_cloned || event.is_forbidden).then_some(Cause::Detectable))?;
         if gaps.iter().any(|gap| event.is_in(gap)) {
             return Some(Excuse::Reported);
         }

@@ -18,10 +18,10 @@
 
 mod ages;
 mod archive;
-mod attachments;
 pub(crate) mod contract;
 mod control_delay;
 mod copies;
+mod deletions;
 pub(crate) mod durable;
 pub(crate) mod fencing;
 pub(crate) mod filter_sets;
@@ -29,10 +29,12 @@ mod fresh;
 pub(crate) mod gaps;
 pub(crate) mod groups;
 pub mod history;
+mod hubs;
 mod leaves;
 mod leftovers;
 mod link_usage;
 pub(crate) mod loss;
+mod markers;
 pub(crate) mod paths;
 pub(crate) mod recovery;
 mod regions;
@@ -276,8 +278,19 @@ impl Oracle {
         event: Event,
     ) {
         let (asked, answered) = (self.history.moment(), u64::MAX);
-        let promised =
-            ReliableEvent { client, host, is_durable, event, asked, time: now, answered, revived: None, id: None };
+        let promised = ReliableEvent {
+            client,
+            host,
+            is_durable,
+            event,
+            asked,
+            time: now,
+            is_calm: self.settled,
+            answered,
+            revived: None,
+            is_forbidden: false,
+            id: None,
+        };
         self.reliable.publications.insert(number, promised);
     }
 
@@ -362,10 +375,7 @@ impl Oracle {
             return;
         }
         self.copies.arrived(at, frame);
-        self.reliable.attachments.note_announcement(at, frame, now);
-        if frame.destinations.contains(&at) {
-            self.reliable.attachments.arrived(at, frame, now);
-        }
+        self.reliable.hubs.note_announcement(at, frame, now);
         if let Some(stream) = invites_to(frame).filter(|_| frame.destinations.contains(&at)) {
             self.reliable.hear(at, stream);
         }

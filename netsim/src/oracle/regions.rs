@@ -22,6 +22,8 @@ use std::time::Duration;
 /// The limit on the mean number of copies. A reliable event can cross again for a reader that has fallen behind, whereas
 /// [`super::routes`] allows a best-effort event only one.
 const MAX_COPIES: f64 = 1.3;
+/// A link keeps the cost of a slow period for ten minutes, and a much faster detour wins meanwhile.
+const COST_RECOVERY_TIME: Duration = Duration::from_secs(660);
 /// The most brokers whose routes are checked.
 const MAX_SOURCES: usize = 100;
 
@@ -73,6 +75,9 @@ impl World {
 
     /// Checks the rules, after leaving the network idle for a while.
     pub(crate) fn check_regions(&mut self, idle: Duration) {
+        if let Some(until) = self.net.delayed_until {
+            self.run_until(until + COST_RECOVERY_TIME);
+        }
         let changes = |world: &World| world.net.mesh.as_ref().map_or(0, |mesh| mesh.changes);
         let before = changes(self);
         self.run_for(idle);

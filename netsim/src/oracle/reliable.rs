@@ -2,8 +2,8 @@
 //! link or an intermediate broker explains a loss.
 //!
 //! A client must receive every event that was published after its subscription was confirmed, even if only partially.
-//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. At a leaf,
-//! this holds once the subscription has reached all brokers, and events may be out of order.
+//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. That also
+//! holds at a leaf.
 //!
 //! The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and
 //! [`undetectable`](crate::oracle::undetectable) lists the losses that cause no gap. A durable event without a receipt is optional.
@@ -11,9 +11,10 @@
 //! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
 use crate::Bounds;
-use crate::oracle::attachments::Attachments;
+use crate::oracle::archive::is_reported_by_archive;
 use crate::oracle::gaps::ReportedGaps;
 use crate::oracle::history::{History, Subscription};
+use crate::oracle::hubs::Hubs;
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::oracle::undetectable::Undetectable;
 use crate::world::restrictions::is_permitted;
@@ -34,10 +35,14 @@ pub(crate) struct ReliableEvent {
     /// The moment and the time of the publication.
     pub(super) asked: u64,
     pub(crate) time: Time,
+    /// Whether the network had converged at that time.
+    pub(crate) is_calm: bool,
     /// The moment of the receipt.
     pub(super) answered: u64,
     /// The moment at which a restore last brought it back. It can follow the events that were published in its absence.
     pub(crate) revived: Option<u64>,
+    /// Whether the rule of a leaf's parent has stopped it.
+    pub(crate) is_forbidden: bool,
     /// The event id from the receipt. It stays `None` if the broker crashed first.
     pub(crate) id: Option<EventId>,
 }
@@ -87,7 +92,9 @@ pub(crate) struct ReliableOracle {
     known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
     /// The durable publications that each broker has delivered from its stream since it started.
     read: BTreeSet<(usize, usize)>,
-    pub(crate) attachments: Attachments,
+    pub(crate) hubs: Hubs,
+    /// The brokers that have been retired, each with the moment of the last request.
+    pub(crate) retired: BTreeMap<usize, u64>,
     /// The pairs of client and publication whose verdict is final.
     judged: BTreeSet<(usize, usize)>,
 }
@@ -105,10 +112,8 @@ pub(crate) struct Home {
 impl Home {
     /// Whether the client must receive an event that was published at a broker at a moment.
     pub(super) fn is_owed(&self, source: usize, event: &Event, asked: u64, bounds: &Bounds, history: &History) -> bool {
-        let claims = |it: &Subscription| {
-            let active = if self.on_leaf { it.active_since() } else { it.answered };
-            it.withdrawal_asked.is_none() && active.is_some_and(|moment| moment < asked)
-        };
+        let claims =
+            |it: &Subscription| it.withdrawal_asked.is_none() && it.answered.is_some_and(|moment| moment < asked);
         history.matching(self.client, event).any(claims) && is_permitted(bounds, [source, self.host], event)
     }
 }
@@ -119,7 +124,6 @@ pub(crate) struct Recipient {
     pub(crate) client: usize,
     pub(crate) host: usize,
     pub(crate) connection: u64,
-    pub(crate) on_leaf: bool,
 }
 
 /// The outcome of a publication for a client that must receive it.
@@ -166,6 +170,23 @@ impl ReliableOracle {
         self.publications.remove(&number);
     }
 
+    /// Notes that the rule of a leaf's parent has stopped a publication.
+    pub(crate) fn forbid(&mut self, number: usize) {
+        if let Some(publication) = self.publications.get_mut(&number) {
+            publication.is_forbidden = true;
+        }
+    }
+
+    /// Whether an event precedes the retirement of its source, and a gap reports its loss.
+    pub(super) fn is_given_up(&self, event: &ReliableEvent, gaps: &[Gap]) -> bool {
+        self.retired.get(&event.host).is_some_and(|moment| event.is_older(*moment))
+            && gaps.iter().any(|gap| !gap.is_unreachable() && event.is_in(gap))
+    }
+
+    pub(crate) fn has_delivered(&self, connection: u64, number: usize) -> bool {
+        self.deliveries.contains(&(connection, number))
+    }
+
     /// The brokers at which durable events were published.
     pub(crate) fn durable_sources(&self) -> BTreeSet<usize> {
         let durable = self.publications.values().filter(|publication| publication.is_durable);
@@ -185,9 +206,13 @@ impl ReliableOracle {
         self.known_streams.contains(&(id.origin, id.incarnation, at))
     }
 
+    /// Whether any broker remembers the reliable stream that has an event.
+    pub(super) fn is_stream_known(&self, id: EventId) -> bool {
+        self.known_streams.iter().any(|(source, run, _)| (*source, *run) == (id.origin, id.incarnation))
+    }
+
     /// Records a broker's crash, in which it forgets all streams.
     pub(crate) fn crash(&mut self, host: usize, broker: BrokerId) {
-        self.attachments.crashed(broker);
         self.read.retain(|(at, _)| *at != host);
         self.known_streams.retain(|(_, _, at)| *at != broker);
     }
@@ -211,7 +236,7 @@ impl ReliableOracle {
         history: &mut History,
     ) {
         let Some(publication) = self.publications.get(&number) else { return };
-        let Recipient { client, host, connection, on_leaf } = to;
+        let Recipient { client, host, connection } = to;
         if publication.is_durable {
             self.read.insert((host, number));
         }
@@ -224,7 +249,7 @@ impl ReliableOracle {
             history.complain(format!("client {client} received {kind} publication {number} twice"));
         }
         let last = self.last.insert((connection, publication.client, publication.is_durable), number);
-        if let Some(last) = last.filter(|&last| last > number && !on_leaf && publication.revived.is_none()) {
+        if let Some(last) = last.filter(|&last| last > number && publication.revived.is_none()) {
             history.complain(format!("client {client} received {kind} publication {number} after {last}"));
         }
         let current = history.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
@@ -310,11 +335,11 @@ impl ReliableOracle {
         let (log, received) = (&logs[publication.host], |number| self.deliveries.contains(&(home.connection, number)));
         if received(number) {
             Outcome::Delivered
-        } else if home.on_leaf && gaps.iter().any(|gap| publication.is_in(gap)) {
-            // A leaf reports the events that passed during an outage, although their source still has them.
+        } else if home.on_leaf
+            && (self.is_given_up(publication, &gaps) || is_reported_by_archive(publication, &gaps, logs))
+        {
+            // A leaf's feed may come from an archive, and does not wait for a retired source.
             Outcome::Reported
-        } else if self.attachments.is_hidden_from(home.host, publication) {
-            Outcome::Undetectable(Undetectable::LostHub)
         } else if publication.is_durable {
             match log.excuse(publication, &gaps, self, received) {
                 Some(Excuse::Reported) => Outcome::Reported,
@@ -323,7 +348,7 @@ impl ReliableOracle {
             }
         } else if gaps.iter().any(|gap| publication.is_in(gap)) {
             Outcome::Reported
-        } else if !self.has_heard(home.broker, id) && log.may_lack_marker(id.incarnation) {
+        } else if !self.has_heard(home.broker, id) && log.lacks_marker(publication) {
             Outcome::Undetectable(Undetectable::MissingMarker)
         } else {
             Outcome::Missing

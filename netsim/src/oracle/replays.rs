@@ -2,8 +2,9 @@
 //!
 //! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the
 //! order of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up,
-//! each earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the
-//! gap of an unreachable source. A leaf that cannot reach the core does not know the sources there, so a gap that
+//! each earlier event has been delivered or is covered by a gap, which may be the gap of an unreachable source. That holds
+//! for every source with a log that has been connected, except for a first event on its way from another hub's leaf.
+//! A leaf that cannot reach the core does not know the sources there, so a gap that
 //! reports its core broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::oracle::loss)
 //! has the rule for events that a log has lost.
 //!
@@ -29,6 +30,9 @@ pub(crate) const REPLAY: &str = "(replay)";
 /// The log stores times in milliseconds, so an event this close to the start of the window is optional.
 const START_TOLERANCE: Duration = Duration::from_millis(2);
 
+/// A first event may be on its way from a leaf for this long after the leaf has lost its hub.
+const TRANSIT_TIME: Duration = Duration::from_secs(30);
+
 /// The replay of one client, across its connections.
 #[derive(Debug)]
 struct Replay {
@@ -43,6 +47,9 @@ struct Replay {
     confirmed: Option<u64>,
     /// The sources that its broker knew at the request.
     known_sources: BTreeSet<usize>,
+    /// The sources whose streams had reached its broker by then, and the time of that request.
+    known_streams: BTreeSet<usize>,
+    requested_at: Time,
     received: BTreeSet<usize>,
     /// The part of those that only earlier connections have received.
     received_earlier: BTreeSet<usize>,
@@ -87,8 +94,10 @@ pub(crate) struct Replays {
     by_client: BTreeMap<usize, Replay>,
     /// The events that replays have delivered, without repetitions.
     pub(super) deliveries: u64,
-    /// For each broker, the sources of durable events that it could reach in a settled network since its start.
+    /// For each broker, the sources with a log that it could reach in a settled network since its start.
     known_sources: BTreeMap<usize, BTreeSet<usize>>,
+    /// For each broker, the sources that had durable events when it could reach them in a settled network.
+    known_streams: BTreeMap<usize, BTreeSet<usize>>,
     /// The part of those that its log has recorded, which a crash does not take.
     recorded_sources: BTreeMap<usize, BTreeSet<usize>>,
     pub(crate) clock_jumps: Vec<ClockJump>,
@@ -110,7 +119,18 @@ impl Replays {
         active.filter(|it| it.filter.matches(event)).map(|it| it.host)
     }
 
-    /// The sources of durable events that a broker is sure to know.
+    pub(super) fn has_any_at(&self, host: usize) -> bool {
+        self.by_client.values().any(|it| it.host == host)
+    }
+
+    /// Notes that the brokers of a settled network know the sources that they can reach.
+    pub(crate) fn meet_sources(&mut self, brokers: usize, sources: &[usize], joins: impl Fn(usize, usize) -> bool) {
+        for host in 0..brokers {
+            self.known_sources.entry(host).or_default().extend(sources.iter().filter(|source| joins(**source, host)));
+        }
+    }
+
+    /// The sources that a broker is sure to know.
     fn known_sources(&self, host: usize) -> BTreeSet<usize> {
         self.known_sources.get(&host).cloned().unwrap_or_default()
     }
@@ -184,7 +204,7 @@ impl Replays {
         let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host).collect();
         for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
             let reachable = sources.iter().filter(|&&source| joins(source, host));
-            self.known_sources.entry(host).or_default().extend(reachable);
+            self.known_streams.entry(host).or_default().extend(reachable);
         }
         for (&client, replay) in self.by_client.iter_mut().filter(|(_, it)| it.requested.is_some()) {
             for (number, event) in reliable.acknowledged() {
@@ -231,6 +251,8 @@ impl World {
             requested: None,
             confirmed: None,
             known_sources: BTreeSet::new(),
+            known_streams: BTreeSet::new(),
+            requested_at: self.now,
             received: BTreeSet::new(),
             received_earlier: BTreeSet::new(),
             early: BTreeMap::new(),
@@ -250,12 +272,15 @@ impl World {
             return;
         }
         self.oracle.disturb();
-        let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
+        let known_sources = self.sources_known_to(self.clients[client].host);
+        let Replays { by_client, known_streams, .. } = &mut self.oracle.replays;
         let Some(replay) = by_client.get_mut(&client) else { return };
         replay.requested = Some(self.oracle.history.moment());
         replay.earlier_gaps = replay.gaps.len();
         replay.received_earlier.clone_from(&replay.received);
-        replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
+        replay.known_sources = known_sources;
+        replay.known_streams = known_streams.get(&replay.host).cloned().unwrap_or_default();
+        replay.requested_at = self.now;
         let since = replay.since + self.now.since(replay.placed);
         let after = replay
             .run_ends
@@ -267,6 +292,22 @@ impl World {
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
         let answer = PendingRequest::Replay { client, placed: replay.placed };
         self.ask(client, answer, command);
+    }
+
+    /// The sources that a broker knows. A leaf also has those that each of its possible hubs knows.
+    fn sources_known_to(&self, host: usize) -> BTreeSet<usize> {
+        let replays = &self.oracle.replays;
+        let hubs = self.upstream_of(host).into_iter().filter(|it| !self.net.is_leaf(*it));
+        let common = hubs.map(|hub| replays.known_sources(hub)).reduce(|all, own| &all & &own);
+        &replays.known_sources(host) | &common.unwrap_or_default()
+    }
+
+    /// Whether the first event of a source may have been on its way from a leaf of another hub at a replay's request.
+    fn may_be_in_transit(&self, replay: &Replay, source: usize) -> bool {
+        let hubs = &self.oracle.reliable.hubs;
+        let since = Time(replay.requested_at.0.saturating_sub(TRANSIT_TIME.as_micros() as u64));
+        let own = hubs.last(replay.host).unwrap_or(self.hosts[replay.host].id);
+        !replay.known_streams.contains(&source) && hubs.since(source, since).any(|hub| hub != own)
     }
 
     /// Ends a client's replay, if it has one.
@@ -335,7 +376,7 @@ impl World {
     }
 
     /// A broker, followed by all brokers that its path to the core can include.
-    pub(super) fn upstream_of(&self, leaf: usize) -> Vec<usize> {
+    pub(crate) fn upstream_of(&self, leaf: usize) -> Vec<usize> {
         let mut above = vec![leaf];
         let mut next = 0;
         while let Some(&host) = above.get(next) {
@@ -393,6 +434,7 @@ impl World {
             is_due
                 && is_available
                 && !is_reported
+                && !self.may_be_in_transit(replay, event.host)
                 && !replay.received.contains(number)
                 && !(was_away(event.host) && (follows_goodbye || self.is_published_asleep(event, replay.host)))
                 && !is_reported_by_archive(event, &replay.gaps, &logs)

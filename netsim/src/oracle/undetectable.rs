@@ -8,14 +8,11 @@ use std::collections::BTreeMap;
 /// A loss of which no surviving process can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Undetectable {
-    /// The subscriber's broker has never heard of a reliable stream, and the source lacks the marker of that stream. A
-    /// fault of its disk has cost it.
+    /// A run with reliable events has ended, and has left [no evidence](super::markers) of them.
     MissingMarker,
-    /// A leaf has left a core broker that was cut off from a source. The [attachments](super::attachments) decide that.
-    LostHub,
     /// A plain copy of a data directory looks exactly like the directory of a broker that crashed when the copy was made.
-    /// The only evidence of the later events is a **witness**: a core broker that has read one of them, still has that
-    /// in its memory or its log, and can reach the source. A subscriber that has received one is its own witness.
+    /// The only evidence of the later events is a **witness**: a core broker or a leaf of the source that has read one
+    /// of them, still has that in its memory or its log, and can reach the source. A subscriber that has received one is its own witness.
     PlainCopy,
     /// A clock can be behind and still ahead of the restored log. The broker then starts below lost incarnations that
     /// it cannot know. The subscriber must get the gap of that restore, but without a witness of those incarnations the
@@ -37,7 +34,6 @@ impl Undetectable {
     pub(crate) fn entry(self) -> &'static str {
         match self {
             Undetectable::MissingMarker => "A source without a marker stops with reliable events",
-            Undetectable::LostHub => "If a leaf loses a hub that is cut off or crashes",
             Undetectable::PlainCopy => "A data directory is replaced by an older plain copy",
             Undetectable::RunsAboveGap => "A restored broker's clock is slow",
             Undetectable::UndoneSubscription => "A restore undoes the creation, a filter change or a seek",
@@ -49,7 +45,7 @@ impl Undetectable {
     pub(crate) fn needs_restore(self) -> bool {
         match self {
             Undetectable::PlainCopy | Undetectable::RunsAboveGap | Undetectable::UndoneSubscription => true,
-            Undetectable::MissingMarker | Undetectable::LostHub | Undetectable::ClockSetForward => false,
+            Undetectable::MissingMarker | Undetectable::ClockSetForward => false,
         }
     }
 }
@@ -63,7 +59,7 @@ mod tests {
         let page =
             include_str!("../../../docs/design/losses.md").replace("](../reference/failures.md#reliable-events)", "");
         let page = page.replace(['*', '['], "");
-        for excuse in [MissingMarker, LostHub, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward] {
+        for excuse in [MissingMarker, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward] {
             let entry = format!("\n- {}", excuse.entry());
             let section = page.split("\n### ").find(|section| section.contains(&entry)).expect(&entry);
             assert_eq!(section.starts_with("Restores"), excuse.needs_restore(), "{excuse:?}");

@@ -294,7 +294,7 @@ impl World {
 
     /// The core brokers that may have answered a leaf since a time.
     fn proxies_since(&self, leaf: usize, time: Time) -> BTreeSet<usize> {
-        let ids = self.oracle.reliable.attachments.cores_since(leaf, time);
+        let ids = self.oracle.reliable.hubs.since(leaf, time);
         ids.filter_map(|id| self.hosts.iter().position(|it| it.id == id)).collect()
     }
 

@@ -29,7 +29,7 @@ const TABLE: [(&[Runner], &[&str]); 6] = [
         &[Run, Later, Real, Do],
         &["cut", "heal", "heal-all", "partition", "slow", "stall", "crash", "stop", "restart", "restart-all"],
     ),
-    (&[Run, Later], &["flap", "dial-again", "fill-disk", "fail-disk", "lie", "suspend", "fail-over"]),
+    (&[Run, Later], &["flap", "dial-again", "fill-disk", "fail-disk", "lie", "suspend", "fail-over", "set-clock"]),
     (&[Run, Real, Do], &["settle"]),
     (
         &[Run, Real],

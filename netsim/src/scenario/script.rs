@@ -301,6 +301,8 @@ impl Script {
                 key_bytes,
                 reader_bytes,
                 peer_costs,
+                no_log,
+                publish_rule,
                 ..
             } => {
                 let is_valid = peer_costs.values().all(|cost| (1..=MAX_FIXED_COST).contains(cost));
@@ -314,6 +316,8 @@ impl Script {
                     key_bytes,
                     reader_bytes,
                     peer_costs: peer_costs.collect::<Result<_, ScenarioError>>()?,
+                    no_log,
+                    publish_rule: publish_rule.as_deref().map(read_filter).transpose()?,
                 };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }
@@ -348,6 +352,7 @@ impl Script {
                 simulator_only(move |world| world.start_workers(broker, name.into(), filter, key))
             }
             Step::CheckReaders {} => simulator_only(World::check_readers),
+            Step::CheckDelivery {} => simulator_only(move |world| world.check_delivery(number)),
             Step::ChooseLinks { .. } => {
                 ensure(number == 0, "`choose-links` must be the first step")?;
                 simulator_only(|_| ())
@@ -370,8 +375,8 @@ impl Script {
                 let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
                 simulator_only(move |world| world.sleep(broker, span, retired_by))
             }
-            Step::Suspend { ms, .. } => {
-                simulator_only(move |world| world.suspend(broker, Duration::from_millis(ms.into())))
+            Step::Suspend { ms, kind, .. } => {
+                simulator_only(move |world| world.suspend(broker, Duration::from_millis(ms.into()), kind))
             }
             Step::MeasureLinks {} => simulator_only(World::measure_links),
             Step::CheckLinks {} => simulator_only(World::check_links),

@@ -458,6 +458,9 @@ pub enum Step {
         broker: String,
         /// The time until it wakes, in milliseconds. A crash, a stop or a failover wakes it earlier.
         ms: u32,
+        /// What the broker and its clocks notice. Default: `suspend`.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        kind: SuspendKind,
     },
     /// Retires a broker, like `enroute fleet retire`. If that is refused, the step has no effect.
     #[non_exhaustive]
@@ -658,6 +661,12 @@ pub enum Step {
         /// The setting `peer_costs`, with the names of core brokers in place of their addresses.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         peer_costs: BTreeMap<String, u32>,
+        /// Whether it runs without a data directory.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        no_log: bool,
+        /// The `publish` filter of the access rule that the parents of a leaf have for it. The leaf does not know it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        publish_rule: Option<String>,
     },
     /// Checks the number of tombstones in a broker's map of retained messages.
     #[non_exhaustive]
@@ -736,6 +745,9 @@ pub enum Step {
     /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
     #[non_exhaustive]
     CheckReaders {},
+    /// Gives every running broker a new subscriber, and then a reliable and a durable event, which all must receive.
+    #[non_exhaustive]
+    CheckDelivery {},
     /// Lets the core brokers choose their links as real ones do, for the whole scenario. It must be the first step. The
     /// later broker of each link of the topology has the earlier one as a peer, and round trips are measured.
     #[non_exhaustive]
@@ -785,6 +797,20 @@ pub enum Step {
         /// Their `merge_false_interest`. Default: 0.01.
         false_interest: Option<f64>,
     },
+}
+
+/// The way in which a machine stands still.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SuspendKind {
+    /// The clocks go on, and the broker is told of the suspend.
+    #[default]
+    Suspend,
+    /// The clocks go on, and the broker is not told, as under `docker pause`.
+    Freeze,
+    /// Both clocks stand still, as in a paused virtual machine. The wall clock lags until a `set-clock` step.
+    Pause,
 }
 
 /// The position that a seek moves a durable subscription to.

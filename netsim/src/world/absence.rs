@@ -12,7 +12,7 @@ use crate::World;
 use crate::world::clients::PendingRequest;
 use crate::world::network::link::{Connection, EndState};
 use enroute_broker::Input;
-use enroute_types::{BrokerId, ClientId, Command, Gap, Time};
+use enroute_types::{BrokerId, ClientId, Command, EventId, Gap, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(crate) struct Absences {
     sleeper: Option<Sleeper>,
     /// The runs that have been read up to their goodbye, as the source, its incarnation and the reader.
     read_runs: BTreeSet<(usize, u64, usize)>,
+    /// The ends of the losses that each broker has reported. A stored subscription repeats one for its next consumer.
+    reported: BTreeSet<(usize, EventId, EventId)>,
 }
 
 impl Absences {
@@ -209,7 +211,7 @@ impl World {
     pub(crate) fn retire(&mut self, client: usize, host: usize) {
         self.oracle.disturb();
         self.oracle.replays.retire(host);
-        self.oracle.durable.retire(host, self.oracle.history.moment());
+        self.oracle.reliable.retired.insert(host, self.oracle.history.moment());
         self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
         let broker = self.hosts[host].id.to_string().into();
         self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker });
@@ -223,6 +225,9 @@ impl World {
 
     /// Checks that a gap at a broker is not about the sleeper.
     pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, client: ClientId, gap: Gap) {
+        if !gap.is_unreachable() && !self.oracle.absences.reported.insert((host, gap.after, gap.until)) {
+            return;
+        }
         let Some(Sleeper { host: source, id, incarnation, readers, .. }) = &self.oracle.absences.sleeper else {
             return;
         };

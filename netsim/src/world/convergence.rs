@@ -10,7 +10,7 @@ use crate::world::Host;
 use crate::world::network::Network;
 use crate::{Ticket, World};
 use enroute_types::{BrokerId, Time};
-
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A link's backlog is reported as the cause of a timeout only if it exceeds this.
@@ -56,6 +56,7 @@ impl Host {
             has_clone: self.has_clone,
             superseded: &self.superseded,
             witnessed: &self.witnessed,
+            unmarked: &self.unmarked,
             has_disk_fault: self.disk.has_had_fault || self.is_replicated || self.has_clone,
         }
     }
@@ -238,11 +239,20 @@ impl World {
         self.check_crossings(&crossed);
     }
 
-    /// Finds the lost events of which a core broker can still tell their source.
+    /// Finds the lost events of which another broker can still tell their source. A leaf tells only its own hub, in the
+    /// positions of its subscriptions.
     fn find_witnesses(&mut self, joins: impl Fn(usize, usize) -> bool) {
         let reliable = &self.oracle.reliable;
+        let subscribed = self.subscribed_brokers();
         let is_witnessed = |(number, event): &(usize, &ReliableEvent)| {
-            let can_tell = |host: &usize| *host != event.host && !self.net.is_leaf(*host) && joins(*host, event.host);
+            let can_tell = |host: &usize| match self.net.is_leaf(*host) {
+                true => {
+                    self.net.chain(*host)[1..].last() == Some(&event.host)
+                        && subscribed.contains(host)
+                        && !self.net.is_leaf(event.host)
+                }
+                false => *host != event.host && joins(*host, event.host),
+            };
             let remembers = |host| reliable.has_read(host, *number) || self.log(host).has_read(&event.event);
             self.log(event.host).has_forgotten(event) && (0..self.hosts.len()).filter(can_tell).any(remembers)
         };
@@ -254,6 +264,13 @@ impl World {
         for (number, host) in found {
             self.hosts[host].witnessed.insert(number);
         }
+    }
+
+    /// The brokers that have a plain or a durable subscription.
+    pub(crate) fn subscribed_brokers(&self) -> BTreeSet<usize> {
+        let plain = self.clients.iter().filter(|it| it.session.is_some() && !it.subscriptions.is_empty());
+        let durable = self.oracle.durable.subscriptions().map(|((home, _), ..)| *home);
+        plain.map(|it| it.host).chain(durable).chain(self.readers.homes()).collect()
     }
 
     /// The place of a client, if it is connected.
@@ -269,8 +286,11 @@ impl World {
         let parts = self.net.graph_with_leaves().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
         self.find_witnesses(joins);
+        self.find_unmarked_runs();
         let logs: Vec<Log<'_>> = self.hosts.iter().map(Host::log).collect();
         self.oracle.judge_reliable(&homes, joins, &logs);
+        let with_logs = Vec::from_iter((0..logs.len()).filter(|host| !self.hosts[*host].profile.no_log));
+        self.oracle.replays.meet_sources(logs.len(), &with_logs, joins);
         for (host, log) in logs.iter().enumerate() {
             if !self.net.is_leaf(host) && !log.has_disk_fault && log.segments.stored() != Default::default() {
                 self.oracle.replays.record_sources(host);

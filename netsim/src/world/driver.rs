@@ -133,7 +133,7 @@ impl World {
                 Some(number) => {
                     let at = self.charge_output(host);
                     self.metrics.count_delivery(Subscriber::Client(number), Some(number), &delivery, at);
-                    let to = Recipient { client: number, host, connection: client.0, on_leaf: self.net.is_leaf(host) };
+                    let to = Recipient { client: number, host, connection: client.0 };
                     self.oracle.delivered(to, &delivery, self.now);
                     if let Some(workload) = &mut self.workload {
                         workload.delivered(delivery.id, host);
@@ -169,7 +169,9 @@ impl World {
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
-                if self.hosts.iter().any(|it| it.id == gap.until.origin && it.was_restored) {
+                let mut restored = self.hosts.iter().filter(|it| it.id == gap.until.origin && it.was_restored);
+                let is_reread_by_leaf = self.net.is_leaf(host) && gap.after.incarnation == 0;
+                if restored.any(|it| it.has_outrun_trails || is_reread_by_leaf) {
                     self.oracle.durable.allow_repeats(client.0, gap, &self.oracle.reliable);
                 }
                 for gap in self.bounded(gap) {
@@ -252,8 +254,8 @@ impl World {
         let copies = self.hosts.iter().filter(|host| host.id == gap.until.origin);
         let earlier = copies
             .flat_map(|host| host.disk.losses.after(gap.after.into()).chain(host.disk.log.entries().map(|it| it.at)));
-        // No log has the reliable events of a dismissed source.
-        let volatile = self.oracle.reliable.publications.values().filter(|it| gap.is_dismissed() && !it.is_durable);
+        // No log has the reliable events.
+        let volatile = self.oracle.reliable.publications.values().filter(|it| !it.is_durable);
         let volatile = volatile.filter_map(|it| it.id.filter(|id| id.origin == gap.until.origin));
         earlier.chain(volatile.map(Position::from)).filter(|at| Position::from(gap.after) < *at).map(single).collect()
     }
@@ -339,10 +341,7 @@ impl World {
         let replacements = match self.net.on_overflow(number, side, &frame, self.now) {
             Overflow::Keep => return self.queue_event(link, frame, leaves),
             Overflow::Drop => Vec::new(),
-            Overflow::Replace(frames) => {
-                self.oracle.gap_causes.dropped_copies.insert((to, frame.id));
-                frames
-            }
+            Overflow::Replace(frames) => frames,
         };
         // A full queue loses events without a fault, so the paths of this period are not checked.
         if self.oracle.calm {

@@ -28,6 +28,7 @@ pub(crate) mod workers;
 
 use crate::experiment::compare::workload::Workload;
 use crate::oracle::Oracle;
+use crate::oracle::replays::ClockJump;
 use crate::process::Process;
 use crate::report::metrics::Metrics;
 use crate::wire::Channel;
@@ -120,6 +121,16 @@ pub(crate) struct Host {
     pub(crate) run: enroute_broker::RunConfig,
     /// The publications that a restore has removed from its log, and that another broker still remembers.
     pub(crate) witnessed: BTreeSet<usize>,
+    /// The incarnations that had no log or whose disk has failed.
+    pub(crate) runs_without_log: BTreeSet<u64>,
+    /// The time of the first link of each incarnation.
+    pub(crate) first_links: BTreeMap<u64, Time>,
+    /// The ended incarnations whose reliable events have left no evidence, as of the last convergence.
+    pub(crate) unmarked: BTreeSet<u64>,
+    /// The time at which its last run has ended.
+    pub(crate) ended_at: Time,
+    /// The forward steps of its wall clock since its last start. Only the next start takes them for downtime.
+    pub(crate) clock_jumps: Vec<ClockJump>,
     pub(crate) is_replicated: bool,
     /// The highest incarnation that it has stored before a jump, which may never have happened.
     pub(crate) reserved_incarnation: u64,
@@ -134,6 +145,8 @@ pub(crate) struct Host {
     pub(crate) is_rolled_back: bool,
     /// Whether it has ever been restored from a copy.
     pub(crate) was_restored: bool,
+    /// Whether such a copy was older than all the runs that its readers remember.
+    pub(crate) has_outrun_trails: bool,
     /// Whether another machine has run with its identity.
     pub(crate) has_clone: bool,
     /// Its ended incarnations that were below one which others may know.
@@ -228,6 +241,11 @@ impl Host {
             start_nonce: 0,
             run: Default::default(),
             witnessed: BTreeSet::new(),
+            runs_without_log: BTreeSet::new(),
+            first_links: BTreeMap::new(),
+            unmarked: BTreeSet::new(),
+            ended_at: Time(0),
+            clock_jumps: Vec::new(),
             is_replicated: false,
             reserved_incarnation: 0,
             dials: 0,
@@ -236,6 +254,7 @@ impl Host {
             backups: BTreeMap::new(),
             is_rolled_back: false,
             was_restored: false,
+            has_outrun_trails: false,
             has_clone: false,
             superseded: Default::default(),
             regressed: None,
@@ -473,9 +492,12 @@ impl World {
         let input = match input {
             Some(Input::Message { link, message }) => {
                 if let Message::Leaf(LeafMessage::Path(path)) = &message {
-                    self.oracle.reliable.attachments.set_core(host, path.last().copied(), self.now);
+                    self.oracle.reliable.hubs.set(host, path.last().copied(), self.now);
                 }
                 self.authenticate(host, message).map(|message| Input::Message { link, message })
+            }
+            Some(Input::Event { link, frame }) if uplink && side == 1 => {
+                self.apply_publish_rule(from, frame).map(|frame| Input::Event { link, frame })
             }
             input => input,
         };

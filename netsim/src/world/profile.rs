@@ -2,6 +2,7 @@
 
 use crate::World;
 use enroute_broker::{Config, DeliveryToken, Input};
+use enroute_filter::Filter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub(crate) struct Profile {
     pub(crate) reader_bytes: Option<usize>,
     /// The fixed cost of the link to each of these brokers.
     pub(crate) peer_costs: BTreeMap<usize, u32>,
+    pub(crate) no_log: bool,
+    pub(crate) publish_rule: Option<Filter>,
 }
 
 impl World {
@@ -78,6 +81,9 @@ impl World {
     pub(crate) fn set_profile(&mut self, host: usize, profile: Profile) {
         if profile.keep_unwanted_local && !self.net.is_leaf(host) {
             return self.complain(format!("{} has keep_unwanted_local, but is not a leaf", self.hosts[host].name));
+        }
+        if profile.publish_rule.is_some() && !self.net.is_leaf(host) {
+            return self.complain(format!("{} has a publish_rule, but is not a leaf", self.hosts[host].name));
         }
         self.hosts[host].profile = profile;
         self.note_key_share(host);

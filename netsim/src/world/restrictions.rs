@@ -1,10 +1,13 @@
 //! Restricted brokers. A core broker ignores its own publish and subscribe limits, so the other brokers must enforce
-//! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive.
+//! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive. A parent may also
+//! have a rule for the events that a leaf publishes, which the leaf does not know.
 
 use crate::World;
-use enroute_broker::{Bound, Input};
+use crate::oracle::history::number_of;
+use crate::oracle::reliable::ReliableEvent;
+use enroute_broker::{Bound, Input, event_of, without_retained};
 use enroute_filter::Event;
-use enroute_types::LinkId;
+use enroute_types::{EventFrame, LinkId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,6 +32,38 @@ impl World {
         for (broker, bound) in told {
             self.feed(host, Input::Bound { broker, bound: Some(bound) });
         }
+    }
+
+    /// Applies the rule of a leaf's parent to a frame from that leaf, as the node's gate does.
+    pub(super) fn apply_publish_rule(&mut self, leaf: usize, frame: EventFrame) -> Option<EventFrame> {
+        let Some(rule) = &self.hosts[leaf].profile.publish_rule else { return Some(frame) };
+        let forbidden = event_of(&frame.event, &self.settings.config.limits).filter(|event| !rule.matches(event));
+        let Some(forbidden) = forbidden else { return Some(frame) };
+        if let Some(event) = without_retained(&frame.event) {
+            return Some(EventFrame { event, ..frame });
+        }
+        if let Some(number) = number_of(&forbidden) {
+            self.oracle.reliable.forbid(number);
+        }
+        self.oracle.disturb();
+        self.oracle.leaf_link_lost(true, Vec::new(), &frame, self.now);
+        let event = enroute_broker::response_without_event(&frame.event)?;
+        Some(EventFrame { event, ..frame })
+    }
+
+    /// The leaf that keeps an event within its site, if there is one.
+    pub(crate) fn site_of_local(&self, event: &ReliableEvent) -> Option<usize> {
+        let bounds = self.settings.bounds.iter();
+        let forbidding = bounds.filter(|(host, bound)| self.net.is_leaf(**host) && !bound.may_publish(&event.event));
+        forbidding
+            .map(|(leaf, _)| *leaf)
+            .filter(|leaf| self.is_within(event.host, *leaf))
+            .max_by_key(|leaf| self.upstream_of(*leaf).len())
+    }
+
+    /// Whether a broker is a given leaf, or can be below it.
+    pub(crate) fn is_within(&self, host: usize, site: usize) -> bool {
+        self.upstream_of(host).contains(&site)
     }
 
     /// Gives a parent the restriction of the leaf on a new link.

@@ -1,15 +1,17 @@
-//! A suspended machine. Its broker keeps its memory and loses its connections, and sees the time jump when it wakes.
+//! A suspended machine. Its broker keeps its memory and loses its connections. Unless the machine is paused with its
+//! clocks, the broker sees the time jump when it wakes.
 //!
 //! Its clients go on, like those on other machines. Their requests wait until it wakes.
 
 use super::SimEvent;
 use crate::report::cycles::Part;
-use crate::{Order, World};
+use crate::{Order, SuspendKind, World};
 use enroute_types::Time;
 use std::time::Duration;
 
 /// The state of a suspended machine.
 pub(crate) struct Suspension {
+    kind: SuspendKind,
     since: Time,
     until: Time,
     /// The inputs of its broker and the events of its driver, in order.
@@ -18,7 +20,7 @@ pub(crate) struct Suspension {
 
 impl World {
     /// Suspends the machine of a running broker for a while. The simulation goes on meanwhile.
-    pub(crate) fn suspend(&mut self, host: usize, span: Duration) {
+    pub(crate) fn suspend(&mut self, host: usize, span: Duration, kind: SuspendKind) {
         if self.hosts[host].core.is_none() || self.is_suspended(host) {
             return;
         }
@@ -27,7 +29,7 @@ impl World {
         self.metrics.incidents.add(self.now, || format!("suspend {}", self.hosts[host].name));
         let until = self.now + span;
         self.metrics.note_outage(Part::Broker(host), self.now);
-        self.hosts[host].suspension = Some(Suspension { since: self.now, until, waiting: Vec::new() });
+        self.hosts[host].suspension = Some(Suspension { kind, since: self.now, until, waiting: Vec::new() });
         self.break_links_of(host);
         let wake = move |world: &mut World| {
             if world.hosts[host].suspension.as_ref().is_some_and(|it| it.until == until) {
@@ -41,6 +43,15 @@ impl World {
         self.hosts[host].suspension.is_some()
     }
 
+    /// Gives a running broker the time of its machine's wall clock. A suspended one gets it when it wakes.
+    pub(super) fn show_wall_clock(&mut self, host: usize) {
+        let wall_clock = self.wall_clock(host);
+        let machine = &mut self.hosts[host];
+        if let Some(core) = machine.core.as_mut().filter(|_| machine.suspension.is_none()) {
+            core.set_wall_clock(wall_clock, self.now);
+        }
+    }
+
     /// The time from which a machine is running again.
     pub(crate) fn awake_at(&self, host: usize) -> Time {
         self.hosts[host].suspension.as_ref().map_or(self.now, |it| it.until)
@@ -48,14 +59,23 @@ impl World {
 
     /// Ends a machine's suspension, if it has one. Any other fault of the machine does that first.
     pub(crate) fn wake_machine(&mut self, host: usize) {
-        let Some(Suspension { since, waiting, .. }) = self.hosts[host].suspension.take() else { return };
+        let Some(Suspension { kind, since, waiting, .. }) = self.hosts[host].suspension.take() else { return };
         self.oracle.disturb();
         self.trace(host, &"wakes");
         self.metrics.note_repair(self.now);
         self.hosts[host].woke_at = self.now;
-        if let Some(core) = &mut self.hosts[host].core {
-            core.note_suspend(self.now.since(since), self.now);
+        let length = self.now.since(since);
+        let machine = &mut self.hosts[host];
+        match (kind, &mut machine.core) {
+            (SuspendKind::Suspend, Some(core)) => core.note_suspend(length, self.now),
+            (SuspendKind::Pause, Some(core)) => {
+                core.pause(length);
+                machine.disk.pause(length);
+                self.oracle.retained.has_wrong_clock = true;
+            }
+            _ => {}
         }
+        self.show_wall_clock(host);
         for order in waiting {
             order(self);
         }

@@ -88,10 +88,10 @@ fn the_schedules_of_past_faults_pass() {
 
 #[test]
 fn a_report_names_the_entry_of_an_undetectable_loss() {
-    let scenario = read_scenario("tests/schedules", "leaf-leaves-a-hub-after-two-days.toml");
+    let scenario = read_scenario("tests/schedules", "source-without-a-log-never-has-a-link.toml");
     let report = Run::new(scenario, 0).and_then(Run::run).unwrap();
     assert_eq!(report.coverage.undetectable, 1);
-    assert!(report.to_string().contains("1 see \"If a leaf loses a hub that is cut off or crashes\""), "{report}");
+    assert!(report.to_string().contains("1 see \"A source without a marker stops with reliable events\""), "{report}");
 }
 
 /// The number of gaps that the clients of a schedule get.

@@ -5,7 +5,7 @@ use super::recovery::recovery_schedule;
 use super::replays::replay_schedule;
 use super::schedule::{archive_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
 use super::slow_links::slow_link_schedule;
-use crate::{Scenario, ScenarioError};
+use crate::{Scenario, ScenarioError, Step};
 use std::fmt;
 use std::str::FromStr;
 
@@ -58,7 +58,14 @@ impl ScheduleKind {
         })
     }
 
+    /// Generates the schedule of a seed. Every kind ends with the same check.
     pub(super) fn generate(self, seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+        let mut scenario = self.draw(seed, brokers)?;
+        scenario.steps.push(Step::CheckDelivery {});
+        Ok(scenario)
+    }
+
+    fn draw(self, seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
         match self {
             Self::Ordinary => Ok(ordinary_schedule(seed, brokers)),
             Self::General => schedule(seed, brokers),

@@ -159,6 +159,8 @@ fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     smaller.topology.names.retain(|name| !gone.contains(name));
     smaller.topology.brokers = smaller.topology.names.len();
     smaller.topology.links.retain(|link| !link.ends.iter().any(|end| gone.contains(end)));
+    smaller.links.each.retain(|link| !link.ends.iter().any(|end| gone.contains(end)));
+    smaller.bounds.retain(|bound| !gone.contains(&bound.broker));
     smaller.steps.retain(|step| !step.brokers().iter().any(|broker| gone.contains(*broker)));
     for step in &mut smaller.steps {
         if let Step::Partition { groups } = step {
@@ -185,6 +187,7 @@ fn without_links(scenario: &Scenario, gone: &[[String; 2]]) -> Scenario {
     let is_gone =
         |ends: &[String; 2]| gone.iter().any(|link| link == ends || (link[0] == ends[1] && link[1] == ends[0]));
     smaller.topology.links.retain(|link| !is_gone(&link.ends));
+    smaller.links.each.retain(|link| !is_gone(&link.ends));
     for leaf in &mut smaller.leaf_plans {
         let name = leaf.name.clone();
         leaf.uplinks.retain(|uplink| !is_gone(&[name.clone(), uplink.clone()]));

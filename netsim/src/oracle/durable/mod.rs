@@ -7,9 +7,10 @@
 //! had reached the broker before the network last converged without the subscription must not be delivered.
 //!
 //! A change of the filter releases only the events that the new filter does not match. The module
-//! [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
+//! [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and [`volatile`] that for reliable events.
 
 pub(crate) mod seek;
+mod volatile;
 
 use super::archive::{is_lost_by_archive, is_reported_by_archive};
 use crate::oracle::history::History;
@@ -63,7 +64,7 @@ struct Subscription {
     shared: Option<SharedDeliveries>,
     /// The gaps that were reported to its consumers.
     gaps: Vec<Gap>,
-    /// At a leaf: the publications that it had received before a gap for the whole past of their restored source.
+    /// The publications that it had received before a gap for the whole past of their restored source.
     repeatable: BTreeSet<usize>,
     /// If it starts with the oldest event: the moment of its creation or of that seek.
     backfill: Option<u64>,
@@ -111,8 +112,6 @@ pub(crate) struct DurableOracle {
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
-    /// The brokers that have been retired, each with the moment of the last request.
-    retired: BTreeMap<usize, u64>,
 }
 
 impl DurableOracle {
@@ -188,11 +187,11 @@ impl DurableOracle {
         }
     }
 
-    /// Lets a leaf repeat a source's events if a gap shows that a restore has made it read that log again.
+    /// Lets a broker repeat a source's events if a gap shows that a restore has made it read that log again.
     pub(crate) fn allow_repeats(&mut self, connection: u64, gap: Gap, reliable: &ReliableOracle) {
-        if gap.after.incarnation == 0 && gap.until.incarnation == Gap::OPEN_INCARNATION {
+        if gap.after.incarnation <= 1 && gap.until.incarnation == Gap::OPEN_INCARNATION {
             let is_covered = |number: &&usize| reliable.get(**number).is_some_and(|event| event.is_in(&gap));
-            for it in self.subscriptions.values_mut().filter(|it| it.is_on_leaf && it.has_consumer(connection)) {
+            for it in self.subscriptions.values_mut().filter(|it| it.has_consumer(connection)) {
                 it.repeatable.extend(it.delivered.keys().filter(is_covered));
             }
         }
@@ -254,11 +253,6 @@ impl DurableOracle {
             subscription.answered.get_or_insert(moment);
             subscription.backfill = Some(moment);
         }
-    }
-
-    /// Notes the request to retire a broker, for whose history no backfill waits any longer.
-    pub(crate) fn retire(&mut self, host: usize, moment: u64) {
-        self.retired.insert(host, moment);
     }
 
     /// Releases a subscription from all events that have been published so far.
@@ -389,6 +383,17 @@ impl DurableOracle {
         self.subscriptions.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
     }
 
+    /// Whether any filter of a broker's subscriptions has matched an event.
+    pub(super) fn has_wanted(&self, host: usize, event: &Event) -> bool {
+        let local = self.subscriptions.iter().filter(|((home, _), _)| *home == host);
+        local.flat_map(|(_, it)| it.filters()).any(|(filter, _)| filter.matches(event))
+    }
+
+    /// Whether a subscription of a broker has asked for earlier events.
+    pub(super) fn reads_past(&self, host: usize) -> bool {
+        self.subscriptions.iter().any(|((home, _), it)| *home == host && (it.backfill.is_some() || it.moved > 0))
+    }
+
     /// The subscriptions that were confirmed before a publication, have not moved since, and still need it.
     pub(super) fn owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
         let is_owed = move |it: &Subscription| {
@@ -412,9 +417,7 @@ impl DurableOracle {
 
     /// The first confirmation since which all filters of a subscription have matched an event.
     pub(super) fn matches_since(&self, place: &DurableId, event: &Event) -> Option<u64> {
-        let subscription = self.subscriptions.get(place)?;
-        let earlier = subscription.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
-        let filters = std::iter::once((&subscription.filter, subscription.answered)).chain(earlier);
+        let filters = self.subscriptions.get(place)?.filters();
         filters.take_while(|(filter, _)| filter.matches(event)).filter_map(|(_, answered)| answered).last()
     }
 
@@ -438,10 +441,9 @@ impl DurableOracle {
             complain("was redelivered after its acknowledgement");
         }
         let before = subscription.delivered.insert(number, at).filter(|before| *before != at);
-        // Leaves give no guarantee for reliable events that are not durable. A restarted leaf also does not know which
-        // best-effort events it had received.
+        // A restarted leaf does not know which best-effort events it had received.
         let in_one_incarnation = before.is_none_or(|before| before.incarnation == at.incarnation);
-        let is_guaranteed = !subscription.is_on_leaf || promised.map_or(in_one_incarnation, |it| it.is_durable);
+        let is_guaranteed = !subscription.is_on_leaf || promised.is_some() || in_one_incarnation;
         let is_guaranteed = is_guaranteed && !subscription.repeatable.contains(&number);
         if before.is_some() && is_guaranteed {
             complain("was stored twice");
@@ -489,6 +491,7 @@ impl DurableOracle {
         min_cutoff_age: Duration,
         history: &mut History,
     ) {
+        self.judge_volatile(reliable, &joins, logs, history);
         let (at, moment) = self.recent;
         if now.since(at) > min_cutoff_age {
             (self.recent, self.long_ago) = ((now, history.moment()), moment);
@@ -509,7 +512,7 @@ impl DurableOracle {
                 if subscription.has_done(number) {
                     continue;
                 }
-                let excuse = subscription.excuse(promised, *host, logs, reliable, &self.retired);
+                let excuse = subscription.excuse(promised, *host, logs, reliable);
                 let excuse = excuse.filter(|it| !matches!(it, Excuse::Undetectable(loss) if !loss.needs_restore()));
                 let is_new = u64::from(excuse.is_some() && subscription.judged.insert(number));
                 let verdict = history.verdict_mut(client);
@@ -609,20 +612,22 @@ impl Subscription {
         }
     }
 
-    /// Whether an event must be delivered: it was published while the subscription was active, and it has matched every
-    /// filter since then.
+    /// Whether a durable event must be delivered.
     fn is_owed(&self, event: &ReliableEvent) -> bool {
+        let is_backfilled = self.backfill.is_some() && self.filters().all(|(filter, _)| filter.matches(&event.event));
+        is_backfilled || self.follows_confirmation(event)
+    }
+
+    /// Whether an event was published while the subscription was active, and has matched every filter since then.
+    fn follows_confirmation(&self, event: &ReliableEvent) -> bool {
+        let mut matching = self.filters().take_while(|(filter, _)| filter.matches(&event.event));
+        matching.any(|(_, answered)| answered.is_some_and(|moment| !event.is_older(moment)))
+    }
+
+    /// Its filters from the current one back, each with the moment at which it became active.
+    fn filters(&self) -> impl Iterator<Item = (&Filter, Option<u64>)> {
         let earlier = self.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
-        let filters = std::iter::once((&self.filter, self.answered)).chain(earlier);
-        for (filter, answered) in filters {
-            if !filter.matches(&event.event) {
-                return false;
-            }
-            if answered.is_some_and(|moment| !event.is_older(moment)) {
-                return true;
-            }
-        }
-        self.backfill.is_some()
+        std::iter::once((&self.filter, self.answered)).chain(earlier)
     }
 
     /// The excuse for the loss of an event by its source or by the subscription's own broker.
@@ -632,7 +637,6 @@ impl Subscription {
         home: usize,
         logs: &[Log<'_>],
         reliable: &ReliableOracle,
-        retired: &BTreeMap<usize, u64>,
     ) -> Option<Excuse> {
         let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained.
@@ -654,9 +658,7 @@ impl Subscription {
         let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
         let is_reported =
             logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
-        let is_given_up = retired.get(&event.host).is_some_and(|moment| event.is_older(*moment))
-            && self.gaps.iter().any(|gap| !gap.is_unreachable() && event.is_in(gap));
-        let at_home = (is_reported || is_given_up).then_some(Excuse::Reported);
+        let at_home = (is_reported || reliable.is_given_up(event, &self.gaps)).then_some(Excuse::Reported);
         at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
     }
 }

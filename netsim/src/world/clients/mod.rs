@@ -5,6 +5,7 @@
 
 mod admin;
 pub(crate) mod consumer;
+mod delivery_check;
 mod groups;
 mod handles;
 mod keys;
@@ -571,6 +572,12 @@ impl World {
             // The log may have stored the event, which is then delivered after a restart.
             (&PendingRequest::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
                 if self.hosts[host].disk.has_failed() => {}
+            (&PendingRequest::Publication { number, host, .. }, Reply::Refused(_))
+                if self.may_lack_evidence(number) =>
+            {
+                self.oracle.gap_causes.declared.insert(host);
+                self.oracle.refused(number, self.now);
+            }
             (&PendingRequest::Subscription { number, .. }, Reply::Partial { .. }) => {
                 self.oracle.history.answer(number, false);
                 self.metrics.partial += 1;

@@ -57,6 +57,7 @@ impl World {
     /// Slows a link down. `delay` is added to control messages and to events, in microseconds. `bandwidth` is in bytes
     /// per second.
     pub fn slow(&mut self, link: usize, delay: [u64; 2], bandwidth: Option<u64>) {
+        self.note_end_of_delay(link);
         let impairments = &mut self.net.edges[link].impairments;
         (impairments.delay, impairments.bandwidth) = (delay, bandwidth);
         self.net.slowest = self.net.slowest.max(delay[0]).max(delay[1]);
@@ -150,8 +151,16 @@ impl World {
         self.metrics.incidents.add(self.now, || format!("{what} {} - {}", name(from), name(to)));
     }
 
+    fn note_end_of_delay(&mut self, link: usize) {
+        let edge = &self.net.edges[link];
+        if !edge.uplink && edge.impairments.delay_of(Channel::Control) > 0 {
+            self.net.delayed_until = Some(self.now);
+        }
+    }
+
     /// Ends a link's slowness and flapping. A stall continues until its end.
     pub(crate) fn lift_impairments(&mut self, link: usize) {
+        self.note_end_of_delay(link);
         let impairments = &mut self.net.edges[link].impairments;
         impairments.flapping += 1;
         if (std::mem::take(&mut impairments.delay), impairments.bandwidth.take()) != ([0; 2], None) {

@@ -124,7 +124,7 @@ impl World {
     /// Handles the loss of a leaf's connection to an uplink.
     pub(crate) fn on_uplink_lost(&mut self, host: usize) {
         if !self.net.has_uplink(host) {
-            self.oracle.reliable.attachments.set_core(host, None, self.now);
+            self.oracle.reliable.hubs.set(host, None, self.now);
         }
         if self.now.since(self.hosts[host].uplinks.up_since) >= STABLE_UPLINK_TIME {
             self.hosts[host].uplinks.failed_dials = 0;

@@ -85,6 +85,7 @@ impl World {
         broker.dials = 0;
         broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
+        self.oracle.replays.clock_jumps.append(&mut broker.clock_jumps);
         let known = broker.incarnation.max(std::mem::take(&mut broker.reserved_incarnation));
         // A node whose clock is behind takes a random step, and a replica takes the next number.
         let step = if broker.is_replicated { 1 } else { 2 + start_nonce % 999 };
@@ -256,6 +257,10 @@ impl World {
         connection.ends[side].state = EndState::Up;
         let edge = connection.edge;
         let hosts = self.net.edges[edge].hosts;
+        let machine = &mut self.hosts[hosts[side]];
+        if hosts[0] != hosts[1] {
+            machine.first_links.entry(machine.incarnation).or_insert(self.now);
+        }
         let neighbour = self.neighbour(&self.net.connections[&number], side);
         if !self.net.edges[edge].uplink {
             self.note_link(number, side, [hosts[side], hosts[1 - side]]);
@@ -456,6 +461,7 @@ impl World {
         self.metrics.incidents.add(self.now, || format!("{cause} {}", self.hosts[host].name));
         self.metrics.note_outage(Part::Broker(host), self.now);
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
+        self.hosts[host].ended_at = self.now;
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
         self.workers.disconnect(host);

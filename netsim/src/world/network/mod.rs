@@ -37,6 +37,8 @@ pub(crate) struct Network {
     pub(crate) healed_at: Time,
     /// The end of the last stall.
     pub(crate) stalled_until: Time,
+    /// The last time at which an extra delay of the control messages between core brokers has ended.
+    pub(crate) delayed_until: Option<Time>,
     /// Set if the brokers choose their links.
     pub(crate) mesh: Option<mesh::Mesh>,
     pub(crate) transport: transport::Transport,

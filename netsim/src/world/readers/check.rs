@@ -1,7 +1,6 @@
 //! The rules of the [contract](crate::oracle::contract) that hold once a reader has caught up.
 
 use super::session::{Delay, Reader};
-use crate::oracle::contract::ReaderModel;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::undetectable::Undetectable;
 use crate::oracle::{Checked, require};
@@ -15,11 +14,18 @@ const DRAIN_TIME: Duration = Duration::from_secs(120);
 const JOB_TIME: Duration = Duration::from_secs(10);
 /// A receipt follows its publication within this time.
 const RECEIPT_TIME: Duration = Duration::from_secs(1);
+/// A broker that has reached a source for this long has read the reliable events that the source had.
+const CATCH_UP_TIME: Duration = Duration::from_secs(300);
+/// A leaf moves past the reliable events that it does not want within this time.
+const PASSING_TIME: Duration = Duration::from_secs(600);
+/// A local event crosses its site within this time.
+const LOCAL_TIME: Duration = Duration::from_secs(5);
 
 impl World {
     /// Waits for all readers, and checks that they are complete.
     pub(crate) fn check_readers(&mut self) {
         self.run_for(DRAIN_TIME);
+        self.find_unmarked_runs();
         let (parts, working) = (self.net.graph_with_leaves().parts(), self.brokers(true));
         if !self.brokers(false).into_iter().all(|host| self.is_gone(host))
             || working.iter().any(|host| parts[*host] != parts[working[0]])
@@ -96,6 +102,7 @@ impl World {
         };
         let is_held_up = |it: &ReliableEvent| {
             it.host == source
+                && (it.is_durable || reader.plan.kind == ReaderKind::Plain)
                 && it.time + margin < connected
                 && !(delay.reported_at < it.time && it.id.is_some_and(follows_goodbye))
                 && self.is_covered_by_notice(reader.host, delay, it)
@@ -118,13 +125,13 @@ impl World {
     /// Whether the core broker that decides a notice knows the run and the stream of an event. A reliable stream has a
     /// delay of its own, so that broker must have known it when the delay began.
     fn is_covered_by_notice(&self, host: usize, delay: &Delay, event: &ReliableEvent) -> bool {
-        let attachments = &self.oracle.reliable.attachments;
+        let hubs = &self.oracle.reliable.hubs;
         let is_leaf = self.net.is_leaf(host);
-        let core = if is_leaf { attachments.last_core(host) } else { Some(self.hosts[host].id) };
+        let core = if is_leaf { hubs.last(host) } else { Some(self.hosts[host].id) };
         let Some(core) = core.filter(|core| *core != self.hosts[event.host].id) else { return true };
         let decided_at = if event.is_durable { self.now } else { delay.reported_at };
         let transit = if is_leaf { self.net.propagation_time() } else { Duration::ZERO };
-        attachments.known_since(core, event).is_some_and(|since| since + transit <= decided_at)
+        hubs.known_since(core, event).is_some_and(|since| since + transit <= decided_at)
     }
 
     /// Whether a client is a reader that lacks an event of a source, whose events since a time exceed its memory.
@@ -139,36 +146,44 @@ impl World {
         })
     }
 
-    /// Whether a reader without a position is at a leaf, and has not had every matching event.
-    fn may_have_lost(&self, reader @ Reader { plan, host, model, .. }: &Reader) -> bool {
-        let lacks = |(number, event): (&usize, &ReliableEvent)| {
-            !model.has(*number) && plan.filter.matches(&event.event) && self.accepts_gap(reader, event)
-        };
-        self.net.is_leaf(*host) && self.oracle.reliable.publications.iter().any(lacks)
-    }
-
-    /// Whether a gap may stand for an event. A clean session retrieves those of an outage, but not those of a full queue.
+    /// Whether the gap of a loss may stand for an event.
     fn accepts_gap(&self, Reader { plan, host, .. }: &Reader, event: &ReliableEvent) -> bool {
-        plan.kind == ReaderKind::Plain
-            || plan.kind == ReaderKind::CleanSession && event.id.is_some_and(|id| self.has_dropped_copy(*host, id))
+        if event.is_forbidden || self.is_gone(event.host) {
+            return true;
+        }
+        if event.is_durable {
+            return plan.kind == ReaderKind::Plain && self.log(event.host).lost(event).is_some();
+        }
+        let age = self.settings.config.stream_age;
+        let last_chance = event.time + age.saturating_sub(CATCH_UP_TIME);
+        event.id.is_some_and(|id| self.has_ended_unread(*host, event.host, id.incarnation))
+            || !self.net.paths.joined(event.host, *host, last_chance, event.time + age)
     }
 
-    /// Whether a broker has reason to think that it has lost reliable events: it may have missed the end of their run or
-    /// of a later one, it was cut off while their source still had them, or a full queue has dropped them.
-    fn may_have_lost_volatile_events(&self, host: usize) -> bool {
+    /// Whether a broker has reason to think that it has lost events. A rule has forbidden one, it may have missed the end
+    /// of a run with a reliable stream, or it was cut off before it had moved past a reliable event.
+    fn may_have_lost_events(&self, host: usize) -> bool {
+        let age = self.settings.config.stream_age;
+        let passing_time = if self.net.is_leaf(host) { age.max(PASSING_TIME) } else { age };
         let may_be_lost = |it: &ReliableEvent| {
-            it.id.is_none_or(|id| {
-                self.may_have_missed_end(host, it.host, id.incarnation) || self.has_dropped_copy(host, id)
-            }) || !self.net.paths.joined(it.host, host, it.time, it.time + self.settings.config.stream_age)
+            it.id.is_none_or(|id| self.may_have_missed_end(host, it.host, id.incarnation))
+                || !self.net.paths.joined(it.host, host, it.time, it.time + passing_time)
         };
-        self.oracle.reliable.publications.values().any(|it| !it.is_durable && may_be_lost(it))
+        self.oracle.reliable.publications.values().any(|it| it.is_forbidden || !it.is_durable && may_be_lost(it))
+            || self.oracle.gap_causes.declared.iter().any(|source| self.may_have_missed_end(host, *source, 0))
+            || self.may_have_lost_to_retirement(host)
+            || self.oracle.uploads.was_passed_over(host)
     }
 
     /// Whether a source has ended a run, from an incarnation on, that a broker may not have read up to a goodbye.
     fn may_have_missed_end(&self, host: usize, source: usize, from: u64) -> bool {
+        self.hosts[source].used_incarnations.range(from..).any(|run| self.has_ended_unread(host, source, *run))
+    }
+
+    /// The same for one run.
+    fn has_ended_unread(&self, host: usize, source: usize, run: u64) -> bool {
         let current = self.hosts[source].core.as_ref().map(|core| core.incarnation());
-        let mut ended = self.hosts[source].used_incarnations.range(from..).filter(|run| Some(**run) != current);
-        ended.any(|run| !self.oracle.absences.has_read_run(host, source, *run))
+        Some(run) != current && !self.oracle.absences.has_read_run(host, source, run)
     }
 
     /// Whether a source is gone, and a broker may not have read it up to a goodbye.
@@ -180,11 +195,12 @@ impl World {
     /// Checks rules 3 and 6 for the figures from which a broker's health is derived.
     fn check_health(&mut self, host: usize) -> Checked {
         let has_lost = |client: usize| self.clients[client].host == host && self.verdict(client).lost() > 0;
-        let may_have_lost = self.may_have_lost_volatile_events(host)
-            || self.may_have_lost_to_retirement(host)
-            || self.oracle.uploads.was_passed_over(host)
+        let has_lost_by_log = |reader: &Reader| {
+            reader.host == host && self.lacking(reader).any(|(_, it)| self.log(it.host).lost(it).is_some())
+        };
+        let may_have_lost = self.may_have_lost_events(host)
             || (0..self.clients.len()).any(has_lost)
-            || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
+            || self.readers.by_name.values().any(has_lost_by_log);
         let core = self.hosts[host].core.as_mut().ok_or("is down")?;
         let (counters, status) = (core.brief_status().counters, core.status_ext());
         require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a false loss")?;
@@ -193,10 +209,15 @@ impl World {
 
     /// Checks rules 1 and 5, and the rule for retirements.
     fn check_deliveries(&mut self, reader: &Reader) -> Result<(), String> {
-        let is_reported = |event: &ReliableEvent| match self.is_gone(event.host) {
-            true => is_reported_lost(reader, event),
-            false => self.accepts_gap(reader, event) && reader.model.gaps.open_for(event).any(|gap| event.is_in(&gap)),
-        };
+        let is_foreign = |event| self.site_of_local(event).is_some_and(|site| !self.is_within(reader.host, site));
+        let mut received = self.oracle.reliable.publications.iter().filter(|(number, _)| reader.model.has(**number));
+        // A replay may have been at another broker.
+        if let Some((number, _)) =
+            received.find(|(_, event)| reader.plan.kind != ReaderKind::Replay && is_foreign(event))
+        {
+            return Err(format!("got publication {number}, which is local to another site"));
+        }
+        let is_reported = |event: &ReliableEvent| self.accepts_gap(reader, event) && is_reported_lost(reader, event);
         let missing: Vec<_> = self.lacking(reader).filter(|(_, event)| !is_reported(event)).collect();
         let checked = match missing.first().and_then(|&(number, first)| Some((number, first.id?, first))) {
             None => Ok(()),
@@ -227,26 +248,32 @@ impl World {
 
     /// The publications that a reader must receive.
     pub(super) fn promised(&self, reader: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
-        self.owed(reader).filter(|(_, event)| self.undetectable_loss(reader, event).is_none())
+        let is_promised = |(number, event): &(usize, &ReliableEvent)| {
+            reader.model.has(*number) || self.undetectable_loss(reader, event).is_none()
+        };
+        self.owed(reader).filter(is_promised)
     }
 
     /// The publications that a reader has subscribed to.
-    fn owed(&self, Reader { plan, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+    fn owed(&self, reader @ Reader { plan, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
         let is_owed = move |(number, event): &(usize, &ReliableEvent)| {
-            (event.is_durable || plan.kind == ReaderKind::Plain)
-                && model.is_owed(*number, event)
+            model.is_owed(*number, event)
                 && plan.filter.matches(&event.event)
                 && !event.has_expired(self.now)
+                && self.site_of_local(event).is_none_or(|site| self.is_owed_local(reader, event, site))
         };
         self.oracle.reliable.publications.iter().map(|(number, event)| (*number, event)).filter(is_owed)
     }
 
+    /// Whether a reader must get an event that stays within a site.
+    fn is_owed_local(&self, Reader { plan, host, .. }: &Reader, event: &ReliableEvent, site: usize) -> bool {
+        let is_calm = event.is_calm && self.net.paths.joined(event.host, *host, event.time, event.time + LOCAL_TIME);
+        *host == event.host && plan.kind != ReaderKind::Replay
+            || !plan.kind.has_position() && is_calm && self.is_within(*host, site)
+    }
+
     /// The excuse for a reader that lacks an event without a gap.
-    fn undetectable_loss(
-        &self,
-        Reader { plan, host, model, .. }: &Reader,
-        event: &ReliableEvent,
-    ) -> Option<Undetectable> {
+    fn undetectable_loss(&self, Reader { plan, model, .. }: &Reader, event: &ReliableEvent) -> Option<Undetectable> {
         // A replay by time keeps wall time, and a source cannot tell a clock that was set forward from a long downtime.
         let may_have_left_window = |it: &ReliableEvent| {
             let mut jumps = self.oracle.replays.clock_jumps.iter();
@@ -255,30 +282,10 @@ impl World {
                 && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
                 && !model.has_earlier_of_source(it)
         };
-        if plan.kind.is_stored() {
-            None
-        } else if may_have_left_window(event) {
-            Some(Undetectable::ClockSetForward)
-        } else {
-            (!plan.kind.has_position() && self.has_lost_hub(*host, model, event)).then_some(Undetectable::LostHub)
+        if event.is_durable {
+            return may_have_left_window(event).then_some(Undetectable::ClockSetForward);
         }
-    }
-
-    /// Whether a leaf has lost a hub that was cut off, in a way that leaves an event outside its audit.
-    fn has_lost_hub(&self, leaf: usize, model: &ReaderModel, event: &ReliableEvent) -> bool {
-        let attachments = &self.oracle.reliable.attachments;
-        let met_at = |core: BrokerId| {
-            let core = self.hosts.iter().position(|it| it.id == core)?;
-            self.net.paths.connected_since(event.host, core, event.time + self.net.propagation_time())
-        };
-        let has_position = || {
-            let mut publications = self.oracle.reliable.publications.iter();
-            publications.any(|(number, it)| {
-                it.is_durable == event.is_durable && it.host == event.host && it.time < event.time && model.has(*number)
-            })
-        };
-        !event.is_durable && attachments.is_hidden_from(leaf, event)
-            || event.host != leaf && attachments.is_beyond_audit(leaf, event, met_at) && !has_position()
+        self.log(event.host).lacks_marker(event).then_some(Undetectable::MissingMarker)
     }
 
     /// Checks rule 3.
@@ -292,9 +299,7 @@ impl World {
         let info = listed.find(|it| *it.name == *plan.subscription()).ok_or("does not exist")?;
         require(!info.is_backfilling && !info.is_catching_up, "never caught up")?;
         require(info.delayed_sources == 0, "stays delayed")?;
-        let may_have_lost = self.may_have_lost_volatile_events(*host)
-            || self.may_have_lost_to_retirement(*host)
-            || self.oracle.uploads.was_passed_over(*host);
+        let may_have_lost = self.may_have_lost_events(*host);
         require(plan.kind != ReaderKind::Table || info.gaps == 0 || may_have_lost, "stays incomplete")?;
         require(info.waiting == 0, "keeps a backlog")
     }

@@ -13,8 +13,8 @@ use crate::oracle::reliable::ReliableEvent;
 use crate::{ReaderKind, World};
 use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_filter::Filter;
-use enroute_types::{BrokerId, ClientId, Command, Reply};
+use enroute_filter::{Event, Filter};
+use enroute_types::{BrokerId, ClientId, Command, Delivery, Reply};
 use session::{Reader, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,12 +57,19 @@ impl Readers {
         self.connections.contains_key(&client)
     }
 
-    pub(crate) fn is_plain(&self, client: ClientId) -> bool {
-        self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::Plain)
+    /// The brokers of all readers.
+    pub(crate) fn homes(&self) -> impl Iterator<Item = usize> {
+        self.by_name.values().map(|it| it.host)
     }
 
-    pub(crate) fn is_clean_session(&self, client: ClientId) -> bool {
-        self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::CleanSession)
+    /// Whether a reader at a broker wants an event.
+    pub(crate) fn wants(&self, host: usize, event: &Event) -> bool {
+        self.by_name.values().any(|it| it.host == host && it.plan.filter.matches(event))
+    }
+
+    /// Whether a reader at a broker has asked for earlier events.
+    pub(crate) fn reads_past(&self, host: usize) -> bool {
+        self.by_name.values().any(|it| it.host == host && it.reads_past())
     }
 
     /// Whether a reader has had a source's delay on a subscription that has ended.
@@ -180,13 +187,16 @@ impl World {
         if let Output::Reply { reply: Reply::SourceComplete(source), .. } = output {
             self.check_completion(client, source);
         }
+        let is_local = match &output {
+            Output::Deliver { delivery, .. } | Output::DeliverDurably { delivery, .. } => self.is_local(delivery),
+            _ => false,
+        };
         let Some(reader) = self.readers.on(client) else { return };
         let next = match output {
             Output::Reply { request, reply, .. } if has_data(&reply) => reader.on_data(request, reply),
             Output::Reply { request, reply, .. } => reader.on_reply(request, &reply, self.oracle.publications()),
             Output::Deliver { delivery, .. } => {
-                let is_at_leaf = self.net.is_leaf(reader.host);
-                reader.on_plain_delivery(&delivery, is_at_leaf, &mut self.oracle).map(|()| None)
+                reader.on_plain_delivery(&delivery, is_local, &mut self.oracle).map(|()| None)
             }
             Output::DeliverDurably { at, delivery, durable, .. } => {
                 if !reader.has_unacknowledged() {
@@ -194,8 +204,8 @@ impl World {
                     self.scheduler.defer(self.now + ACK_DELAY, Box::new(acknowledge));
                 }
                 let source = self.hosts.iter().position(|it| it.id == delivery.id.origin);
-                let is_early =
-                    !durable && self.net.is_leaf(reader.host) && source.is_some_and(|it| self.net.is_leaf(it));
+                let is_between_leaves = self.net.is_leaf(reader.host) && source.is_some_and(|it| self.net.is_leaf(it));
+                let is_early = is_local || !durable && is_between_leaves && !reader.plan.kind.is_stored();
                 reader.on_delivery(at, &delivery, durable, is_early, &mut self.oracle).map(|()| None)
             }
             Output::Gap { gap, .. } => return reader.on_gap(gap, self.now, self.oracle.history.moment()),
@@ -217,6 +227,11 @@ impl World {
         if is_window_full {
             self.acknowledge_for_reader(client);
         }
+    }
+
+    fn is_local(&mut self, delivery: &Delivery) -> bool {
+        let number = self.oracle.number(delivery.id, &delivery.event);
+        number.and_then(|it| self.oracle.reliable.get(it)).is_some_and(|event| self.site_of_local(event).is_some())
     }
 
     fn acknowledge_for_reader(&mut self, client: ClientId) {

@@ -112,6 +112,11 @@ impl Reader {
         format!("{} {} at {}", self.plan.kind.noun(), self.plan.name, hosts[self.host].name)
     }
 
+    /// Whether it has started in the past, or resumes with a token.
+    pub(super) fn reads_past(&self) -> bool {
+        self.model.is_from_start() || matches!(self.plan.kind, ReaderKind::Replay | ReaderKind::Browser)
+    }
+
     /// Returns the first requests of a new connection.
     pub(super) fn connect(&mut self, client: ClientId) -> Vec<Request> {
         self.connection.id = Some(client);
@@ -136,6 +141,7 @@ impl Reader {
         }
         match self.plan.kind {
             ReaderKind::CleanSession => self.delays.clear(),
+            ReaderKind::Replay | ReaderKind::Browser => self.model.end_volatile_events(),
             ReaderKind::Plain => self.delays.values_mut().for_each(|delay| delay.is_orphaned = true),
             _ => {}
         }
@@ -280,11 +286,10 @@ impl Reader {
     pub(super) fn on_plain_delivery(
         &mut self,
         delivery: &Delivery,
-        is_at_leaf: bool,
+        is_local: bool,
         oracle: &mut Oracle,
     ) -> Result<(), String> {
-        // A plain subscription at a leaf gets its copies by two routes, so any of them may be early.
-        match self.receive(delivery, is_at_leaf && self.plan.kind == ReaderKind::Plain, oracle)? {
+        match self.receive(delivery, is_local, oracle)? {
             Some((number, Err(what))) => Err(format!("{what}: publication {number}, event {}", delivery.id)),
             _ => Ok(()),
         }
@@ -310,7 +315,9 @@ impl Reader {
         } else if !is_early {
             // The application stores its token after each event.
             self.token.extend(is_resumable.then_some((delivery.id.origin, delivery.id)));
-            self.model.acknowledge(number);
+            if oracle.reliable.get(number).is_some_and(|event| event.is_durable) {
+                self.model.acknowledge(number);
+            }
         }
         checked.map_err(|what| format!("{what}: publication {number}, event {}", delivery.id))
     }

@@ -69,6 +69,7 @@ impl World {
         }
         (machine.incarnation, machine.was_restored) = (backup.incarnation, true);
         if machine.used_incarnations.len() >= backup.runs + REMEMBERED_RUNS {
+            machine.has_outrun_trails = true;
             self.let_sessions_diverge();
         }
         self.roll_back(host, backup.moment);
@@ -105,17 +106,11 @@ impl World {
         let offset_us = i64::from(offset_s) * 1_000_000;
         let previous_us = std::mem::replace(&mut self.hosts[host].disk.clock_offset_us, offset_us);
         self.oracle.retained.has_wrong_clock |= offset_s != 0;
-        let wall_clock = self.wall_clock(host);
-        if let Some(core) = &mut self.hosts[host].core {
-            core.set_wall_clock(wall_clock, self.now);
-        }
+        self.show_wall_clock(host);
         if let Ok(jump_us) = u64::try_from(offset_us - previous_us) {
-            self.oracle.replays.clock_jumps.push(ClockJump {
-                host,
-                has_archive: self.hosts[host].has_archive,
-                at: self.now,
-                by: Duration::from_micros(jump_us),
-            });
+            let machine = &mut self.hosts[host];
+            let by = Duration::from_micros(jump_us);
+            machine.clock_jumps.push(ClockJump { host, has_archive: machine.has_archive, at: self.now, by });
         }
     }
 

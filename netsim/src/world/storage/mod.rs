@@ -77,6 +77,8 @@ pub(crate) struct Disk {
     /// The batch in progress, and its start.
     busy: Option<(Vec<DiskRequest>, Time)>,
     waiting: Vec<DiskRequest>,
+    /// The number of unfinished requests that a deletion has followed. A node commits those before it deletes.
+    committed_requests: usize,
     /// No batch finishes before this time.
     full_until: Time,
     /// Whether the disk refuses writes until the broker restarts.
@@ -102,6 +104,7 @@ impl Disk {
             began: (Time(0), Duration::ZERO),
             busy: None,
             waiting: Vec::new(),
+            committed_requests: 0,
             full_until: Time(0),
             has_failed: false,
             has_had_fault: false,
@@ -117,6 +120,15 @@ impl Disk {
     /// The machine's wall clock, in microseconds since the start of the simulation.
     pub(crate) fn wall_us(&self, now: Time) -> i64 {
         (now.0 as i64).saturating_add(self.clock_offset_us)
+    }
+
+    /// Sets the machine's clocks back by a time that has just passed.
+    pub(crate) fn pause(&mut self, length: Duration) {
+        self.clock_offset_us -= length.as_micros() as i64;
+        self.began.0 = self.began.0 + length;
+        if let Some((_, since)) = &mut self.busy {
+            *since = *since + length;
+        }
     }
 
     /// The broker's total running time.
@@ -160,11 +172,20 @@ impl Disk {
         }
     }
 
-    /// Stores a random prefix of the batch in progress, and drops all other requests.
+    /// Makes the unfinished requests survive a crash, unless the disk hangs.
+    fn commit_before_deletion(&mut self, now: Time) {
+        if self.full_until <= now {
+            self.committed_requests = self.busy.as_ref().map_or(0, |(works, _)| works.len()) + self.waiting.len();
+        }
+    }
+
+    /// Stores a random prefix of the batch in progress, and drops all other requests that no deletion has followed.
     pub(crate) fn crash(&mut self) {
-        self.waiting.clear();
+        let waiting = std::mem::take(&mut self.waiting);
         if let Some((mut works, since)) = self.busy.take() {
-            works.truncate(draw(&mut self.random, [0, works.len() as u64]) as usize);
+            let written = draw(&mut self.random, [0, works.len() as u64]) as usize;
+            works.extend(waiting);
+            works.truncate(written.max(self.committed_requests));
             self.finish(works, since, since);
         }
     }
@@ -193,6 +214,7 @@ impl Disk {
     fn finish(&mut self, works: Vec<DiskRequest>, since: Time, now: Time) -> Vec<Input> {
         let (mut inputs, mut reads) = (Vec::new(), Vec::new());
         let mut has_appended = false;
+        self.committed_requests = self.committed_requests.saturating_sub(works.len());
         for work in works {
             match work {
                 DiskRequest::Append { at, entry, moment } => {
@@ -255,6 +277,10 @@ impl World {
     /// Gives a starting broker its log, and then the gaps that are recorded in it.
     pub(crate) fn recover(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
+        if machine.profile.no_log {
+            machine.runs_without_log.insert(machine.incarnation);
+            return;
+        }
         let (recovered, gaps) = (machine.disk.recover(self.now), machine.disk.log.gaps(machine.incarnation));
         let mut outputs = Vec::new();
         if let Some(core) = &mut machine.core {
@@ -287,7 +313,9 @@ impl World {
     pub fn fail_disk(&mut self, host: usize) {
         if self.hosts[host].core.is_some() {
             self.oracle.disturb();
-            self.hosts[host].disk.fail();
+            let machine = &mut self.hosts[host];
+            machine.disk.fail();
+            machine.runs_without_log.insert(machine.incarnation);
             self.lose_gateway_disk(host);
             self.feed(host, Input::StorageFailed { reason: "the disk has failed".into() });
             self.start_disk_batch(host);

@@ -46,11 +46,11 @@ impl Retention {
 
 impl World {
     /// Changes a broker's retention settings. A real broker needs a restart for that. The simulated one restarts only
-    /// if it may be refusing events, because it would otherwise keep doing so under the new settings.
+    /// if it may be refusing events, or if a sweep of the old policy may be under way when the policy becomes `refuse`.
     pub(crate) fn set_retention(&mut self, host: usize, retention: Retention) {
         self.oracle.disturb();
-        // A sweep that the old size limit has begun would end under the new policy.
-        let is_about_to_refuse = retention.policy == RetentionPolicy::Refuse && self.is_over_size(host);
+        let may_sweep = self.hosts[host].disk.log.closed().next().is_some();
+        let is_about_to_refuse = retention.policy == RetentionPolicy::Refuse && may_sweep;
         let needs_restart = self.hosts[host].core.is_some() && (self.refuses_when_full(host) || is_about_to_refuse);
         self.hosts[host].disk.retention = retention;
         self.oracle.gap_causes.refusing.extend((retention.policy == RetentionPolicy::Refuse).then_some(host));
@@ -125,6 +125,7 @@ impl World {
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host, upto);
+            self.note_deletion(host, upto);
             if !self.refuses_when_full(host) {
                 self.oracle.uploads.note_evictable(host, upto);
             }
@@ -145,8 +146,14 @@ impl World {
         } else {
             Cause::Evicted
         };
+        self.hosts[host].disk.commit_before_deletion(self.now);
         let deleted = self.hosts[host].disk.log.release(upto);
         self.check_release(host, upto, &deleted);
+        if !deleted.is_empty() {
+            self.note_deletion(host, upto);
+            // The next segment does not wait for the interval.
+            self.hosts[host].retention_check = None;
+        }
         self.hosts[host].disk.losses.add(deleted, cause);
         self.watch_retention(host, Duration::ZERO);
     }

@@ -145,16 +145,18 @@ impl Additions {
     }
 }
 
-fn insert_before_checks(steps: &mut Vec<Step>, more: impl IntoIterator<Item = Step>) {
+pub(super) fn insert_before_checks(steps: &mut Vec<Step>, more: impl IntoIterator<Item = Step>) {
     let end = steps.iter().position(|step| matches!(step, Step::CheckReaders {})).unwrap_or(steps.len());
     steps.splice(end..end, more);
 }
 
-/// The step that configures a broker. One with the default settings is added if the schedule has none.
-fn configuration_of(steps: &mut Vec<Step>, broker: String) -> &mut Step {
-    let place = steps.iter().position(|step| matches!(step, Step::Configure { broker: it, .. } if *it == broker));
+/// The step that configures a broker at the start. One with the default settings is added if the schedule has none.
+pub(super) fn configuration_of(steps: &mut Vec<Step>, broker: String) -> &mut Step {
+    let mut start = steps.iter().take_while(|step| !matches!(step, Step::Wait { .. }));
+    let place = start.position(|step| matches!(step, Step::Configure { broker: it, .. } if *it == broker));
+    let first = usize::from(matches!(steps.first(), Some(Step::ChooseLinks { .. })));
     if place.is_none() {
-        steps.insert(0, default_configuration(broker));
+        steps.insert(first, default_configuration(broker));
     }
-    &mut steps[place.unwrap_or(0)]
+    &mut steps[place.unwrap_or(first)]
 }

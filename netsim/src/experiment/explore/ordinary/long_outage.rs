@@ -3,13 +3,14 @@
 
 use super::{ACTIONS, Draft, Feature, SETTLE, client, one_of};
 use crate::scenario::Step;
-use crate::{LeafPlan, Random, Topology, pick};
+use crate::{LeafPlan, Random, ReaderKind, Topology, pick};
 use rand::RngExt;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The lengths, each with the share of the schedules that have it. A simulated day costs as much as a whole schedule.
-const LENGTHS_MS: [(u64, f64); 3] = [(15 * MINUTE_MS, 0.3), (2 * DAY_MS, 0.05), (8 * DAY_MS, 0.05)];
+const LENGTHS_MS: [(u64, f64); 5] =
+    [(15 * MINUTE_MS, 0.3), (2 * DAY_MS, 0.05), (8 * DAY_MS, 0.05), (130_000, 0.15), (6 * MINUTE_MS, 0.15)];
 /// The `retention_age` of `enroute fleet init`, without which a source would be lost after seven days. The sessions of
 /// the simulator never expire.
 const FLEET_RETENTION_MS: u64 = 60 * DAY_MS;
@@ -90,7 +91,7 @@ impl Draft {
         let after_ms = length_ms + one_of(&mut self.random, &[1_000, 20_000, 45_000, 200_000]);
         let restart = Step::Later { after_ms, step: Box::new(Step::Restart { broker: broker.clone() }) };
         let links: Vec<_> = self.links.iter().filter(|link| link.contains(&broker)).cloned().collect();
-        match self.random.random_range(0..6) {
+        match self.random.random_range(0..7) {
             _ if is_final => {
                 // A run that follows a goodbye and never connects would be an undetectable loss.
                 let wait = Step::Wait { ms: RECOVERY_MS, us: 0 };
@@ -105,12 +106,39 @@ impl Draft {
             }
             0 => self.steps.extend([Step::Stop { broker: broker.clone() }, restart]),
             1 => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
-            2 => self.push(Step::Suspend { broker: broker.clone(), ms: after_ms as u32 }),
+            2 | 3 => self.suspend(&broker, after_ms as u32),
+            4 if !is_core && length_ms < DAY_MS && self.uploads.is_none() => {
+                self.boot_with_saved_time(&broker, length_ms);
+                return true;
+            }
             _ => links.into_iter().for_each(|link| self.cut(link, after_ms)),
         }
         self.publish(&broker, 5, 1_000);
         self.push(Step::Wait { ms: length_ms, us: 0 });
         true
+    }
+
+    /// Lets a leaf create a durable subscription while it is offline, go down, and boot with the time of its stop. Another
+    /// broker publishes at the start of that downtime.
+    fn boot_with_saved_time(&mut self, leaf: &str, length_ms: u64) {
+        let broker = || leaf.to_owned();
+        let uplinks = Vec::from_iter(self.links.iter().filter(|[below, _]| below == leaf).cloned());
+        self.push(Step::SetClock { broker: broker(), offset_s: 0 });
+        self.steps.extend(uplinks.iter().map(|link| Step::Cut { link: link.clone() }));
+        self.push(Step::Wait { ms: 5_000, us: 0 });
+        let reader = format!("r{}", self.readers.len());
+        let kind = ReaderKind::Durable;
+        self.readers.push((reader.clone(), kind));
+        let filter = "topic LIKE 't/%'".into();
+        self.push(Step::StartReader { reader, broker: broker(), kind, filter, from_start: false });
+        self.push(Step::Wait { ms: 15_000, us: 0 });
+        let is_clean = self.random.random_bool(0.5);
+        self.push(if is_clean { Step::Stop { broker: broker() } } else { Step::Crash { broker: broker() } });
+        self.publish(&self.brokers[0].clone(), 5, 1_000);
+        self.push(Step::Wait { ms: length_ms, us: 0 });
+        self.push(Step::SetClock { broker: broker(), offset_s: -((length_ms / 1_000) as i32) });
+        self.push(Step::Restart { broker: broker() });
+        self.steps.extend(uplinks.into_iter().map(|link| Step::Heal { link }));
     }
 
     pub(super) fn is_cut_for_good(&self, link: &[String; 2]) -> bool {

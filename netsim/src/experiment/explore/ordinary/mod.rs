@@ -1,23 +1,26 @@
-//! Schedules with only ordinary faults: clean stops, crashes, cut links, failovers, suspends and wrong clocks. Each feature and each setting is
+//! Schedules with only ordinary faults: clean stops, crashes, cut links, failovers, suspends, pauses and wrong clocks. Each feature and each setting is
 //! drawn independently, and the publishers pause only in a [long outage](long_outage). No log loses anything that a
 //! reader needs, even if it is [small](uploads), so no oracle has an excuse.
 
 mod additions;
 mod long_outage;
 mod new_filters;
+mod sites;
 mod uploads;
 
 use super::slow_links::one_of;
 use crate::scenario::Step;
 use crate::world::storage::UNSET_CLOCK_S;
 use crate::{
-    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Times, Topology, pick, seeded,
+    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, SuspendKind, Times, Topology,
+    pick, seeded,
 };
 use additions::Additions;
 use enroute_types::Mode;
 use long_outage::LongOutage;
 use new_filters::NewFilters;
 use rand::RngExt;
+use sites::Sites;
 use std::collections::BTreeMap;
 use uploads::Uploads;
 
@@ -37,8 +40,9 @@ const LONG_TTL_S: u32 = 30 * 86_400;
 const RETAINED_TOPIC: &str = "retained";
 /// The errors of wrong clocks, in seconds.
 const CLOCK_OFFSETS: [i32; 6] = [UNSET_CLOCK_S, -7_200, -90, 0, 90, 7_200];
-/// It outlasts the margin of an audit, but not the two minutes for which a leaf keeps a clean session's order.
+/// It outlasts the minute by which two clocks may differ.
 const LONG_SUSPEND_MS: u32 = 100_000;
+const MAX_PAUSE_MS: u32 = 3_600_000;
 /// The share of the schedules in which a leaf has a pruned feed.
 const WIDE_FEED_SHARE: f64 = 0.15;
 /// The share of the schedules whose core is a triangle with a standby link, among those with enough brokers.
@@ -71,14 +75,14 @@ const FEATURES: [(Feature, f64); 20] = [
     (Feature::Reader(ReaderKind::Table), 0.4),
     (Feature::Reader(ReaderKind::Replay), 0.5),
     (Feature::Reader(ReaderKind::Browser), 0.4),
-    (Feature::Reader(ReaderKind::Plain), 0.4),
+    (Feature::Reader(ReaderKind::Plain), 0.6),
     (Feature::Reader(ReaderKind::CleanSession), 0.6),
     (Feature::Groups, 0.3),
     (Feature::Sets, 0.3),
     (Feature::Sessions, 0.4),
     (Feature::Retained, 0.4),
     (Feature::Seeks, 0.5),
-    (Feature::Reliable, 0.25),
+    (Feature::Reliable, 0.4),
     (Feature::TimeToLive, 0.3),
     (Feature::Archives, 0.5),
     (Feature::Stops, 0.6),
@@ -95,7 +99,11 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let mut features: Vec<Feature> =
         FEATURES.into_iter().filter(|(_, share)| random.random_bool(*share)).map(|(it, _)| it).collect();
     let has_standby = brokers >= MAX_CORE_BROKERS && seeded(seed, "standby links").random_bool(STANDBY_SHARE);
-    let (topology, leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), has_standby, &mut random);
+    let (topology, mut leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), has_standby, &mut random);
+    let sites = Sites::draw(seed, &topology.names, &mut leaf_plans);
+    if sites.may_lack_log {
+        features.retain(|it| !matches!(it, Feature::Sessions | Feature::Retained));
+    }
     let links = LinkSettings {
         bandwidth: one_of(&mut random, &[None, Some(125_000), Some(32_000), Some(8_000)]),
         delay_us: one_of(&mut random, &[[100, 2_000], [1_000, 40_000], [20_000, 300_000]]),
@@ -149,7 +157,12 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
         widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
     }
     additions.apply(&mut steps, has_final_outage, last_outage);
-    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
+    let mut scenario =
+        Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() };
+    if !has_small_logs {
+        sites.apply(&mut scenario, has_final_outage);
+    }
+    scenario
 }
 
 /// Sometimes gives a leaf more filters than a feed request can carry. They have no attribute in common and match no
@@ -202,6 +215,8 @@ pub(super) fn default_configuration(broker: String) -> Step {
         key_bytes: None,
         reader_bytes: None,
         peer_costs: BTreeMap::new(),
+        no_log: false,
+        publish_rule: None,
     }
 }
 
@@ -302,6 +317,8 @@ impl Draft {
                 key_bytes: None,
                 reader_bytes: None,
                 peer_costs: BTreeMap::new(),
+                no_log: false,
+                publish_rule: None,
             });
         }
         if !is_leaf && self.sometimes(Feature::Archives, 0.85) {
@@ -411,7 +428,7 @@ impl Draft {
             }
             3 if self.has(Feature::Suspends) => {
                 let ms = one_of(&mut self.random, &[after_ms as u32, after_ms as u32, LONG_SUSPEND_MS]);
-                self.push(Step::Suspend { broker: broker.clone(), ms });
+                self.suspend(&broker, ms);
             }
             4.. if self.has(Feature::Cuts) => {
                 if let Some(link) = pick(&mut self.random, &self.links) {
@@ -421,6 +438,18 @@ impl Draft {
             _ => {}
         }
         self.change_clock(&broker);
+    }
+
+    /// Suspends, freezes or pauses a machine. The wall clock of a paused one is corrected late.
+    fn suspend(&mut self, broker: &str, ms: u32) {
+        let kind = one_of(&mut self.random, &[SuspendKind::Suspend, SuspendKind::Freeze, SuspendKind::Pause]);
+        // An unsigned broker is refused if its clock lags by more than a day.
+        let kind = if kind == SuspendKind::Pause && ms > MAX_PAUSE_MS { SuspendKind::Freeze } else { kind };
+        self.push(Step::Suspend { broker: broker.into(), ms, kind });
+        if kind == SuspendKind::Pause {
+            let after_ms = u64::from(ms) + one_of(&mut self.random, &[500, 10_000, 90_000]);
+            self.push(Step::Later { after_ms, step: Box::new(Step::SetClock { broker: broker.into(), offset_s: 0 }) });
+        }
     }
 
     /// Sometimes sets a wall clock. A broker that is down starts with it, and one that runs sees a step.
