@@ -47,7 +47,7 @@ impl World {
         }
         self.oracle.disturb();
         self.oracle.leaf_link_lost(true, Vec::new(), &frame, self.now);
-        let event = enroute_broker::response_without_event(&frame.event)?;
+        let event = enroute_broker::forbidden_as_gap(&frame.event)?;
         Some(EventFrame { event, ..frame })
     }
 

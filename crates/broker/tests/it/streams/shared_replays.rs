@@ -58,10 +58,10 @@ fn copies_of_new_events(depth: usize, is_archived: bool) -> f64 {
 }
 
 #[test]
-fn the_readers_at_a_leaf_cost_one_copy_of_a_new_event_or_two_if_it_is_forwarded() {
-    for (depth, is_archived, expected) in [(1, false, 1.0), (1, true, 1.0), (2, false, 2.0), (2, true, 2.0)] {
+fn the_readers_at_a_leaf_cost_one_copy_of_a_new_event() {
+    for (depth, is_archived) in [(1, false), (1, true), (2, false), (2, true)] {
         let copies = copies_of_new_events(depth, is_archived);
-        assert!((expected..expected + 0.2).contains(&copies), "depth {depth}, archived {is_archived}: {copies}");
+        assert!((1.0..1.2).contains(&copies), "depth {depth}, archived {is_archived}: {copies}");
     }
 }
 
