@@ -170,7 +170,7 @@ pub enum Command {
     /// brokers' maps. A copy has a new id, and can repeat an event. The reply is `Stored`.
     FollowRetained,
     /// Makes a plain subscription at a leaf receive the MQTT messages with QoS 1 or 2 that it misses during an outage
-    /// of the uplink. A gap that names the leaf reports that some are lost. The reply is `Stored`.
+    /// of the uplink. Only a client that has sent `FollowRetained` needs it. The reply is `Stored`.
     RetrieveMissed {
         /// The subscription.
         name: Arc<str>,

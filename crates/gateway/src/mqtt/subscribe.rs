@@ -227,7 +227,7 @@ impl Connection {
                     let following = client.execute(Command::FollowRetained);
                     let subscribing = subscribe_live(&client, &name, subscription.selection.filter);
                     let retrieve = || client.execute(Command::RetrieveMissed { name: name.as_str().into() });
-                    // This request does not wait for the propagation, during which an audit would report a gap.
+                    // This request does not wait for the propagation, so that the feed covers that time too.
                     let retrieving = async { retrieves && retrieve().await.is_err() };
                     let (_, (subscribed, is_refused)) = join(following, join(subscribing, retrieving)).await;
                     subscribed?;

@@ -226,7 +226,7 @@ impl EventQueue {
             return queued;
         }
         waiting.dropped = counted;
-        // After the end of its link, a leaf has an audit.
+        // After the end of its link, a leaf asks for what it has missed.
         if waiting.finished { queued } else { overflow.on_rejected(to, frame, queued, waiting) }
     }
 
