@@ -107,7 +107,9 @@ fn leaves_recover_from_a_restart_of_their_hub_within_30_seconds() {
 
 #[test]
 fn pages_with_a_history_do_not_delay_a_plain_subscriber() {
-    for (setup, broker) in [(USUAL, "hub"), (USUAL, "l0"), (SITE, "l0")] {
+    for (setup, broker) in
+        [(USUAL, "hub"), (USUAL, "l0"), (SITE, "l0"), (Setup { link: "['l1', 'hub']", ..SITE }, "l1")]
+    {
         let steps = measure(30, &format!("unaffected = ['{broker}'],")) + &pages(20, broker, ALL);
         setup.passes(&format!("history at {broker}"), &reader("plain", broker, "plain", ALL[0]), 35, &steps);
     }
@@ -136,9 +138,12 @@ fn the_readers_at_a_leaf_share_its_uplink_whether_they_are_up_to_date_or_behind(
 /// The list of readers would fill the uplink, although the events do not.
 #[test]
 fn many_pages_with_small_events_do_not_delay_a_plain_subscriber_at_their_leaf() {
-    let readers = reader("plain", "l0", "plain", ALL[0]) + &pages(200, "l0", ALL);
-    let steps = measure(5, "unaffected = ['l0'], exempt = ['l0'],");
-    Setup { padding: 0, bandwidth: 12_000, rate: 4_800, ..SITE }.passes("long lists", &readers, 10, &steps);
+    // Only the first has a lower leaf, and so gets copies.
+    for (leaf, link) in [("l0", UPLINK), ("l1", "['l1', 'hub']")] {
+        let readers = reader("plain", leaf, "plain", ALL[0]) + &pages(200, leaf, ALL);
+        let steps = measure(5, &format!("unaffected = ['{leaf}'], exempt = ['{leaf}'],"));
+        Setup { link, padding: 0, bandwidth: 12_000, rate: 4_800, ..SITE }.passes(leaf, &readers, 10, &steps);
+    }
 }
 
 #[test]

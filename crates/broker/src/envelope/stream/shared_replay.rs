@@ -12,6 +12,8 @@ use std::time::Duration;
 /// The most bytes that a member takes, and the usual number.
 const MAX_MEMBER_BYTES: usize = 20;
 const MEMBER_BYTES: usize = 3;
+/// A list is short if its event is this many times larger.
+const SHORT_LIST_RATIO: usize = 8;
 
 /// Stands for one message of each of its members. Those messages have the same event, and get the same age.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,10 @@ impl SharedReplay {
     /// The usual size of a list with this many members.
     pub(crate) fn list_bytes(&self) -> usize {
         MEMBER_BYTES * self.members.len()
+    }
+
+    pub(crate) fn has_long_list(&self) -> bool {
+        self.member_count() > 1 && SHORT_LIST_RATIO * self.list_bytes() > self.event.len()
     }
 
     /// The message to send. A single member gets its own.

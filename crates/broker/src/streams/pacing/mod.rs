@@ -28,7 +28,7 @@ pub(crate) use replays::can_share_replays;
 
 use crate::context::Timer;
 use crate::envelope::is_control_id;
-use crate::envelope::{Origin, Signal, Stream, StreamMessage};
+use crate::envelope::{FeedKind, Origin, Signal, Stream, StreamMessage};
 use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
@@ -69,6 +69,11 @@ pub(crate) enum Flow {
 impl Flow {
     /// The flows from this one on follow the rules of [replays].
     const FIRST_REPLAY: Flow = Flow::Replay(Position { incarnation: 0, number: 0 });
+
+    /// Whether this is a feed, and not a relay.
+    pub(crate) fn is_feed(self) -> bool {
+        matches!(self, Flow::Feed(id) if !FeedKind::of(id).is_relay())
+    }
 
     fn is_replay(self) -> bool {
         self >= Flow::FIRST_REPLAY
@@ -236,15 +241,21 @@ impl Pacer {
         self.send_in_order(Outgoing { to, origin, flow: Flow::Stream(origin.0), id, message }, net);
     }
 
-    fn send_in_window(&mut self, Outgoing { to, origin, flow, id, message }: &Outgoing, net: &mut Network) {
-        self.measure_base((*to, origin.1), net);
-        let bytes = self.send_to_one(*to, *id, *origin, message, net);
-        self.count_sent((*to, origin.1), bytes, net);
-        if flow.is_replay()
-            && let Some(outbox) = self.outbox_mut((*to, origin.1))
+    fn send_in_window(&mut self, outgoing: &Outgoing, net: &mut Network) {
+        let bytes = self.send_counted(outgoing, net);
+        if outgoing.flow.is_replay()
+            && let Some(outbox) = self.outbox_mut((outgoing.to, outgoing.origin.1))
         {
             outbox.yield_to_streams(bytes + FRAME_OVERHEAD_BYTES);
         }
+    }
+
+    /// Sends a message, and counts it against the window. Returns the size of its body.
+    fn send_counted(&mut self, Outgoing { to, origin, id, message, .. }: &Outgoing, net: &mut Network) -> usize {
+        self.measure_base((*to, origin.1), net);
+        let bytes = self.send_to_one(*to, *id, *origin, message, net);
+        self.count_sent((*to, origin.1), bytes, net);
+        bytes
     }
 
     /// Sends a probe if the window needs one ahead of its events.

@@ -1,9 +1,10 @@
 //! The queues of the flows that wait for one window, and the order of their turns.
 
+use super::convoy::LAG_TOLERANCE;
 use super::fronts::Fronts;
 use super::window::SendWindow;
 use super::{Flow, Outgoing};
-use crate::envelope::StreamMessage;
+use crate::envelope::{SharedReplay, StreamMessage};
 use crate::{BrokerId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::Excluded;
@@ -26,6 +27,8 @@ pub(crate) struct Outbox {
     /// No queue is empty.
     pub(super) queues: BTreeMap<Flow, VecDeque<Waiting>>,
     last_served: Option<Flow>,
+    /// The latest feed of the receiver, which is then a leaf.
+    feed: Option<Flow>,
     /// See [`multicast`](super::multicast).
     pub(super) is_straggler: bool,
     /// The next messages of the [replays](super::replays).
@@ -87,12 +90,26 @@ impl Outbox {
         let queue = self.queues.entry(flow).or_default();
         if flow.is_replay() && queue.is_empty() {
             self.fronts.insert(flow, waiting.next_event().filter(|_| self.can_share));
+            if flow.is_feed() {
+                self.feed = Some(flow);
+            }
         }
         queue.push_back(waiting);
     }
 
+    /// The feed, if its next event was new when it began to wait.
+    pub(super) fn live_feed(&self) -> Option<Flow> {
+        let age = SharedReplay::age_in(&self.front(self.feed?)?.outgoing.message)?;
+        self.feed.filter(|_| age <= LAG_TOLERANCE)
+    }
+
     /// Passes the turn to the next flow. All replays have one turn, which follows those of the other flows.
     pub(super) fn next_flow(&mut self, now: Time) -> Option<Flow> {
+        if let Some(feed) = self.live_feed() {
+            let may_replay = self.last_served == Some(feed) && self.window.sent() >= self.replays_resume_at;
+            self.last_served = if may_replay { self.fronts.choose(now) } else { Some(feed) };
+            return self.last_served;
+        }
         let last_other = self.last_served.filter(|flow| !flow.is_replay());
         let later =
             last_other.and_then(|last| self.queues.range((Excluded(last), Excluded(Flow::FIRST_REPLAY))).next());

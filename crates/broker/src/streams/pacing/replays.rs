@@ -8,7 +8,8 @@
 //! 4. **A short catch-up precedes a long one**, as in a [convoy](super::convoy).
 //! 5. **No flow starves.** Some turns go to the one that has waited longest.
 //! 6. **New events come first.** All these flows together have one turn in the outbox, and get no more bytes than the
-//!    other flows that are waiting.
+//!    other flows that are waiting. A feed is one of those while its events are new. If several of them wait, it takes
+//!    only a short list of relays along, because a long one could fill the link.
 
 use super::fronts::{NextEvent, Published};
 use super::joining::Companions;
@@ -64,7 +65,10 @@ impl Pacer {
         drained: &mut Drained,
         net: &mut Network,
     ) {
-        let Some(companions) = self.outbox(destination).map(|outbox| outbox.fronts.companions(flow)) else { return };
+        let Some(outbox) = self.outbox(destination) else { return };
+        let companions = outbox.fronts.companions(flow);
+        let is_live = outbox.live_feed() == Some(flow);
+        let is_pressed = is_live && outbox.queue_length(flow) > 1;
         let Some(Waiting { mut outgoing, since, companions: leaves }) = self.take_front(destination, flow, drained)
         else {
             return;
@@ -78,6 +82,9 @@ impl Pacer {
             && let Some(mut shared) = SharedReplay::of(&outgoing.message)
         {
             for companion in companions {
+                if is_pressed && shared.has_long_list() {
+                    break;
+                }
                 let front = self.outbox(destination).and_then(|outbox| outbox.front(companion));
                 if front.is_some_and(|it| shared.add(&it.outgoing.message, net.cx.now.since(it.since))) {
                     self.take_front(destination, companion, drained);
@@ -90,7 +97,11 @@ impl Pacer {
             outbox.is_sharing = members > 1;
             outbox.shared_messages += members - 1;
         }
-        self.send_in_window(&outgoing, net);
+        if is_live {
+            self.send_counted(&outgoing, net);
+        } else {
+            self.send_in_window(&outgoing, net);
+        }
     }
 }
 

@@ -1,22 +1,18 @@
-//! Lets the plain copy of a new event serve the relays of its leaf too, if they are up to date, and the feed of a leaf of
-//! release 0.1.7. Any other feed stays within its window, because a full queue drops copies.
+//! Lets the plain copy of a new event serve the feed and the relays of its leaf too, if they are up to date.
 //!
 //! A plain copy does not wait for the window. A long list of readers could therefore fill the uplink, and delay the plain
-//! subscribers. Such a list needs room in the window, and without room its readers get a paced copy.
+//! subscribers. Such a list needs room in the window, and without room its relays get a paced copy.
 
 use super::Replays;
 use crate::envelope::is_control_id;
-use crate::envelope::{FeedKind, SharedReplay, Stream, is_durable_copy};
+use crate::envelope::{SharedReplay, Stream, is_durable_copy};
 use crate::output::Output;
 use crate::overlay::interest::Network;
-use crate::streams::pacing::{Flow, Outbox, Outgoing, Pacer, can_share_replays};
+use crate::streams::pacing::{Outbox, Outgoing, Pacer, can_share_replays};
 use crate::{BrokerId, EventId, LinkId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// A list is short if its event is this many times larger.
-const SHORT_LIST_RATIO: usize = 8;
 
 impl Replays {
     /// Sends the unsent feed messages. Those with the event `id` replace the plain copy that has just been output for
@@ -31,9 +27,7 @@ impl Replays {
         let mut flows_in_rest = BTreeSet::new();
         for outgoing in std::mem::take(&mut self.unsent) {
             let Outgoing { to, flow, .. } = outgoing;
-            let is_paced =
-                matches!(flow, Flow::Feed(feed) if !FeedKind::of(feed).is_relay()) && net.has_plain_feeds(to);
-            let is_next = !is_paced && outgoing.id == id && !flows_in_rest.contains(&(to, flow));
+            let is_next = outgoing.id == id && !flows_in_rest.contains(&(to, flow));
             let outbox = pacer.outbox((to, Stream::Durable)).filter(|outbox| is_next && !outbox.has_queued(flow));
             let copy = direct_link(to, net).and_then(|link| copies.get(&link)).zip(outbox);
             if !copy.is_some_and(|(index, outbox)| join(frames.entry((*index, to)), &outgoing, outbox, net)) {
@@ -42,7 +36,7 @@ impl Replays {
             }
         }
         for ((index, to), shared) in frames {
-            if has_long_list(&shared) {
+            if shared.has_long_list() {
                 pacer.measure_base((to, Stream::Durable), net);
                 pacer.count_sent((to, Stream::Durable), shared.list_bytes(), net);
             }
@@ -77,16 +71,12 @@ fn direct_link(leaf: BrokerId, net: &Network) -> Option<LinkId> {
     leaves.link_to(leaf).filter(|link| leaves.link_to_source(leaf) == Some(*link))
 }
 
-fn has_long_list(shared: &SharedReplay) -> bool {
-    shared.member_count() > 1 && SHORT_LIST_RATIO * shared.list_bytes() > shared.event.len()
-}
-
 /// Adds a message to the frame for its leaf, and returns whether that was possible.
 fn join(frame: Entry<(usize, BrokerId), SharedReplay>, outgoing: &Outgoing, outbox: &Outbox, net: &Network) -> bool {
     match frame {
         Entry::Vacant(frame) => SharedReplay::of(&outgoing.message).map(|shared| frame.insert(shared)).is_some(),
         Entry::Occupied(mut frame) => {
-            let has_room = outbox.has_room() || !has_long_list(frame.get());
+            let has_room = outgoing.flow.is_feed() || outbox.has_room() || !frame.get().has_long_list();
             has_room && can_share_replays(outgoing.to, net) && frame.get_mut().add(&outgoing.message, Duration::ZERO)
         }
     }
