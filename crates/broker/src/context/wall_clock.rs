@@ -106,6 +106,14 @@ impl WallClock {
         growth > tolerance && self.note_pause(growth + tolerance, now)
     }
 
+    /// The same for the time of a leaf. Devices often have slow clocks, so only a time that is ahead of all others counts.
+    pub(crate) fn compare_with_leaf(&mut self, seconds: u64, transit: Duration, has_waited: bool, now: Time) {
+        let latest = self.peer_offset.max(self.own_offset).map(|offset| now.0.saturating_add_signed(offset));
+        if latest.is_some_and(|latest| latest < seconds.saturating_mul(1_000_000)) {
+            self.compare_with_peer(seconds, transit, has_waited, now);
+        }
+    }
+
     /// Applies rule 3 to the time of the core broker. An earlier one proves nothing, because it may have been delayed.
     pub(crate) fn compare_with_core(&mut self, seconds: u64, now: Time) {
         let lag = seconds.saturating_mul(1_000_000).saturating_sub(self.uncorrected(now));
@@ -120,6 +128,12 @@ impl WallClock {
     /// The seconds since 1970, unless the clock is not set.
     pub(crate) fn seconds(&self, now: Time) -> Option<u64> {
         let time = self.read(now);
+        (time >= EARLIEST_TIME).then_some(time / 1_000_000)
+    }
+
+    /// The same on the machine's own clock. A leaf's parent may be the one whose time is wrong.
+    pub(crate) fn own_seconds(&self, now: Time) -> Option<u64> {
+        let time = self.uncorrected(now);
         (time >= EARLIEST_TIME).then_some(time / 1_000_000)
     }
 
@@ -230,6 +244,16 @@ mod tests {
                 has_waited
             );
         }
+    }
+
+    #[test]
+    fn leaves_show_a_pause_once_and_slow_ones_show_none() {
+        let mut clock = WallClock::default();
+        clock.set(TODAY, Time(0));
+        for time in [TODAY - HOUR, TODAY, TODAY + HOUR, TODAY - HOUR, TODAY + HOUR] {
+            clock.compare_with_leaf(time.as_secs(), Duration::ZERO, true, Time(0));
+        }
+        assert_eq!(clock.paused_since(Time(0)), HOUR + LEAD_TOLERANCE);
     }
 
     #[test]

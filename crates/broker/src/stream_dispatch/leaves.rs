@@ -238,8 +238,8 @@ impl Streams {
                 }
             }
         }
-        if let StreamMessage::Signal(Signal::Statement { stated, .. }) = message {
-            on_statement_from_leaf(link, &frame, stated, net);
+        if let StreamMessage::Signal(Signal::Statement { stated, time, .. }) = message {
+            on_statement_from_leaf(link, &frame, stated, time, net);
             if net.interest.uplink.is_none() && !stated.has_plain_feeds() {
                 OldLeaves::on_statement(leaf, &mut self.pacer, net);
             }

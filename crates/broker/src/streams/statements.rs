@@ -79,7 +79,8 @@ impl Statements {
     }
 
     fn state_upwards(&self, net: &mut Network) {
-        let own = message(net.cx.statement(), None, net);
+        // A hub without other hubs has no further witness of its own pause.
+        let own = message(net.cx.statement(), net.cx.wall_clock.own_seconds(net.cx.now), net);
         net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
         let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(MAX_DOUBLINGS));
         net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
@@ -195,18 +196,28 @@ fn message(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
 }
 
 /// Passes the checked statement of a leaf upstream, or records and answers it at the core broker.
-pub(crate) fn on_statement_from_leaf(link: LinkId, frame: &EventFrame, path: Statement, net: &mut Network) {
+pub(crate) fn on_statement_from_leaf(
+    link: LinkId,
+    frame: &EventFrame,
+    path: Statement,
+    time: Option<u64>,
+    net: &mut Network,
+) {
     let leaf = frame.id.origin;
     net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
         net.cx.confirmed.insert(leaf, path);
+        if let Some(time) = time {
+            let (transit, cx) = (net.round_trip(leaf), &mut net.cx);
+            cx.wall_clock.compare_with_leaf(time, transit, cx.now >= cx.started_at + cx.config.subscribe_wait, cx.now);
+        }
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
         let time = net.cx.wall_clock.seconds(net.cx.now);
         let body = message(path, time, net).to_bytes(Stream::Durable, Some(leaf));
         let id = net.cx.next_control_id();
         net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
     } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-        let event = message(path, None, net).to_bytes(Stream::Durable, None);
+        let event = message(path, time, net).to_bytes(Stream::Durable, None);
         let frame = EventFrame { hop_limit, destinations: SmallVec::new(), id: frame.id, event };
         net.interest.forward_up(frame, &mut net.cx);
     }
