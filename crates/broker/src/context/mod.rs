@@ -215,10 +215,16 @@ impl Context {
         destinations: usize,
         complete: bool,
     ) {
+        let receipt = self.count_publication(id, destinations, complete);
+        put(&mut self.out, || Output::Reply { client, request, reply: Reply::Published(receipt) });
+    }
+
+    /// Counts a publication, and returns its receipt.
+    #[inline]
+    pub(crate) fn count_publication(&mut self, id: EventId, destinations: usize, complete: bool) -> Receipt {
         self.counters.published += 1;
         self.counters.published_incomplete += u64::from(!complete);
-        let receipt = Receipt { id, destinations: destinations as u32, complete };
-        put(&mut self.out, || Output::Reply { client, request, reply: Reply::Published(receipt) });
+        Receipt { id, destinations: destinations as u32, complete }
     }
 
     pub(crate) fn next_event_id(&mut self) -> EventId {

@@ -7,12 +7,12 @@ use crate::context::Timer;
 use crate::durable::{Arrival, StoredEvent, announce_home};
 use crate::envelope::session::Change;
 use crate::envelope::{Age, LOCAL_CHAIN, SESSIONS_NAME, Stream};
-use crate::journal::{Matched, SessionRecord, Step};
+use crate::journal::{Matched, OnCommit, SessionRecord, Step};
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::{ANY_TIME, Passage};
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::{ClientId, EventId, LinkId, Position, Refusal, RequestId};
+use crate::{ClientId, EventId, LinkId, Position, Refusal, Reply, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +50,14 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.next_event_id();
+        let appended = self.journal.last_appended();
         let copies = self.send_reliable(id, event, local, net);
-        net.cx.send_receipt(publisher, id, copies, true);
+        if self.journal.last_appended() == appended {
+            return net.cx.send_receipt(publisher, id, copies, true);
+        }
+        // The durable subscriptions of this broker have no cursor in its stream, so a crash would leave them no gap.
+        let receipt = Reply::Published(net.cx.count_publication(id, copies, true));
+        self.durables.when_stored(OnCommit::Reply(publisher.0, publisher.1, receipt), lower!(self), net);
     }
 
     /// Delivers and sends a reliable event of this broker. Returns the number of other brokers that get it.
