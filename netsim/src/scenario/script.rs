@@ -302,6 +302,7 @@ impl Script {
                 reader_bytes,
                 peer_costs,
                 no_log,
+                named,
                 publish_rule,
                 ..
             } => {
@@ -317,6 +318,7 @@ impl Script {
                     reader_bytes,
                     peer_costs: peer_costs.collect::<Result<_, ScenarioError>>()?,
                     no_log,
+                    named,
                     publish_rule: publish_rule.as_deref().map(read_filter).transpose()?,
                 };
                 simulator_only(move |world| world.set_profile(broker, profile))

@@ -664,6 +664,9 @@ pub enum Step {
         /// Whether it runs without a data directory.
         #[serde(default, skip_serializing_if = "crate::is_default")]
         no_log: bool,
+        /// Whether it has a name, as a real broker does. Only then is a core broker in the roster from its start.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        named: bool,
         /// The `publish` filter of the access rule that the parents of a leaf have for it. The leaf does not know it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         publish_rule: Option<String>,

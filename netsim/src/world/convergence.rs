@@ -289,7 +289,9 @@ impl World {
         self.find_unmarked_runs();
         let logs: Vec<Log<'_>> = self.hosts.iter().map(Host::log).collect();
         self.oracle.judge_reliable(&homes, joins, &logs);
-        let with_logs = Vec::from_iter((0..logs.len()).filter(|host| !self.hosts[*host].profile.no_log));
+        let is_listed = |host: &usize| self.net.is_leaf(*host) || self.hosts[*host].profile.named;
+        let with_logs =
+            Vec::from_iter((0..logs.len()).filter(is_listed).filter(|host| !self.hosts[*host].profile.no_log));
         self.oracle.replays.meet_sources(logs.len(), &with_logs, joins);
         for (host, log) in logs.iter().enumerate() {
             if !self.net.is_leaf(host) && !log.has_disk_fault && log.segments.stored() != Default::default() {

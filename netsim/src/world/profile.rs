@@ -23,6 +23,7 @@ pub(crate) struct Profile {
     /// The fixed cost of the link to each of these brokers.
     pub(crate) peer_costs: BTreeMap<usize, u32>,
     pub(crate) no_log: bool,
+    pub(crate) named: bool,
     pub(crate) publish_rule: Option<Filter>,
 }
 
@@ -39,6 +40,9 @@ impl World {
         config.remote_filter_bytes = broker.profile.remote_filter_bytes;
         config.key_bytes = broker.profile.key_bytes;
         config.reader_bytes = broker.profile.reader_bytes;
+        if broker.profile.named {
+            config.name = broker.name.to_string();
+        }
         config.placement = self.placement(broker.id).cloned().unwrap_or_default();
         if self.net.transport.compression.is_some() {
             config.keep_alive = self.keep_alive_of(host);

@@ -72,6 +72,8 @@ impl Change {
                 metered,
                 tombstone_bytes: None,
                 remote_filter_bytes: None,
+                no_log: false,
+                publish_rule: None,
                 ref peer_costs,
                 ..
             } if peer_costs.is_empty() => {

@@ -162,6 +162,9 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     if !has_small_logs {
         sites.apply(&mut scenario, has_final_outage);
     }
+    for core in &scenario.topology.names {
+        sites::name_broker(&mut scenario.steps, core);
+    }
     scenario
 }
 
@@ -216,6 +219,7 @@ pub(super) fn default_configuration(broker: String) -> Step {
         reader_bytes: None,
         peer_costs: BTreeMap::new(),
         no_log: false,
+        named: false,
         publish_rule: None,
     }
 }
@@ -318,6 +322,7 @@ impl Draft {
                 reader_bytes: None,
                 peer_costs: BTreeMap::new(),
                 no_log: false,
+                named: false,
                 publish_rule: None,
             });
         }

@@ -174,6 +174,15 @@ fn configure(steps: &mut Vec<Step>, name: &str, change: impl Fn(&mut Step)) {
     steps.iter_mut().filter(|step| matches!(step, Step::Configure { broker, .. } if broker == name)).for_each(change);
 }
 
+/// Enters a core broker in the roster from its start, as a real one is.
+pub(super) fn name_broker(steps: &mut Vec<Step>, name: &str) {
+    configure(steps, name, |step| {
+        if let Step::Configure { named, .. } = step {
+            *named = true;
+        }
+    });
+}
+
 /// Takes the log of a broker, and replaces or removes the steps that need it.
 fn remove_log(steps: &mut Vec<Step>, name: &str) {
     configure(steps, name, |step| {
