@@ -123,7 +123,7 @@ impl DroppedCopies {
 }
 
 impl DroppedRange {
-    /// The report names no leaf and no first event, so that it is a gap without an audit, also for all lower leaves.
+    /// The report names no leaf and no first event, so that it is a gap at once, also for all lower leaves.
     fn encode(&self, (source, stream): Origin, now: Time) -> Bytes {
         let after = Position { number: self.first.number.saturating_sub(1), ..self.first };
         let missed = Missed { source, after, until: self.last, first: None, age: now.since(self.dropped_at) };

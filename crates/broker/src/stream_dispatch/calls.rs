@@ -173,7 +173,7 @@ impl Streams {
 
     pub(crate) fn on_path_lost(&mut self, net: &mut Network) {
         self.sources.on_path_lost(&mut self.journal, &mut net.cx);
-        self.leaf_streams.on_path_lost(&self.readers, net);
+        self.leaf_streams.begin_outage(&self.readers, net);
     }
 
     pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {

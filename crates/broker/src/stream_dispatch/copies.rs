@@ -60,6 +60,10 @@ impl Streams {
         }
         let is_offered = !self.leaves_to_feed(id, stream, &event, passage, local, net);
         let is_taken = is_offered && self.leaf_streams.accept_from_parent(id, stream, &mut net.cx);
+        if !is_offered && stream == Stream::Reliable && net.interest.has_path_to_core() && !net.has_confirmed_path() {
+            // If the path has no reliable feed after all, an audit has to find this event.
+            self.leaf_streams.begin_outage(&self.readers, net);
+        }
         net.cx.counters.seen_again += u64::from(is_offered && !is_taken);
         let reached = self.pass_copy(id, &event, passage, is_taken, local, net);
         if is_taken {
@@ -77,8 +81,9 @@ impl Streams {
         local: &mut Recipients,
         net: &Network,
     ) -> bool {
-        let is_direct =
-            self.leaf_streams.has_old_path() && (stream == Stream::Reliable || is_from_site(id, passage.chain, net));
+        // Until a path is confirmed, its core broker may have a feed, which must not begin after this event.
+        let has_no_feed = stream == Stream::Reliable && net.has_confirmed_path();
+        let is_direct = self.leaf_streams.has_old_path() && (has_no_feed || is_from_site(id, passage.chain, net));
         if is_direct || passage.chain == Some(LOCAL_CHAIN) {
             return false;
         }
@@ -101,7 +106,7 @@ impl Streams {
         let mut reached = 0;
         if is_reliable && is_taken {
             reached += self.offer(id, event, net);
-            if self.leaf_streams.has_old_path() && passage.chain != Some(LOCAL_CHAIN) {
+            if self.leaf_streams.has_old_path() && net.has_confirmed_path() && passage.chain != Some(LOCAL_CHAIN) {
                 self.leaf_streams.note_reliable_copy(id, &mut self.readers, &mut net.cx);
             }
         } else if !is_reliable {

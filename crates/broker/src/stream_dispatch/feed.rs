@@ -18,7 +18,9 @@ use std::time::Duration;
 
 impl Streams {
     /// Lets the feeds bring the events of a new plain subscription, if that is tracked.
-    pub(crate) fn on_subscribed(&mut self, client: ClientId, name: &str, local: &Recipients, cx: &mut Context) {
+    pub(crate) fn on_subscribed(&mut self, client: ClientId, name: &str, local: &mut Recipients, cx: &mut Context) {
+        let [reliable, durable] = Stream::ALL.map(|stream| self.leaf_streams.settled_at(stream));
+        local.clients.trim_replaced(client, name, reliable.min(durable));
         for stream in Stream::ALL {
             if let Some(filter) = local.clients.tracked_filter(client, name, stream) {
                 self.leaf_streams.widen_feed(stream, &filter, &self.readers, cx);
@@ -38,8 +40,8 @@ impl Streams {
             return;
         }
         let replays = self.replays.filters_of_clients().filter(|_| stream == Stream::Reliable);
-        let replays = replays.map(|(start, filter)| (start, Cow::Borrowed(filter)));
-        let plain = Vec::from_iter(local.clients.tracked_filters(stream).chain(replays));
+        let mut plain = local.clients.tracked_filters(stream, self.leaf_streams.settled_at(stream));
+        plain.extend(replays.map(|(start, filter)| (start, Cow::Borrowed(filter))));
         if !self.durables.has_durable_subscriptions() {
             let earliest = plain.iter().map(|(start, _)| *start).min();
             self.leaf_streams.drop_outdated_positions(
@@ -158,7 +160,7 @@ impl Streams {
     /// Notes an event that the plain subscriptions have been given.
     pub(super) fn note_delivered(&mut self, event: &Event) {
         if !self.leaf_streams.has_caught_up() {
-            self.leaf_streams.repairs.note_delivered(event);
+            self.leaf_streams.repairs.note_delivered(event, &self.journal);
         }
     }
 

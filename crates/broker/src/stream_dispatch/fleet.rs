@@ -65,6 +65,7 @@ impl Streams {
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.sources.on_stopping(outlets!(self), net);
+        self.reliable_feeds.end_own_run(self.sources.queued_publications() == 0, base!(self), net);
         self.readers.acknowledge_reliable(&mut self.pacer, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = self.goodbye(net);
@@ -84,6 +85,7 @@ impl Streams {
 
     pub(crate) fn has_events_to_send(&self, net: &Network) -> bool {
         self.sources.has_events_to_send(&self.pacer, &self.journal, net)
+            || self.reliable_feeds.lack_own_events(&self.pacer, net)
     }
 
     pub(crate) fn unacknowledging_readers(&self, net: &Network) -> impl Iterator<Item = BrokerId> {
@@ -125,10 +127,13 @@ impl Streams {
             // Only the roster shows that their delays have become losses.
             self.check_delays(local, net);
         }
-        for broker in departed {
+        for &broker in &departed {
             self.readers.forget_broker(broker);
             self.journal.forget_broker(broker);
             net.router.forget_region(broker);
+        }
+        if !departed.is_empty() {
+            self.reliable_feeds.drop_all_forgotten_sources(&base!(owned self), net);
         }
         self.journal.forget_unlisted_profiles(net);
     }
@@ -202,6 +207,10 @@ impl Streams {
     /// Reports a leaf that is given up to the readers that its earlier bound has spared.
     fn on_bound_grown(&mut self, leaf: BrokerId, earlier: Arc<Filter>, local: &Recipients, net: &mut Network) {
         self.replays.forget_reports_to_feeds(leaf);
+        self.reliable_feeds.forget_reports_to_feeds(leaf);
+        if self.readers.reliable_sources(&self.sources, &self.journal, net).contains(&leaf) {
+            self.reliable_feeds.add_replay_source(leaf, base!(self), net);
+        }
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {
             let offset = match self.readers.cursors().get(&origin) {
                 Some(cursor) if cursor.is_given_up() => cursor.offset(),

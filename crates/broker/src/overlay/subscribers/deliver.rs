@@ -2,7 +2,7 @@
 
 use super::{Clients, Subscription};
 use crate::context::{Context, Received, Receiver};
-use crate::envelope::{Stream, encode_copy_for_leaf};
+use crate::envelope::{LOCAL_CHAIN, Stream, encode_copy_for_leaf};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::routing::SentCopies;
@@ -176,8 +176,9 @@ fn send_to_leaves(
     reached: &mut DeliveryCounts,
     net: &mut Network,
 ) {
-    // The leaves on the way to a source lack the events that were fetched from it, or that took another path.
-    let has_event = |link: &LinkId| net.interest.leaves.leaf_on(*link) == Some(id.origin);
+    // The leaves on the way to a source lack the events that were fetched from it, or that took another path. Those
+    // below it wait for the mark of a local event.
+    let has_event = |link: &LinkId| net.interest.leaves.leaf_on(*link) == Some(id.origin) && chain != Some(LOCAL_CHAIN);
     let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
     leaves.retain(|&link| Some(link) != from);
     net.cx.counters.forwarded += leaves.len() as u64;

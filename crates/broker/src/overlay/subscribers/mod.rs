@@ -41,6 +41,8 @@ struct Client {
     subscriptions: Names,
     /// The subscriptions that have asked for missed messages.
     retrieving: BTreeSet<Arc<str>>,
+    /// At a leaf, the earlier filters of its subscriptions.
+    replaced: BTreeMap<Arc<str>, tracked::Replaced>,
     /// Whether it receives late copies of retained messages.
     follows_retained: bool,
     /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.
@@ -308,6 +310,9 @@ impl Clients {
                 Receiver::Internal(subsystem) => net.cx.queues.push(subsystem, Received::Reply),
             };
         }
+        if let Some(old) = replaced.filter(|_| net.cx.config.leaf) {
+            self.clients.entry(id).or_default().replaced.entry(name.clone()).or_default().push((old, net.cx.now));
+        }
         let filter = Arc::new(filter);
         let roots = self.insert_subscription(id, &name, &filter, net.cx.now, &mut net.interest);
         net.interest.clients_interest_changed(&roots, &mut net.router, &mut net.cx);
@@ -321,7 +326,9 @@ impl Clients {
         let Some(slot) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, index)) else {
             return false;
         };
-        clients.entry(id).or_default().retrieving.remove(name);
+        let client = clients.entry(id).or_default();
+        client.retrieving.remove(name);
+        client.replaced.remove(name);
         let removed = self.index.remove(slot);
         self.adjust_weight(id, 0, weight_of(&removed.1));
         net.interest.replace_subscriptions(&[], &[removed], &mut net.router, &mut net.cx);

@@ -2,9 +2,13 @@
 //!
 //! Every native subscription is tracked. One of MQTT, whose client follows retained messages, is tracked only if it has
 //! asked for missed messages, and not for retained messages with QoS 0. Those are durable only for the map.
+//!
+//! A new filter of a subscription starts with its replacement. The feed's positions can be hours old, and would otherwise
+//! bring its past. The earlier filters keep their starts until the feeds have caught up.
 
 use super::audience::is_internal;
 use super::{Clients, Subscription};
+use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Receiver};
 use crate::envelope::Stream;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
@@ -19,6 +23,12 @@ static TRACKED_MESSAGES: LazyLock<Filter> = LazyLock::new(|| {
     Filter::parse(&format!("{MQTT_QOS} IS NOT NULL OR {MQTT_RETAIN} IS NULL OR {MQTT_RETAIN} = FALSE"))
         .expect("the filter is a constant")
 });
+
+/// The most earlier filters of one subscription. Beyond that, the oldest two are joined.
+const MAX_REPLACED: usize = 8;
+
+/// The earlier filters of a subscription, each with the time of its replacement.
+pub(super) type Replaced = Vec<(Filter, Time)>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tracking {
@@ -63,10 +73,33 @@ impl Clients {
         Some(self.tracking(id, subscription)?.filter(&subscription.filter, stream))
     }
 
-    /// The filters that a feed needs for all tracked subscriptions, each after the time of its creation.
-    pub(crate) fn tracked_filters(&self, stream: Stream) -> impl Iterator<Item = (Time, Cow<'_, Filter>)> {
-        self.all_subscriptions()
-            .filter_map(move |(id, it)| Some((it.created_at, self.tracking(id, it)?.filter(&it.filter, stream))))
+    /// The filters that a feed needs for all tracked subscriptions, each after its start. The feed has brought all events
+    /// up to the time `settled`.
+    pub(crate) fn tracked_filters(&self, stream: Stream, settled: Time) -> Vec<(Time, Cow<'_, Filter>)> {
+        let mut filters = Vec::new();
+        for (id, subscription) in self.all_subscriptions() {
+            let Some(tracking) = self.tracking(id, subscription) else { continue };
+            let mut start = subscription.created_at;
+            for (filter, until) in self.clients[&id].replaced.get(subscription.name.text()).into_iter().flatten() {
+                if settled < *until {
+                    filters.push((start, tracking.filter(filter, stream)));
+                }
+                start = *until;
+            }
+            filters.push((start, tracking.filter(&subscription.filter, stream)));
+        }
+        filters
+    }
+
+    /// Limits the earlier filters of a subscription. Both feeds have brought all events up to the time `settled`.
+    pub(crate) fn trim_replaced(&mut self, id: ClientId, name: &str, settled: Time) {
+        let Some(replaced) = self.clients.get_mut(&id).and_then(|it| it.replaced.get_mut(name)) else { return };
+        // The last settled one still gives the start of the next.
+        replaced.drain(..replaced.partition_point(|(_, until)| *until <= settled).saturating_sub(1));
+        if replaced.len() > MAX_REPLACED {
+            let (oldest, _) = replaced.remove(0);
+            replaced[0].0 = cover(oldest.conjunctions().iter().chain(replaced[0].0.conjunctions()), MAX_COVER_BYTES);
+        }
     }
 
     /// Whether a subscription is tracked for an event.

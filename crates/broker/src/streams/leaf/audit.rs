@@ -25,7 +25,7 @@ pub(super) struct Outage {
 
 impl LeafStreams {
     /// Records that this leaf has lost its path to the core, or has started without one.
-    pub(crate) fn on_path_lost(&mut self, readers: &Readers, net: &Network) {
+    pub(crate) fn begin_outage(&mut self, readers: &Readers, net: &Network) {
         let cx = &net.cx;
         let margin = QUEUEING_MARGIN + 3 * (cx.config.keep_alive + net.uplink_round_trip());
         // A suspended leaf notices nothing until it wakes.

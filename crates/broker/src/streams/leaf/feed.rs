@@ -136,9 +136,14 @@ impl LeafStreams {
         net.interest.has_path_to_core() && !self.has_caught_up()
     }
 
+    /// The request time of the last feed that has caught up.
+    pub(crate) fn settled_at(&self, stream: Stream) -> Time {
+        self.feeds[stream as usize].settled_at
+    }
+
     /// Whether a durable feed has caught up that was requested at this time or later.
     pub(crate) fn is_settled(&self, time: Time) -> bool {
-        time <= self.feeds[Stream::Durable as usize].settled_at
+        time <= self.settled_at(Stream::Durable)
     }
 
     /// Makes a feed bring the events of a new filter. Filters in quick succession share one request.
@@ -169,7 +174,7 @@ impl LeafStreams {
     pub(crate) fn narrow_feeds(&mut self, cx: &mut Context) {
         for stream in Stream::ALL {
             if self.feeds[stream as usize].requested().is_some() {
-                cx.timers.set(Timer::RequestFeed(stream), Some(cx.now + NARROWING_DELAY));
+                cx.timers.start(Timer::RequestFeed(stream), cx.now + NARROWING_DELAY);
             }
         }
     }
@@ -303,10 +308,12 @@ impl LeafStreams {
         feed.settled_at = requested.at;
         // The request was on time, so the next one needs no extra margin.
         feed.measured_margin = Duration::ZERO;
-        if stream == Stream::Durable {
-            // A cursor in its own stream records that this leaf has had a position for every source.
-            readers.advance(cx.own_stream(stream), Position::default(), None, cx);
+        // A cursor in its own durable stream records that this leaf has had a position for every source. Release 0.1.7
+        // has stored it without one in the reliable stream, which then waits for that feed.
+        if stream == Stream::Reliable || !readers.cursors().contains_key(&cx.own_stream(stream)) {
+            readers.advance(cx.own_stream(Stream::Reliable), Position::default(), None, cx);
         }
+        readers.advance(cx.own_stream(stream), Position::default(), None, cx);
         let Some(journal) = journal else { return };
         readers.store_cursors(journal, cx);
         let is_news = stream == Stream::Durable && journal.ledger().dispensable != self.dispensable;

@@ -9,15 +9,15 @@ use crate::context::Context;
 use crate::journal::{Journal, retained_topic, stated_time};
 use crate::overlay::subscribers::Clients;
 use enroute_filter::Event;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The most topics that are remembered. Further ones are repaired at once.
 const MAX_TOPICS: usize = 16_384;
 
-/// The topics to check, each with the time that its last delivered message states.
+/// The topics whose current messages the subscriptions may lack.
 #[derive(Debug, Default)]
-pub(crate) struct Repairs(BTreeMap<String, u64>);
+pub(crate) struct Repairs(BTreeSet<String>);
 
 /// The local time of a publication, from its time in microseconds since 1970.
 fn local_time(stated: u64, cx: &Context) -> Time {
@@ -25,30 +25,35 @@ fn local_time(stated: u64, cx: &Context) -> Time {
 }
 
 impl Repairs {
-    fn entry(&mut self, topic: &str) -> Option<&mut u64> {
-        (self.0.len() < MAX_TOPICS || self.0.contains_key(topic)).then(|| self.0.entry(topic.to_owned()).or_default())
+    /// Returns false if there is no room for the topic.
+    fn insert(&mut self, topic: &str) -> bool {
+        if self.0.len() < MAX_TOPICS {
+            self.0.insert(topic.to_owned());
+        }
+        self.0.contains(topic)
     }
 
     /// Notes an event that the plain subscriptions have been given.
-    pub(crate) fn note_delivered(&mut self, event: &Event) {
-        if let Some((topic, stated)) = retained_topic(event).zip(stated_time(event))
-            && let Some(last) = self.entry(topic)
-        {
-            *last = stated;
+    pub(crate) fn note_delivered(&mut self, event: &Event, journal: &Journal) {
+        let Some((topic, stated)) = retained_topic(event).zip(stated_time(event)) else { return };
+        if journal.retained().get(topic).is_some_and(|current| stated_time(&current.event) > Some(stated)) {
+            self.insert(topic);
+        } else {
+            self.0.remove(topic);
         }
     }
 
     /// Notes a repaired message. Returns the time of its publication, if the subscriptions of that time have to wait.
     pub(crate) fn postpone(&mut self, event: &Event, cx: &Context) -> Option<Time> {
         let (topic, stated) = retained_topic(event).zip(stated_time(event))?;
-        self.entry(topic).map(|_| local_time(stated, cx))
+        self.insert(topic).then(|| local_time(stated, cx))
     }
 
     /// Delivers the messages that have waited, because the feed has caught up.
     pub(crate) fn conclude(&mut self, clients: &mut Clients, journal: &Journal, cx: &mut Context) {
-        for (topic, delivered) in std::mem::take(&mut self.0) {
+        for topic in std::mem::take(&mut self.0) {
             if let Some(current) = journal.retained().get(&topic)
-                && let Some(stated) = stated_time(&current.event).filter(|stated| *stated > delivered)
+                && let Some(stated) = stated_time(&current.event)
             {
                 let latest = local_time(stated, cx);
                 let id = cx.next_event_id();

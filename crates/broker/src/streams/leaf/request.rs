@@ -122,6 +122,7 @@ impl LeafStreams {
         let read = readers
             .offsets()
             .filter(|((source, of), _)| *of == stream && !(is_brief && self.dispensable.contains(source)));
+        let read = read.filter(|(origin, _)| *origin != net.cx.own_stream(Stream::Reliable));
         let after = read.map(|((source, _), at)| (source, at)).collect();
         let since = reach(stream, wanted, readers, journal, &net.cx) + self.transit_margin(stream, net);
         let request = FeedRequest { feed: id, since, after, filter, starts };
@@ -210,7 +211,10 @@ fn reach(stream: Stream, wanted: &Wanted, readers: &Readers, journal: &Journal, 
     // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
     // only the clock keeps out events that are older than the subscriptions, unless it is known to be wrong.
     let has_positions = readers.cursors().contains_key(&cx.own_stream(Stream::Durable));
-    if has_positions || journal.has_unmeasured_downtime(cx) {
+    if stream == Stream::Reliable && has_positions && !readers.cursors().contains_key(&cx.own_stream(stream)) {
+        // Release 0.1.7 has stored the reliable events of the earlier runs without their positions.
+        cx.longest_since(cx.started_at)
+    } else if has_positions || journal.has_unmeasured_downtime(cx) {
         journal.first_contact_span(stream, cx)
     } else if journal.has_subscriptions_from_earlier_runs(cx) {
         (journal.interested_since(cx) + CLOCK_MARGIN).min(FOREVER)

@@ -31,11 +31,12 @@ impl Readers {
 
     /// Drops the positions of a leaf's feed, also from the log.
     pub(crate) fn forget_positions(&mut self, stream: Stream, journal: &mut Journal, cx: &mut Context) {
-        for (origin, _) in self.cursors.extract_if(.., |origin, _| origin.1 == stream) {
+        let own = cx.own_stream(Stream::Reliable);
+        for (origin, _) in self.cursors.extract_if(.., |origin, _| origin.1 == stream && *origin != own) {
             journal.withdraw_cursor(origin, cx);
         }
         if stream == Stream::Reliable {
-            self.reliable.clear();
+            self.reliable.retain(|source| *source == own.0);
         }
     }
 

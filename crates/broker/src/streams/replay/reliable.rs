@@ -16,6 +16,7 @@ use crate::journal::RETIREMENT_TIME;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
+use crate::streams::pacing::{Flow, Pacer};
 use crate::streams::readers::{Cursor, End, Supply};
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{BrokerId, Gap, Position, Time};
@@ -158,6 +159,23 @@ impl Replays {
             }
             self.send_item(key, FeedItem::Dispensable(event_id(source, progress.offset)));
         }
+    }
+
+    pub(crate) fn drop_all_forgotten_sources(&mut self, base: &Base, net: &Network) {
+        for key in Vec::from_iter(self.replays.keys().cloned()) {
+            self.drop_forgotten_sources(&key, base, net);
+        }
+    }
+
+    /// Whether a connected leaf has yet to be sent reliable events that only this process has.
+    pub(crate) fn lack_own_events(&self, pacer: &Pacer, net: &Network) -> bool {
+        self.replays.values().any(|replay| {
+            let Some(((leaf, feed), own)) = replay.target.leaf().zip(replay.sources.get(&net.cx.identity.id)) else {
+                return false;
+            };
+            let is_queued = pacer.outbox((leaf, Stream::Reliable)).is_some_and(|it| it.has_queued(Flow::Feed(feed)));
+            self.has_own_events && (is_queued || !own.is_live) && net.interest.leaves.link_to_source(leaf).is_some()
+        })
     }
 
     /// The state of a source for a reliable feed.

@@ -71,6 +71,27 @@ fn a_covered_filter_needs_no_request() {
 }
 
 #[test]
+fn a_replaced_filter_gets_no_past_and_loses_no_event_of_an_outage() {
+    for mode in MODES {
+        let (mut world, hub, leaf) = site(SECOND / 10);
+        world.publish_in(mode, hub, 1);
+        world.publish_in(mode, hub, -1);
+        world.advance(100 * SECOND);
+        world.await_subscribe(leaf, 1, "s", "x <> 0");
+        world.advance(SETTLE_TIME);
+        world.cut(leaf, hub);
+        world.publish_in(mode, hub, 2);
+        for step in 0..20 {
+            world.advance(SECOND);
+            world.subscribe(leaf, 1, "s", &format!("x > -{step}"));
+        }
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        assert_eq!(world.values(leaf, 1), [1, 2], "{mode:?}");
+    }
+}
+
+#[test]
 fn an_uplink_carries_one_copy_for_its_leaf_and_two_for_eight_lower_ones() {
     for (mode, (lower_leaves, most)) in MODES.into_iter().flat_map(|mode| [(mode, (0, 1.1)), (mode, (8, 2.2))]) {
         let (mut world, hub, leaf) = site(SECOND / 10);
