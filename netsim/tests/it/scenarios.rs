@@ -112,7 +112,7 @@ fn the_stop_of_a_hub_is_no_gap_for_the_durable_subscriptions_of_its_leaf() {
 /// The oracle accepts a gap for a source that is away for long.
 #[test]
 fn a_clean_session_waits_for_a_source_that_leaves_during_its_catch_up() {
-    assert_eq!(count_gaps("source-leaves-during-a-retrieval-for-long.toml"), None);
+    assert_eq!(count_gaps("source-leaves-during-a-catch-up-for-long.toml"), None);
 }
 
 /// The oracle excuses the gap of a broker that is still catching up.
@@ -124,13 +124,13 @@ fn a_source_that_stops_after_its_first_reliable_events_waits_for_their_readers()
 /// The oracle accepts a gap in place of the reliable events of a durable subscription.
 #[test]
 fn the_restart_of_a_leaf_during_its_catch_up_is_no_gap() {
-    assert_eq!(count_gaps("source-leaves-during-a-clearance.toml"), None);
+    assert_eq!(count_gaps("leaf-restarts-during-a-catch-up.toml"), None);
 }
 
-/// The oracle accepts any gap of a plain subscriber whose leaf has had an outage.
+/// The oracle accepts a gap for a source that has been cut off.
 #[test]
 fn an_event_from_before_a_subscription_is_no_gap() {
-    let names = ["audit-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"];
+    let names = ["catch-up-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"];
     assert_eq!(names.map(count_gaps), [None; 2]);
 }
 
