@@ -1,4 +1,4 @@
-//! Readers that change from one way of delivery to another: backfills, relays and retrievals.
+//! Readers that change from one way of delivery to another: backfills, relays and feeds.
 
 use super::clean_sessions::{send, subscribe};
 use crate::support::*;
