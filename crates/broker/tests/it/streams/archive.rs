@@ -119,7 +119,7 @@ impl Fleet {
 }
 
 #[test]
-fn a_leaf_retrieves_the_mqtt_messages_of_another_leaf() {
+fn a_leaf_gets_the_missed_mqtt_messages_of_another_leaf() {
     for hub in ["a", "b"] {
         let (mut fleet, shop) = (Fleet::new(true), id("shop"));
         fleet.start_leaf("van", "a");

@@ -184,7 +184,7 @@ fn a_vanished_leaf_is_awaited_but_a_core_broker_is_a_gap() {
 }
 
 #[test]
-fn the_audit_of_a_returning_leaf_reports_a_sleeper_only_for_missed_events() {
+fn the_feed_of_a_returning_leaf_reports_a_sleeper_only_for_missed_events() {
     for is_missed in [false, true] {
         let mut fleet = Fleet::new(Place::Leaf);
         fleet.publish(Mode::Reliable, 2);

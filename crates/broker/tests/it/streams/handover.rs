@@ -190,7 +190,7 @@ fn a_leaf_that_starts_offline_gets_the_events_of_that_time() {
 }
 
 #[test]
-fn a_lower_leaf_retrieves_the_messages_that_its_parent_has_yet_to_upload() {
+fn a_lower_leaf_gets_the_messages_that_its_parent_has_yet_to_upload() {
     for keeps_local in [false, true] {
         let (mut world, hub, _) = hub_and_site(false);
         world.config.keep_unwanted_local = keeps_local;
@@ -237,7 +237,7 @@ fn the_messages_of_a_lower_leaf_stay_in_order_across_its_restart() {
 }
 
 #[test]
-fn a_message_that_was_uploaded_during_the_outage_is_retrieved_however_old_it_is() {
+fn a_message_that_was_uploaded_during_the_outage_arrives_however_old_it_is() {
     let (mut world, hub, site) = hub_and_site(false);
     let van = leaf_of(&mut world, "van", hub);
     subscribe(&mut world, site, READER, "x > 0");
