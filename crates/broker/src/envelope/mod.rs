@@ -151,7 +151,9 @@ pub fn forbidden_as_gap(body: &Bytes) -> Option<Bytes> {
     let StreamEnvelope { stream, named, message } = StreamMessage::read(body)?;
     let replacement = match message {
         StreamMessage::ReplayResponse(part) if !part.event.is_empty() => {
-            StreamMessage::ReplayResponse(FetchResponse { status: FetchStatus::Gap, event: Bytes::new(), ..part })
+            // Without a range, a reader from the start would take a first gap for the source's retention.
+            let lost = (stream == Stream::Durable).then_some(LostRange { after: part.previous, until: part.at });
+            StreamMessage::ReplayResponse(FetchResponse { status: FetchStatus::Gap, event: Bytes::new(), lost, ..part })
         }
         // Only a response can have a gap. Without a predecessor, the proxy lets all readers fetch.
         StreamMessage::Live { event, .. } if !event.is_empty() => {

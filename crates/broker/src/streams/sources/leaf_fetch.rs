@@ -15,7 +15,9 @@ use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, PositionKind, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream, StreamMessage,
+};
 use crate::overlay::interest::Network;
 use crate::streams::fetch::{Fetch, RESPONSE_SILENCE};
 use crate::streams::pacing::{Flow, Pacer};
@@ -135,14 +137,16 @@ impl LeafFetch {
     /// Takes the next message of the leaf, and returns those that can be passed on.
     fn join_gaps(&mut self, part: FetchResponse) -> [Option<FetchResponse>; 2] {
         let held = self.gap.take();
-        if part.status != FetchStatus::Gap || part.lost.is_some() || part.at < part.previous {
+        let has_other_range = part.lost.is_some_and(|it| it.after != part.previous || it.until != part.at);
+        if part.status != FetchStatus::Gap || has_other_range || part.at < part.previous {
             return [held, Some(part)];
         }
         // A reader's trail has to name each run.
         let is_adjacent = |held: &FetchResponse| held.at == part.previous && held.at.incarnation == part.at.incarnation;
         match held {
-            Some(held) if is_adjacent(&held) => {
-                self.gap = Some(FetchResponse { previous: held.previous, ..part });
+            Some(held) if is_adjacent(&held) && held.lost.is_some() == part.lost.is_some() => {
+                let lost = part.lost.map(|lost| LostRange { after: held.previous, ..lost });
+                self.gap = Some(FetchResponse { previous: held.previous, lost, ..part });
                 [None, None]
             }
             held => {
