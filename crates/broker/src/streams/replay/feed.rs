@@ -87,9 +87,8 @@ impl Replays {
     ) {
         let head = goodbye.heads[Stream::Durable as usize];
         let open = self.replays.iter().filter(|(_, replay)| replay.target.is_feed() || !replay.is_caught_up);
-        let open = open.filter(|(_, replay)| {
-            replay.asks(source, &self.archive) && !replay.starts_after(source, absence, net.cx.now)
-        });
+        let open = open
+            .filter(|(_, replay)| replay.asks(source, &self.archive) && !replay.starts_after(source, absence, &net.cx));
         let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
         for (key, target, progress) in open.collect::<Vec<_>>() {
             match progress.is_live {
@@ -113,7 +112,7 @@ impl Replays {
         let lacks = |replay: &Replay| {
             replay.sources.get(&source).is_some_and(|it| !it.is_live)
                 && replay.asks(source, &self.archive)
-                && !replay.starts_after(source, absence, net.cx.now)
+                && !replay.starts_after(source, absence, &net.cx)
         };
         let keys: Vec<Key> =
             self.behind.iter().filter(|key| self.replays.get(key).is_some_and(lacks)).cloned().collect();

@@ -101,7 +101,7 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.can_read()) else {
             return;
         };
-        let window = replay.window_length(net.cx.now);
+        let window = replay.window_length(&net.cx);
         let filter = replay.filter.clone();
         let needs_barrier = proxy != source && replay.needs_barriers();
         let idle = |it: &&mut Progress| !it.is_live && matches!(it.read.fetching, Fetching::Idle);
@@ -114,7 +114,7 @@ impl Replays {
         // Events that the margin adds are skipped here, or by the leaf of a feed.
         let since = if source == net.cx.identity.id { window } else { window + margin };
         let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
-        let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
+        let since = since.min(start + net.cx.longest_since(replay.created) + margin + START_MARGIN);
         if proxy != source && replay.target.has_subscribers() {
             self.fetching_from_leaves.insert(source, key, &self.replays, net.cx.now);
         }

@@ -229,14 +229,14 @@ impl Replay {
         self.options.asks_leaves != AsksLeaves::Never && !self.is_caught_up
     }
 
-    /// The time from the start of the replay's window until now.
-    pub(crate) fn window_length(&self, now: Time) -> Duration {
-        self.since + now.since(self.created)
+    /// The time from the start of the replay's window until now, including any pause of the machine.
+    pub(crate) fn window_length(&self, cx: &Context) -> Duration {
+        self.since + cx.longest_since(self.created)
     }
 
     /// Whether the replay wants nothing that a source has published before it left, this long ago.
-    fn starts_after(&self, source: BrokerId, absence: Duration, now: Time) -> bool {
-        self.window_length(now) < absence && self.sources.get(&source).is_none_or(|it| it.offset.is_unset())
+    fn starts_after(&self, source: BrokerId, absence: Duration, cx: &Context) -> bool {
+        self.window_length(cx) < absence && self.sources.get(&source).is_none_or(|it| it.offset.is_unset())
     }
 
     /// Numbers a delivery and adds it to the window of unacknowledged ones.
@@ -345,7 +345,7 @@ impl Replays {
         }
         let pruning = replay.options.pruned_by.zip(replay.target.leaf());
         if pruning.is_some_and(|(link, (leaf, _))| net.interest.leaves.is_unwanted_on(link, leaf, event))
-            || replay.starts.excludes(event, age.running, net.cx.now.since(replay.created))
+            || replay.starts.excludes(event, age.running, net.cx.longest_since(replay.created))
         {
             replay.sources.entry(id.origin).or_default().needs_mark = true;
             return;

@@ -300,7 +300,7 @@ impl Replays {
     /// Requests the relay for a replay, in place of the previous one.
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let window = replay.window_length(net.cx.now);
+        let window = replay.window_length(&net.cx);
         let filter = Filter::clone(&replay.filter);
         let is_live = !replay.needs_barriers() && replay.options.asks_leaves != AsksLeaves::Always;
         let Some(relay) = &mut replay.relay else { return };
@@ -351,16 +351,18 @@ impl Replays {
     ) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
         let (now, is_own) = (net.cx.now, feed.incarnation == net.cx.identity.incarnation);
-        let Some(window) = self.replays.get(&key).map(|replay| replay.window_length(now)) else {
+        let Some(window) = self.replays.get(&key).map(|replay| replay.window_length(&net.cx)) else {
             return;
         };
         let Some(relay) = self.relay(&key).filter(|it| is_own && it.state != RelayState::Paused) else { return };
         if !relay.messages.is_next(number) {
             return self.request_relay(&key, net);
         }
-        if number == 1 && window < FOREVER && now.since(relay.requested_at) > relay.margin {
-            // The request may have arrived so late that the relay begins after the start of the window.
-            relay.margin = 2 * now.since(relay.requested_at);
+        let waited = net.cx.longest_since(relay.requested_at);
+        if number == 1 && window < FOREVER && waited > relay.margin {
+            // The request may have arrived so late that the relay begins after the start of the window. Or it has left
+            // out a pause that the core broker's time has shown since.
+            relay.margin = 2 * waited;
             return self.request_relay(&key, net);
         }
         relay.messages.accept();

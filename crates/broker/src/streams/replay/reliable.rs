@@ -72,7 +72,7 @@ impl Replays {
         let Some(replay) = self.replays.get(key) else { return false };
         let is_idle = |it: &&Progress| !it.is_live && matches!(it.read.fetching, Fetching::Idle);
         let Some(before) = replay.sources.get(&source).filter(is_idle).map(|it| it.offset) else { return false };
-        let window = replay.window_length(net.cx.now);
+        let window = replay.window_length(&net.cx);
         let mut at = base.readers.after_goodbye(source, before, base.journal).unwrap_or(before);
         // A source that runs reports the rest of an earlier run itself.
         let end = match at.is_entry() {

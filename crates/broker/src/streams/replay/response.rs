@@ -23,7 +23,7 @@ impl Replay {
             Content::Position | Content::Gap(_) => age.total(),
         };
         // No wall clock decides what a feed gets.
-        !self.target.is_feed() && !may_follow_request && counted > self.window_length(cx.now)
+        !self.target.is_feed() && !may_follow_request && counted > self.window_length(cx)
     }
 }
 

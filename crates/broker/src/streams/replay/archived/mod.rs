@@ -139,7 +139,7 @@ impl Replays {
     /// Moves a replay to the head of a source that it is about to ask. Returns false if it must not fetch now.
     pub(super) fn pass_head(&mut self, key: &Key, source: BrokerId, base: &Base, net: &Network) -> bool {
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.asks(source, &self.archive)) else { return false };
-        let (head, window) = (base.journal.archive().head(source), replay.window_length(net.cx.now));
+        let (head, window) = (base.journal.archive().head(source), replay.window_length(&net.cx));
         let Some(progress) = replay.sources.get_mut(&source) else { return false };
         if replay.target == Target::Archive {
             progress.offset = progress.offset.max(head.at);
@@ -225,7 +225,7 @@ impl Replays {
         // No wall clock decides what durable subscriptions get.
         let ignores_clocks = is_feed || replay.has_bookmark_for(source, base.journal, &net.cx);
         let counted = if item.event.is_some() { replay.options.counted(age) } else { age.total() };
-        let is_old = if ignores_clocks { age.running } else { counted } > replay.window_length(net.cx.now);
+        let is_old = if ignores_clocks { age.running } else { counted } > replay.window_length(&net.cx);
         let Some(reading) = &mut replay.reading else { return };
         let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::by_time());
         let head = index.head(source).at;

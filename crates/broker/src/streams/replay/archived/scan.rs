@@ -3,6 +3,7 @@
 use super::{Detachment, Phase};
 use crate::common::FOREVER;
 use crate::common::PeerFilter;
+use crate::context::Context;
 use crate::envelope::{FeedGap, PositionKind, Stream, to_bookmark};
 use crate::journal::{READ_BYTES, ReadOwner, ReadResult};
 use crate::overlay::interest::Network;
@@ -11,7 +12,7 @@ use crate::streams::base::Base;
 use crate::streams::replay::fetch::START_MARGIN;
 use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
 use crate::streams::shared::before;
-use crate::{After, BrokerId, Position, Time};
+use crate::{After, BrokerId, Position};
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,9 @@ impl Replay {
     }
 
     /// The age of the oldest entry that the replay needs if it has no bookmark.
-    fn reach(&self, now: Time) -> Duration {
-        self.earliest_start().map_or(self.since, |start| self.since.min(start + START_MARGIN)) + now.since(self.created)
+    fn reach(&self, cx: &Context) -> Duration {
+        self.earliest_start().map_or(self.since, |start| self.since.min(start + START_MARGIN))
+            + cx.longest_since(self.created)
     }
 }
 
@@ -33,7 +35,7 @@ impl Replays {
     pub(in crate::streams::replay) fn scan_archive(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         self.begin_scan(key, base, net);
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.can_read()) else { return };
-        let start = before(net.cx.uptime(), replay.reach(net.cx.now));
+        let start = before(net.cx.uptime(), replay.reach(&net.cx));
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
         reading.at = reading.at.or_else(|| self.archive.position_at(start));
         let Some(at) = reading.at.filter(|at| self.archive.in_memory(*at).is_some()) else {
@@ -66,7 +68,7 @@ impl Replays {
     /// Chooses the start of a new replay.
     fn begin_scan(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let (is_new, reach) = (replay.earliest_start().is_some(), replay.reach(net.cx.now));
+        let (is_new, reach) = (replay.earliest_start().is_some(), replay.reach(&net.cx));
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::New) else { return };
         let own = reading.given.get(&net.cx.identity.id).filter(|_| !is_new);
         reading.at = own.and_then(|at| base.journal.place_of(*at, &net.cx));
