@@ -20,10 +20,12 @@ mod upload;
 
 use super::durable::Durables;
 use super::journal::{Deferral, Journal, OnCommit};
+use crate::common::FOREVER;
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Timer;
 use crate::envelope::{
-    FetchResponse, Origin, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness, predecessor_of,
+    FetchResponse, Origin, PositionKind, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
+    predecessor_of,
 };
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
@@ -278,6 +280,9 @@ impl Streams {
                 }
             }
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
+                if after.is_unset() && since < FOREVER {
+                    state_time(from, stream, &mut self.pacer, net);
+                }
                 self.sources.begin_response(
                     Response::new(from, requested, fetch_id, Some(filter), after),
                     since,

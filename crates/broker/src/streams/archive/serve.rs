@@ -19,13 +19,15 @@ use crate::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::overlay::interest::Network;
 use crate::streams::pacing::{Flow, Pacer};
 use crate::streams::shared::unknown_age_mark;
-use crate::streams::statements::state_to_peer;
+use crate::streams::statements::{state_time, state_to_peer};
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
 use std::time::Duration;
 
 const CHUNK_BYTES: usize = 16 << 10;
 pub(crate) const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
+/// A page with an event of this age may be the first that a follower gets after a pause, so this hub's time precedes it.
+const BACKLOG_AGE: Duration = Duration::from_secs(2);
 
 /// This hub's record of another one that follows it.
 #[derive(Debug, Default)]
@@ -309,6 +311,9 @@ impl Archive {
             let kind = if item.entry.kind == EntryKind::Unreachable { EntryKind::Step } else { item.entry.kind };
             let event = item.event.map_or_else(Bytes::new, |event| event.as_bytes().clone());
             page.entries.push((ArchiveEntry { kind, age, via, ..item.entry }, event));
+        }
+        if page.entries.iter().any(|(entry, event)| !event.is_empty() && entry.age.running >= BACKLOG_AGE) {
+            state_time(id, Stream::Durable, pacer, net);
         }
         let (round, all) = (follower.round(net), Bytes::from(page.to_bytes()));
         for offset in (0..all.len()).step_by(CHUNK_BYTES) {

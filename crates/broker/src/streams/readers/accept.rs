@@ -9,6 +9,7 @@ use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::fetch::Credit;
 use crate::streams::pacing::Pacer;
+use crate::streams::signals::Margin;
 use crate::{BrokerId, Gap, Position, Time};
 use std::time::Duration;
 
@@ -240,8 +241,10 @@ impl Readers {
         if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return None;
         }
-        if let Some(waited) = cursor.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
-            // The fetch may have arrived so late that the response omits the first events of a subscription.
+        let exceeded = |margin: Margin| margin.exceeded_by(cx.now + cx.wall_clock.paused_since(margin.sent_at));
+        if let Some(waited) = cursor.margin.take().and_then(exceeded) {
+            // The fetch may have arrived so late that the response omits the first events of a subscription. Or it has
+            // left out a pause that the source's time has shown since.
             cursor.measured_margin = 2 * waited;
             return Some((None, FollowUp::Resync));
         }

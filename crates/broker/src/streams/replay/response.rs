@@ -49,7 +49,7 @@ impl Fetcher for Replays {
         let before = progress.offset;
         progress.is_dispensable = is_dispensable;
         let awaited_barrier = progress.read.barrier != Barrier::Done;
-        let outcome = progress.read.on_message(part, before, must_be_on_time, keeps_up, net.cx.now);
+        let outcome = progress.read.on_message(part, before, must_be_on_time, keeps_up, &net.cx);
         if awaited_barrier {
             self.overdue.remove(&source);
         }

@@ -1,6 +1,7 @@
 //! The reading of one stream by fetches with a filter, from a position or from a time. It does not know its receiver.
 
 use crate::common::Backoff;
+use crate::context::Context;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, barrier, with_response_limit};
 use crate::overlay::interest::Network;
 use crate::streams::fetch::{Credit, Fetch, MAX_RESPONSE_SIZE};
@@ -142,8 +143,9 @@ impl SourceRead {
         offset: Position,
         must_be_on_time: bool,
         keeps_up: bool,
-        now: Time,
+        cx: &Context,
     ) -> Outcome {
+        let now = cx.now;
         self.active_at = now;
         let is_end = matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp);
         if self.barrier != Barrier::Done {
@@ -151,7 +153,9 @@ impl SourceRead {
         }
         let Fetching::Open(fetch) = &mut self.fetching else { return Outcome::Nothing };
         let begins_by_time = must_be_on_time && offset.is_unset() && fetch.heard_at().is_none();
-        if let Some(waited) = self.margin.exceeded_by(now).filter(|_| begins_by_time) {
+        // The fetch has left out a pause that the source's time has shown since.
+        let paused = cx.wall_clock.paused_since(self.margin.sent_at);
+        if let Some(waited) = self.margin.exceeded_by(now + paused).filter(|_| begins_by_time) {
             self.margin.length = 2 * waited;
             return Outcome::Repeat;
         }
@@ -208,14 +212,16 @@ mod tests {
 
     #[test]
     fn a_missing_message_or_a_late_start_repeats_the_fetch() {
-        let net = network();
+        let mut net = network();
         let part = FetchResponse::empty(at(1), at(4), at(5), FetchStatus::Continues);
-        let outcome = opened(at(3), false, &net).on_message(part, at(3), true, true, net.cx.now);
+        let outcome = opened(at(3), false, &net).on_message(part, at(3), true, true, &net.cx);
         assert!(matches!(outcome, Outcome::Repeat), "{outcome:?}");
 
-        let (none, late) = (Position::default(), net.cx.now + Duration::from_secs(60));
+        let none = Position::default();
+        let mut read = opened(none, false, &net);
+        net.cx.now = net.cx.now + Duration::from_secs(60);
         let part = FetchResponse::empty(at(1), none, at(5), FetchStatus::CaughtUp);
-        let outcome = opened(none, false, &net).on_message(part, none, true, true, late);
+        let outcome = read.on_message(part, none, true, true, &net.cx);
         assert!(matches!(outcome, Outcome::Repeat), "{outcome:?}");
     }
 
@@ -223,7 +229,7 @@ mod tests {
     fn the_end_of_a_response_passes_a_barrier_and_moves_nothing() {
         let net = network();
         let part = FetchResponse::empty(at(1), at(3), at(5), FetchStatus::CaughtUp);
-        let outcome = opened(at(3), true, &net).on_message(part, at(3), true, true, net.cx.now);
+        let outcome = opened(at(3), true, &net).on_message(part, at(3), true, true, &net.cx);
         assert!(matches!(outcome, Outcome::PastBarrier), "{outcome:?}");
     }
 }
