@@ -5,12 +5,14 @@
 //! 2. A forward step may mean that the machine was paused, and that all its other clocks have missed that time. An event
 //!    then seems to be older than subscriptions that it follows. The step therefore counts in favour of delivery.
 //!    So does the time of a peer whose lead over this broker's clock has grown, which shows the pause before the step.
+//!    A core broker also compares each peer with its own earlier time, so that one wrong clock does not hide the others.
 //! 3. The time at the start has measured the downtime before this run. It is refuted if the clock is set later, or if a
 //!    leaf's core broker states a later time.
 
-use crate::Time;
 use crate::envelope::reserved::attribute::MQTT_AT;
+use crate::{BrokerId, Time};
 use enroute_filter::{Event, ValueRef};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -24,6 +26,8 @@ const PAUSES: Range<Duration> = Duration::from_secs(1)..Duration::from_hours(365
 const LEAD_TOLERANCE: Duration = Duration::from_secs(2);
 /// Beyond this number, the two oldest pauses count as one.
 const MAX_PAUSES: usize = 8;
+/// The most peers whose leads are remembered.
+const MAX_LEADS: usize = 65_536;
 
 /// See the [module documentation](self). Wall times are microseconds since 1970.
 #[derive(Debug, Default)]
@@ -34,6 +38,8 @@ pub(crate) struct WallClock {
     parent_offset: Option<i64>,
     /// The same for the last peer that has stated its time, plus the pauses since.
     peer_offset: Option<i64>,
+    /// The last time of each peer minus the broker's time and all pauses until then.
+    leads: BTreeMap<BrokerId, i64>,
     /// Whether the broker has had a link. A step before that has only set the clock of a machine that was booting.
     has_had_link: bool,
     /// Oldest first.
@@ -111,6 +117,25 @@ impl WallClock {
         let latest = self.peer_offset.max(self.own_offset).map(|offset| now.0.saturating_add_signed(offset));
         if latest.is_some_and(|latest| latest < seconds.saturating_mul(1_000_000)) {
             self.compare_with_peer(seconds, transit, has_waited, now);
+        }
+    }
+
+    /// Applies rule 2 to the growth of one peer's lead, as far as no pause explains it yet. A peer that now agrees with
+    /// the machine's clock has only corrected its own.
+    pub(crate) fn compare_with_earlier(&mut self, peer: BrokerId, seconds: u64, transit: Duration, now: Time) {
+        let Ok(time) = i64::try_from(seconds.saturating_mul(1_000_000)) else { return };
+        let offset = time.wrapping_sub_unsigned(now.0);
+        let lead = |clock: &WallClock| offset.saturating_sub_unsigned(clock.paused_since(Time(0)).as_micros() as u64);
+        let growth = self.leads.get(&peer).and_then(|earlier| u64::try_from(lead(self).saturating_sub(*earlier)).ok());
+        let growth = Duration::from_micros(growth.unwrap_or(0));
+        let tolerance = LEAD_TOLERANCE + transit;
+        let agrees = self.own_offset.is_some_and(|own| Duration::from_micros(own.abs_diff(offset)) <= tolerance);
+        if growth > tolerance && !agrees {
+            self.note_pause(growth + tolerance, now);
+        }
+        self.leads.insert(peer, lead(self));
+        if self.leads.len() > MAX_LEADS {
+            self.leads.pop_first();
         }
     }
 

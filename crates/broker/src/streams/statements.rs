@@ -210,6 +210,7 @@ pub(crate) fn on_statement_from_leaf(
         if let Some(time) = time {
             let (transit, cx) = (net.round_trip(leaf), &mut net.cx);
             cx.wall_clock.compare_with_leaf(time, transit, cx.now >= cx.started_at + cx.config.subscribe_wait, cx.now);
+            cx.wall_clock.compare_with_earlier(leaf, time, transit, cx.now);
         }
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
         let time = net.cx.wall_clock.seconds(net.cx.now);
