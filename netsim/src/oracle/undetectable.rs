@@ -24,6 +24,9 @@ pub(crate) enum Undetectable {
     /// A broker cannot tell a long downtime from a clock that was set forward, so an event can leave the window of a
     /// replay by time.
     ClockSetForward,
+    /// A broker that has met no peer since its start has only its own clock to compare theirs with. If that is unset or
+    /// fast, a pause looks like a start that was later by as much.
+    PauseBeforeFirstPeer,
 }
 
 /// The number of missing deliveries with each excuse.
@@ -38,6 +41,7 @@ impl Undetectable {
             Undetectable::RunsAboveGap => "A restored broker's clock is slow",
             Undetectable::UndoneSubscription => "A restore undoes the creation, a filter change or a seek",
             Undetectable::ClockSetForward => "A source's clock is set forward while it is down",
+            Undetectable::PauseBeforeFirstPeer => "A wrong clock hides a pause",
         }
     }
 
@@ -45,7 +49,7 @@ impl Undetectable {
     pub(crate) fn needs_restore(self) -> bool {
         match self {
             Undetectable::PlainCopy | Undetectable::RunsAboveGap | Undetectable::UndoneSubscription => true,
-            Undetectable::MissingMarker | Undetectable::ClockSetForward => false,
+            Undetectable::MissingMarker | Undetectable::ClockSetForward | Undetectable::PauseBeforeFirstPeer => false,
         }
     }
 }
@@ -59,7 +63,9 @@ mod tests {
         let page =
             include_str!("../../../docs/design/losses.md").replace("](../reference/failures.md#reliable-events)", "");
         let page = page.replace(['*', '['], "");
-        for excuse in [MissingMarker, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward] {
+        for excuse in
+            [MissingMarker, PlainCopy, RunsAboveGap, UndoneSubscription, ClockSetForward, PauseBeforeFirstPeer]
+        {
             let entry = format!("\n- {}", excuse.entry());
             let section = page.split("\n### ").find(|section| section.contains(&entry)).expect(&entry);
             assert_eq!(section.starts_with("Restores"), excuse.needs_restore(), "{excuse:?}");

@@ -131,6 +131,8 @@ pub(crate) struct Host {
     pub(crate) ended_at: Time,
     /// The forward steps of its wall clock since its last start. Only the next start takes them for downtime.
     pub(crate) clock_jumps: Vec<ClockJump>,
+    /// The pauses that preceded the first link of a run, while its clock was unset or fast.
+    pub(crate) hidden_pauses: Vec<[Time; 2]>,
     pub(crate) is_replicated: bool,
     /// The highest incarnation that it has stored before a jump, which may never have happened.
     pub(crate) reserved_incarnation: u64,
@@ -246,6 +248,7 @@ impl Host {
             unmarked: BTreeSet::new(),
             ended_at: Time(0),
             clock_jumps: Vec::new(),
+            hidden_pauses: Vec::new(),
             is_replicated: false,
             reserved_incarnation: 0,
             dials: 0,

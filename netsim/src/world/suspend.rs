@@ -4,6 +4,7 @@
 //! Its clients go on, like those on other machines. Their requests wait until it wakes.
 
 use super::SimEvent;
+use super::storage::is_clock_set;
 use crate::report::cycles::Part;
 use crate::{Order, SuspendKind, World};
 use enroute_types::Time;
@@ -69,6 +70,11 @@ impl World {
         match (kind, &mut machine.core) {
             (SuspendKind::Suspend, Some(core)) => core.note_suspend(length, self.now),
             (SuspendKind::Pause, Some(core)) => {
+                let is_clock_useless =
+                    machine.disk.clock_offset_us > 0 || !is_clock_set(machine.disk.wall_us(self.now));
+                if is_clock_useless && !machine.first_links.contains_key(&machine.incarnation) {
+                    machine.hidden_pauses.push([since, self.now]);
+                }
                 core.pause(length);
                 machine.disk.pause(length);
                 self.oracle.retained.has_wrong_clock = true;

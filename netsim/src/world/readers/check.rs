@@ -273,7 +273,12 @@ impl World {
     }
 
     /// The excuse for a reader that lacks an event without a gap.
-    fn undetectable_loss(&self, Reader { plan, model, .. }: &Reader, event: &ReliableEvent) -> Option<Undetectable> {
+    fn undetectable_loss(&self, reader: &Reader, event: &ReliableEvent) -> Option<Undetectable> {
+        let Reader { plan, model, host, .. } = reader;
+        let is_hidden = |[from, to]: &[Time; 2]| (*from..=*to).contains(&event.time) && event.host != *host;
+        if !plan.kind.is_stored() && !model.is_from_start() && self.hosts[*host].hidden_pauses.iter().any(is_hidden) {
+            return Some(Undetectable::PauseBeforeFirstPeer);
+        }
         // A replay by time keeps wall time, and a source cannot tell a clock that was set forward from a long downtime.
         let may_have_left_window = |it: &ReliableEvent| {
             let mut jumps = self.oracle.replays.clock_jumps.iter();
