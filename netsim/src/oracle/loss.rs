@@ -199,8 +199,10 @@ impl Log<'_> {
 
     /// The incarnations whose marker of reliable events a fault has taken from this log.
     pub(super) fn runs_with_lost_marker(&self) -> impl Iterator<Item = u64> {
+        // The advertisements of the events can follow these bytes.
         const MARKER: [u8; 2] = [30, 0];
-        let lost = self.losses.entries().filter(|entry| entry.bytes[..] == MARKER && self.losses.is_damaged(entry.at));
+        let lost =
+            self.losses.entries().filter(|entry| entry.bytes.starts_with(&MARKER) && self.losses.is_damaged(entry.at));
         lost.map(|entry| entry.at.incarnation)
     }
 
