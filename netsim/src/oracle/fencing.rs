@@ -3,6 +3,7 @@
 //! - A deposed leader never moves to another incarnation.
 //! - It answers no request from its ledger, delivers nothing to a new consumer, and does not report a position of its
 //!   successor as lost. A client that connects only to ask such things is an **interview**.
+//! - Its bookmarks name no entry that it has not stored, because the successor may lack that.
 //! - During the failover of a converged network, no broker reports that a confirmed durable subscription of the
 //!   replicated broker has no home.
 
@@ -11,7 +12,7 @@ use enroute_broker::Input;
 use enroute_broker::output::Output;
 use enroute_filter::{Event, Filter};
 use enroute_types::{
-    Attachment, ClientId, Command, DurableCommand, EventId, Mode, Purpose, Refusal, Reply, RequestId, Time,
+    Attachment, ClientId, Command, DurableCommand, EventId, Mode, Position, Purpose, Refusal, Reply, RequestId, Time,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const UNKNOWN: &str = "\0unknown";
 /// The name of an interview's replay. Its request has the number 0, and may be answered.
 const REPLAY: &str = "\0past";
+/// A bookmark has the inverted id of its hub, and this bit in its incarnation.
+const BOOKMARK_BIT: u64 = 1 << 49;
 
 /// A client of a deposed leader.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +33,8 @@ pub(crate) struct Interview {
     client: ClientId,
     /// A position of the successor, after which the client has asked for a replay.
     resumes_after: EventId,
+    /// The last entry that the leader has stored.
+    stored: Position,
 }
 
 /// The latest failover of a broker in a converged network.
@@ -47,11 +52,15 @@ impl Interview {
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => false,
             // A replay reads other sources without the ledger.
             Output::Reply { reply: Reply::SourceComplete(source), .. } if *source != self.resumes_after.origin => false,
-            Output::Reply {
-                client,
-                reply: Reply::SourceComplete(_) | Reply::Bookmark { .. } | Reply::SessionNotice(_),
-                ..
-            } => *client == self.client,
+            Output::Reply { client, reply: Reply::SourceComplete(_) | Reply::SessionNotice(_), .. } => {
+                *client == self.client
+            }
+            Output::Reply { client, reply: Reply::Bookmark { ids, .. }, .. } => {
+                let mut own = ids.iter().filter(|id| id.origin.0 == !self.resumes_after.origin.0);
+                let place =
+                    |id: &EventId| Position { incarnation: id.incarnation & !BOOKMARK_BIT, number: id.sequence };
+                *client == self.client && own.any(|id| place(id) > self.stored)
+            }
             Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
             Output::DeliverDurably { client, delivery, .. } => {
                 *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
@@ -73,7 +82,7 @@ impl World {
         let Some(leader) = self.deposed.get_mut(&number) else { return };
         let host = leader.host;
         let resumes_after = EventId { origin: self.hosts[host].id, incarnation: leader.incarnation + 1, sequence: 2 };
-        leader.interviews.push(Interview { client, resumes_after });
+        leader.interviews.push(Interview { client, resumes_after, stored: leader.log.stored() });
         let (request, event) = (RequestId(1), Event::builder().build().expect("an event may be empty"));
         let ask = |command| Input::Command { client, request, command };
         let publish = |purpose| Input::PublishAs { client, request, purpose, event: event.clone() };

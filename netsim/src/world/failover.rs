@@ -35,7 +35,7 @@ pub(crate) struct Deposed {
     pub(crate) incarnation: u64,
     /// The requests that test its fencing.
     pub(crate) interviews: Vec<Interview>,
-    log: Segments,
+    pub(crate) log: Segments,
     /// The links that still carry its messages.
     links: BTreeSet<LinkId>,
     thaws_at: Time,
