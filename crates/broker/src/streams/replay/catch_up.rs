@@ -1,5 +1,6 @@
 //! Decides when a replay has caught up, and which sources it has to report as missing first.
 
+use super::standby::answer_timeout;
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
 use crate::envelope::{FeedItem, PositionKind, Stream, event_id};
@@ -33,7 +34,12 @@ impl Replays {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
-        let silent: Vec<_> = self.standby.silent(replay.question, replay.created, net).filter(is_other).collect();
+        let mut silent = Vec::from_iter(self.standby.silent(replay.question, replay.created, net));
+        if replay.options.expects_members {
+            let connecting = self.standby.connecting(base, net).filter(|leaf| is_concerned(replay, *leaf, base, net));
+            silent.extend(connecting.map(|leaf| (leaf, replay.created + answer_timeout(leaf, false, net))));
+        }
+        silent.retain(is_other);
         if silent.iter().any(|(_, until)| net.cx.now < *until) {
             return self.check_replay_soon(key, &mut net.cx);
         }
@@ -116,10 +122,14 @@ fn absent_members(replay: &Replay, base: &Base, net: &Network) -> Vec<BrokerId> 
     }
     let mut members = base.readers.absent_members(base.journal, net);
     members.retain(|member| {
-        replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member)
-            && replay.is_concerned(Gap::unreachable(event_id(*member, Position::default())), base.journal, net)
+        replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member) && is_concerned(replay, *member, base, net)
     });
     members
+}
+
+/// Whether a replay could want any event of a member.
+fn is_concerned(replay: &Replay, member: BrokerId, base: &Base, net: &Network) -> bool {
+    replay.is_concerned(Gap::unreachable(event_id(member, Position::default())), base.journal, net)
 }
 
 /// Whether a replay lacks a source or a member that may only be reconnecting, after this broker's start or a failover.

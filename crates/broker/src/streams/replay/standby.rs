@@ -2,9 +2,10 @@
 //!
 //! Such a leaf acknowledges its first durable event several round trips before its offer reaches the core. It therefore
 //! tells its core broker that it is on **standby**. Each replay of the past asks those leaves, and catches up only when each
-//! has offered its stream or has answered that it still has none.
+//! has offered its stream or has answered that it still has none. That includes the leaves that are connecting meanwhile.
 
 use super::Replays;
+use crate::envelope::Stream;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;
@@ -38,6 +39,14 @@ impl Standby {
         self.silent_since.contains_key(&leaf)
     }
 
+    /// The leaves with a log that are no longer absent, but have neither announced their standby nor offered a stream.
+    pub(super) fn connecting(&self, base: &Base, net: &Network) -> impl Iterator<Item = BrokerId> {
+        let online = base.journal.ledger().roster.values().filter(|it| it.is_online(net)).map(|it| &it.entry);
+        let here = online.filter(|it| it.is_leaf() && it.hub == net.cx.identity.id);
+        let with_log = here.filter(|it| !it.is_transient && !it.precedes_hello()).map(|it| it.id);
+        with_log.filter(|leaf| !self.answered.contains_key(leaf) && !base.sources.serves((*leaf, Stream::Durable)))
+    }
+
     /// The leaves that have not answered a question, each with the time until which it is awaited.
     pub(super) fn silent(
         &self,
@@ -68,7 +77,12 @@ impl Replays {
     pub(crate) fn on_standby(&mut self, leaf: BrokerId, question: Option<u64>, base: &mut Base, net: &mut Network) {
         self.standby.silent_since.remove(&leaf);
         if question.is_none() {
-            self.standby.answered.insert(leaf, self.standby.last_question);
+            // A leaf with durable events announces its standby too, because its offer waits for a lease.
+            let is_awaited = self.behind.iter().any(|key| self.replays.get(key).is_some_and(|it| it.question > 0));
+            self.standby.answered.insert(leaf, if is_awaited { 0 } else { self.standby.last_question });
+            if is_awaited {
+                send_standby(leaf, Some(self.standby.last_question), base.pacer, net);
+            }
             if base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
                 request_prompt(leaf, base.pacer, net);
             }
