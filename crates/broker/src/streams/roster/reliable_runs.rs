@@ -2,7 +2,7 @@
 //!
 //! 1. An entry has the end of that run, or its start while the run has only declared its stream.
 //! 2. A broker with a log stores its goodbye. The later entries of a core broker have it, and a leaf repeats it on each
-//!    path. Its hub accepts that only for the run that was the last in the roster, whose end is therefore recent.
+//!    path. Its hub accepts that only for the run that was the last in its roster or a later one, whose end is news.
 //! 3. An entry does not tell how long ago a broker that runs again has ended that run. The end is **news** only if this
 //!    broker has had an entry without it.
 
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct ReliableRuns {
-    /// The previous run of each leaf that has returned here without a goodbye.
+    /// For each leaf that has returned here, the first of its earlier runs whose goodbye may be missing.
     unended: BTreeMap<BrokerId, u64>,
     /// The brokers whose ended runs have become news during the current input.
     news: BTreeSet<BrokerId>,
@@ -59,8 +59,9 @@ impl Roster {
     pub(super) fn note_missing_goodbye(&mut self, leaf: BrokerId, incarnation: u64, journal: &Journal) {
         let Some(entry) = journal.roster_record(leaf).map(|it| &it.entry) else { return };
         let unended = &mut self.reliable_runs.unended;
-        if entry.incarnation < incarnation && entry.final_goodbye().is_none() && !entry.is_transient {
-            unended.insert(leaf, entry.incarnation);
+        if entry.incarnation < incarnation && !entry.is_transient {
+            // The leaf may have had further runs at a hub that is cut off, whose entry will lose against the new one.
+            unended.insert(leaf, entry.incarnation + u64::from(entry.final_goodbye().is_some()));
         }
         if unended.len() > journal.ledger().roster.len() {
             unended.retain(|leaf, _| journal.roster_record(*leaf).is_some());
@@ -74,7 +75,7 @@ impl Roster {
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        if self.reliable_runs.unended.remove(&leaf) == Some(goodbye.incarnation) {
+        if self.reliable_runs.unended.remove(&leaf).is_some_and(|first| first <= goodbye.incarnation) {
             let mut entry = revise(leaf, RosterState::Connected, None, journal, &net.cx);
             entry.note_goodbye(goodbye);
             self.put(entry, None, journal, net);
