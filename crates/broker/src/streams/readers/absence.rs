@@ -67,7 +67,10 @@ impl Readers {
     pub(crate) fn unheard_run(&self, source: BrokerId, journal: &Journal, cx: &Context) -> Option<Skipped> {
         let (between, age) = journal.roster_record(source)?.ended_reliable_run(cx)?;
         let is_wanted = age < journal.first_contact_span(Stream::Reliable, cx);
-        let has_heard = self.cursors.get(&(source, Stream::Reliable)).is_some_and(|it| it.has_heard_of(between[0]));
+        let cursor = self.cursors.get(&(source, Stream::Reliable));
+        let has_heard = cursor.is_some_and(|it| it.has_heard_of(between[0]));
+        // That run may have begun with the gap of earlier ones, and then has cleared their marker.
+        let between = [between[0].min(cursor.map(|it| it.offset).unwrap_or_default()), between[1]];
         (is_wanted && !has_heard).then(|| Skipped { between, lost: None, latest: cx.latest_publish_time(age) })
     }
 
