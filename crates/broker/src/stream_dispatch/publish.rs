@@ -52,6 +52,10 @@ impl Streams {
         let id = net.cx.next_event_id();
         let appended = self.journal.last_appended();
         let copies = self.send_reliable(id, event, local, net);
+        if self.journal.failure().is_some() {
+            // A crash would lose a gap that waits for further drops, so the consumers get it before the receipt.
+            self.durables.report_dropped(&mut self.journal, &mut net.cx);
+        }
         if self.journal.last_appended() == appended {
             return net.cx.send_receipt(publisher, id, copies, true);
         }

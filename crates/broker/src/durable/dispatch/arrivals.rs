@@ -122,7 +122,7 @@ impl Durables {
     }
 
     /// Stores a gap for the events that were dropped after the first one.
-    pub(super) fn report_dropped(&mut self, journal: &mut Journal, cx: &mut Context) {
+    pub(crate) fn report_dropped(&mut self, journal: &mut Journal, cx: &mut Context) {
         for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
             self.record_gap_for_all(gap, journal, cx);
         }
