@@ -622,6 +622,9 @@ impl Sources {
             let is_damage = !outlets.journal.may_have_evicted(until);
             let range = outlets.journal.positions(&net.cx).deleted_range(response.at, until);
             let lost = (is_damage || range != LostRange { after: response.at, until }).then_some(range);
+            // No other response passes the last event, so a backfill could never reach a reader that is beyond it.
+            let head = self.streams[response.origin].head();
+            let until = if is_damage || head <= response.at { until } else { until.min(head) };
             self.respond_with_loss(&mut response, until, lost, age, outlets, net);
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
