@@ -27,9 +27,11 @@ impl Sessions {
     /// Checks that a session inherits from a superseded one with this stamp. The sender gives up only after `NotOwner`.
     fn check_heir(&self, name: &Arc<str>, stamp: u64, lower: &Layers) -> Result<(), Refusal> {
         let journal = &lower.streams.journal;
+        let session = journal.session(name).ok_or_else(|| Refusal::UnknownName { name: name.clone() })?;
         // Two sessions that transfer to each other would both skip the events that they have in common.
-        let session = journal.session(name).filter(|it| it.standing.stamp >= stamp && !self.transfers.contains(name));
-        let session = session.ok_or_else(home_unreachable)?;
+        if session.standing.stamp < stamp || self.transfers.contains(name) {
+            return Err(home_unreachable());
+        }
         if !session.standing.is_persistent || session.clean_start().is_some_and(|clean| clean >= stamp) {
             return Err(RejectionKind::NotOwner.refusal("the client has asked for a clean start"));
         }

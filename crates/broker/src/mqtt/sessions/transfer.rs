@@ -7,6 +7,8 @@
 //! 3. Events that were published before the winner had the subscriptions may still wait at their sources. The session
 //!    therefore stays for an [aftermath](super::aftermath), and passes on what arrives. The winner drops second copies.
 //! 4. A converted session that no client has claimed ends as soon as this broker has read every known source.
+//! 5. A leaf can know a winner below it of which the core has yet to hear. Only that winner's home can say that it has
+//!    ended, unless it stays away for seven days.
 
 use super::aftermath::Aftermath;
 use super::{Layers, SessionTimer, Sessions};
@@ -14,7 +16,7 @@ use crate::context::Waiter;
 use crate::envelope::session::{
     Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
 };
-use crate::journal::Step;
+use crate::journal::{RETIREMENT_TIME, Step};
 use crate::overlay::interest::Network;
 use crate::{BrokerId, Refusal, RejectionKind, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +59,10 @@ struct Transfer {
     aftermath: Option<Aftermath>,
     /// Whether this broker has known the winner itself, rather than only been told to give way.
     has_known_winner: bool,
+    /// The home that got the last offer.
+    offered_to: Option<BrokerId>,
+    /// The time since which the core has lacked a session that this broker knows.
+    unlisted_since: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -305,7 +311,22 @@ impl Sessions {
         self.wake_transfer(&name);
     }
 
-    fn on_located(&mut self, name: &Arc<str>, lock: CircuitId, findings: Findings, lower: &mut Layers) {
+    /// Adds the sessions that only this broker knows to the findings, as rule 5 says.
+    fn add_unlisted_places(&mut self, name: &Arc<str>, findings: &mut Findings, lower: &Layers) {
+        let Some(transfer) = self.transfers.by_name.get_mut(name) else { return };
+        let mut unlisted = lower.streams.journal.directory().places(name).to_vec();
+        unlisted.retain(|place| !place.is_superseded() && findings.places.iter().all(|(it, _)| it.home != place.home));
+        let now = lower.net.cx.now;
+        let since = transfer.unlisted_since.unwrap_or(now);
+        transfer.unlisted_since = (!unlisted.is_empty()).then_some(since);
+        if now.since(since) < RETIREMENT_TIME {
+            // The offer will show whether its home is reachable.
+            findings.places.extend(unlisted.into_iter().map(|place| (place, true)));
+        }
+    }
+
+    fn on_located(&mut self, name: &Arc<str>, lock: CircuitId, mut findings: Findings, lower: &mut Layers) {
+        self.add_unlisted_places(name, &mut findings, lower);
         let own = lower.net.cx.identity.id;
         let journal = &lower.streams.journal;
         let Some(session) = journal.session(name) else { return self.end_transfer(name, lower) };
@@ -321,6 +342,7 @@ impl Sessions {
                     self.transfers.by_name.get(name).is_some_and(|it| matches!(it.progress, Progress::Unoffered));
                 let subscriptions = if is_new { session.subscriptions() } else { Vec::new() };
                 let offer = Offer { home: winner.home, name: name.clone(), stamp, subscriptions };
+                self.transfers.by_name.entry(name.clone()).and_modify(|it| it.offered_to = Some(winner.home));
                 self.transfers.names.remove(&lock);
                 self.post(SessionMessage::HangUp(lock), lower.net);
                 let circuit = self.open_circuit(Target::Merge(Box::new(offer)), lower.net);
@@ -337,6 +359,11 @@ impl Sessions {
 
     pub(super) fn on_transfer_closed(&mut self, circuit: CircuitId, reason: &Refusal, lower: &mut Layers) {
         let Some(name) = self.transfers.names.get(&circuit).cloned() else { return };
+        if let Some(home) = self.transfers.by_name.get(&name).and_then(|it| it.offered_to)
+            && matches!(reason, Refusal::UnknownName { .. })
+        {
+            lower.streams.journal.set_place(&name, home, None, &mut lower.net.cx);
+        }
         match reason.rejection().map(|rejection| rejection.kind) {
             Some(RejectionKind::NotOwner) => self.abandon_transfer(&name, lower),
             _ => self.pause_transfer(&name, lower),
