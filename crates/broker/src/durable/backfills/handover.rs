@@ -205,6 +205,9 @@ impl Backfills {
             backfill.stage = Stage::HandingOver(returned);
             return;
         }
+        for (source, trail) in &backfill.trails {
+            lower.readers.prepend_runs(*source, trail, lower.journal, net);
+        }
         for source in std::mem::take(&mut backfill.retired).into_keys() {
             self.skip_history(name, source, lower.journal, &mut net.cx);
         }

@@ -18,7 +18,7 @@ use super::stores::{Incoming, Stores};
 use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Crossing, Received, Receiver, Subsystem};
 use crate::envelope::event_id;
-use crate::envelope::{PositionKind, Stream, is_same_run};
+use crate::envelope::{PositionKind, Stream, Trail, is_same_run};
 use crate::journal::{Journal, LogRecord, OnCommit};
 use crate::overlay::interest::Network;
 use crate::streams::base::base;
@@ -86,6 +86,8 @@ struct Backfill {
     unreachable: BTreeSet<BrokerId>,
     /// The owed sources that were retired before its request.
     retired: Debts,
+    /// The last event that it has stored of each run.
+    trails: BTreeMap<BrokerId, Trail>,
     stage: Stage,
     /// The earliest time at which it stores its positions again.
     next_store: Time,
@@ -290,6 +292,12 @@ impl Backfills {
             requested,
             unreachable: BTreeSet::new(),
             retired: Debts::new(),
+            trails: subscription
+                .details
+                .backfilled
+                .iter()
+                .map(|(source, at)| (*source, Trail::from_iter([*at])))
+                .collect(),
             stage: Stage::Fetching,
             next_store: net.cx.now,
         };
@@ -358,6 +366,7 @@ impl Backfills {
                 backfill.unacknowledged = Some(at);
                 let is_remote = is_durable && id.origin != net.cx.identity.id;
                 if is_remote && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                    backfill.trails.entry(id.origin).or_default().push(id.into());
                     self.note_restored_run(&name, id, lower, net);
                     let record = LogRecord::Backfilled { name: name.clone(), id, age };
                     self.note_stored(id.origin, id.into());

@@ -112,6 +112,23 @@ impl Readers {
         }
     }
 
+    /// Extends a trail back to the runs that only a backfill has read. A source that is restored to one of them would
+    /// otherwise take this broker for a new reader, and repeat their events.
+    pub(crate) fn prepend_runs(&mut self, source: BrokerId, read: &Trail, journal: &mut Journal, net: &mut Network) {
+        let origin = (source, Stream::Durable);
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return };
+        // A restore can begin a lower run, which the cursor must not take for read.
+        let is_same_log = cursor.is_live()
+            && net.router.topology().incarnation(source).is_none_or(|it| it == cursor.prompt.incarnation)
+            && read.positions().is_sorted();
+        let first = cursor.trail.positions().map(|it| it.incarnation).fold(cursor.offset.incarnation, u64::min);
+        let earlier = Vec::from_iter(read.positions().filter(|it| it.incarnation < first));
+        if is_same_log && !earlier.is_empty() {
+            cursor.trail = earlier.into_iter().chain(cursor.trail.positions()).collect();
+            self.store_cursor_trail(origin, journal, &mut net.cx);
+        }
+    }
+
     /// Stores a trail before the cursor replaces the log's only record of how far it has read an earlier run.
     pub(super) fn store_end_of_run(&self, origin: Origin, journal: &mut Journal, cx: &mut Context) {
         if let Some((cursor, &end)) = self.cursors.get(&origin).zip(journal.ledger().offsets.get(&origin))
