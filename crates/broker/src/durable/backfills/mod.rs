@@ -277,7 +277,9 @@ impl Backfills {
         if self.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let since = reach.length(lower.journal.lifetime(&net.cx));
+        let lifetime = lower.journal.lifetime(&net.cx);
+        let since = reach.length(lifetime);
+        let subscribed_for = Some(lifetime.saturating_sub(reach.measured_at));
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
@@ -307,7 +309,7 @@ impl Backfills {
             receiver: Receiver::Internal(Subsystem::Backfill(number)),
             name: name.clone(),
             selection: Selection::after_events(filter, since, after),
-            options: OPTIONS,
+            options: ReplayOptions { subscribed_for, ..OPTIONS },
         };
         lower.replays.on_replay(request, RequestId(0), base!(lower), net);
     }

@@ -226,6 +226,8 @@ impl Replays {
         let ignores_clocks = is_feed || replay.has_bookmark_for(source, base.journal, &net.cx);
         let counted = if item.event.is_some() { replay.options.counted(age) } else { age.total() };
         let is_old = if ignores_clocks { age.running } else { counted } > replay.window_length(&net.cx);
+        let is_new =
+            replay.options.subscribed_for.is_some_and(|it| age.running <= it + net.cx.longest_since(replay.created));
         let Some(reading) = &mut replay.reading else { return };
         let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::by_time());
         let head = index.head(source).at;
@@ -273,9 +275,16 @@ impl Replays {
             self.update_askers(key);
             return self.check_replay_soon(key, &mut net.cx);
         }
-        // A client gets what the archive has left of an absent source, and a feed waits for all of it.
+        // A client gets what the archive has left of an absent source, and a feed waits for all of it. A subscription
+        // waits if the hole may have events that were published after it began.
         let has_hole = is_detached && progress.offset < previous;
-        let is_awaited = if is_feed || has_hole && reading.detached[&source] == Detachment::Shortcut {
+        let awaits_hole = has_hole
+            && match reading.detached[&source] {
+                Detachment::Shortcut => true,
+                Detachment::Incomplete => is_new,
+                Detachment::Deleted => false,
+            };
+        let is_awaited = if is_feed || awaits_hole {
             !base.journal.is_retired(source)
         } else {
             base.readers.is_reachable(source, base.sources, net)
