@@ -22,19 +22,25 @@ impl Replays {
     /// Starts a feed for a leaf broker, in place of its previous one.
     pub(crate) fn feed_leaf(&mut self, leaf: BrokerId, mut request: FeedRequest, base: &mut Base, net: &mut Network) {
         let (starts, has_starts) = (Starts::of(&request), !request.starts.is_empty());
+        let key = feed_key(leaf, self.stream);
+        let passed = self.passed_ranges(&key, &request, base, net);
         drop_starts(&mut request);
         let FeedRequest { feed, mut since, after, filter, .. } = request;
         if !has_starts {
             // Such a request gets no immediate answer, so it needs a wider margin. The leaf skips the older events.
             since = since.saturating_add(IMPLIED_MARGIN);
         }
-        let key = feed_key(leaf, self.stream);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
             // The leaf's own interest covers its subscriptions, and has arrived before the request.
             let pruned_by = net.interest.leaves.link_to_source(leaf);
             let options = ReplayOptions { pruned_by, ..ReplayOptions::FOR_LEAF };
             self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);
+            if let Some(replay) = self.replays.get_mut(&key) {
+                for (source, end) in passed {
+                    replay.sources.entry(source).and_modify(|progress| progress.unmatched_upto = end);
+                }
+            }
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
                 replay.starts = starts;
                 // This message has no effect, but its arrival shows the leaf that the request was on time.

@@ -260,6 +260,8 @@ struct Progress {
     is_live: bool,
     /// This broker's cursor in the stream at the end of the last response.
     passed: Position,
+    /// The end of the range that the previous feed has [passed](passing) without a match.
+    unmatched_upto: Position,
     /// Whether the responses may still be before the window. The source starts early, and ignores its downtime.
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.

@@ -9,13 +9,17 @@
 //!
 //! A durable source that is a leaf waits for a day instead of an hour, and is left out if a bookmark stands for it or its
 //! position is dispensable.
+//!
+//! A new filter replaces a feed at any time between two rounds. The next feed therefore inherits the ranges that the last
+//! one has **passed**, and their deletion is no gap if it precedes the new filters.
 
-use super::{Key, Replays, Target};
+use super::{Key, Progress, Replay, Replays, Target};
 use crate::context::{Context, Timer};
-use crate::envelope::{Stream, event_id};
+use crate::envelope::{FeedRequest, Origin, Stream, event_id};
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
-use crate::{BrokerId, Time};
+use crate::{BrokerId, Position, Time};
+use enroute_covering::filter_covers;
 use std::time::Duration;
 
 /// While durable events pass or the archive grows, an idle reader gets its positions and its bookmark this often.
@@ -27,6 +31,8 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const ASSUMED_RETENTION_SIZE: u64 = 1 << 30;
 /// The size of an entry that a source has skipped.
 const ASSUMED_ENTRY_BYTES: u64 = 1 << 10;
+/// The most pairs of conjunctions that are compared between two feeds.
+const MAX_COMPARED_PAIRS: usize = 1 << 16;
 
 /// The traffic since the last round.
 #[derive(Debug, Default)]
@@ -104,15 +110,44 @@ impl Replays {
         let origin = (source, self.stream);
         let progress = self.replays.get_mut(key).and_then(|feed| feed.sources.get_mut(&source));
         let Some(progress) = progress.filter(|it| it.is_live) else { return };
-        let read = match source == net.cx.identity.id {
-            true => Some(base.sources.head(origin)),
-            // A cursor that has not moved since the last response may be at a position that the source has lost.
-            false => base.readers.cursors().get(&origin).map(|it| it.offset()).filter(|it| *it != progress.passed),
-        };
-        let at = progress.offset.max(read.unwrap_or_default());
+        let at = progress.offered_upto(origin, base, net);
         if std::mem::take(&mut progress.needs_mark) || progress.offset < at {
             progress.offset = at;
             self.send_position(key, event_id(source, at));
         }
+    }
+
+    /// The ends of the ranges after the positions of a request in which the running feed has found no match for its
+    /// settled filter.
+    pub(super) fn passed_ranges(
+        &self,
+        key: &Key,
+        request: &FeedRequest,
+        base: &Base,
+        net: &Network,
+    ) -> Vec<(BrokerId, Position)> {
+        let is_comparable = |feed: &&Replay| {
+            let pairs = feed.filter.conjunctions().len().saturating_mul(request.filter.conjunctions().len());
+            self.stream == Stream::Durable && pairs <= MAX_COMPARED_PAIRS
+        };
+        let Some(feed) = self.replays.get(key).filter(is_comparable) else { return Vec::new() };
+        let ends = request.after.iter().filter_map(|&(source, at)| {
+            let progress = feed.sources.get(&source).filter(|it| it.is_live && it.offset == at)?;
+            Some((source, progress.offered_upto((source, self.stream), base, net))).filter(|(_, end)| at < *end)
+        });
+        let ends = Vec::from_iter(ends);
+        if ends.is_empty() || filter_covers(&feed.filter, &request.filter) { ends } else { Vec::new() }
+    }
+}
+
+impl Progress {
+    /// The position up to which a live replay has been offered the events of a source.
+    fn offered_upto(&self, origin: Origin, base: &Base, net: &Network) -> Position {
+        let read = match origin.0 == net.cx.identity.id {
+            true => Some(base.sources.head(origin)),
+            // A cursor that has not moved since the last response may be at a position that the source has lost.
+            false => base.readers.cursors().get(&origin).map(|it| it.offset()).filter(|it| *it != self.passed),
+        };
+        self.offset.max(read.unwrap_or_default())
     }
 }

@@ -112,13 +112,18 @@ impl Replays {
         let before = std::mem::replace(&mut progress.offset, at);
         if at < before {
             progress.abandoned = before;
+            progress.unmatched_upto = Position::default();
         }
         let precedes_window = progress.is_before_window && is_old;
         progress.is_before_window &= precedes_window || !matches!(content, Content::Event(_));
         let (id, is_gap) = (event_id(source, at), matches!(content, Content::Gap(_)));
+        let is_unwanted = before < at
+            && at <= progress.unmatched_upto
+            && replay.starts.all_follow(age.running, net.cx.now.since(replay.created));
         let mut delivered = None;
         match content {
             _ if precedes_window => {}
+            Content::Gap(None) if is_unwanted => self.send_position(key, id),
             Content::Gap(lost)
                 if !lost.zip(progress.last_gap).is_some_and(|(it, gap)| before < at && it.repeats(gap)) =>
             {

@@ -25,9 +25,18 @@ impl Starts {
 
     /// Whether an event is older than all filters that match it, `elapsed` after the request.
     pub(super) fn excludes(&self, event: &Event, age: Duration, elapsed: Duration) -> bool {
-        // The source's clock may be slightly faster.
-        let least_age = (age - age / 100).saturating_sub(elapsed);
+        let least_age = age_at_request(age, elapsed);
         self.0.iter().any(|(start, _)| *start < least_age)
             && !self.0.iter().any(|(start, filter)| least_age <= *start && filter.may_match(event))
     }
+
+    /// Whether all starts follow the events of an age, so that only the settled filter can want those.
+    pub(super) fn all_follow(&self, age: Duration, elapsed: Duration) -> bool {
+        self.0.iter().rev().skip(1).all(|(start, _)| *start < age_at_request(age, elapsed))
+    }
+}
+
+fn age_at_request(age: Duration, elapsed: Duration) -> Duration {
+    // The source's clock may be slightly faster.
+    (age - age / 100).saturating_sub(elapsed)
 }
