@@ -78,11 +78,13 @@ impl World {
 
     /// Checks that a request was confirmed as soon as no broker was pending, rather than at its timeout.
     pub(crate) fn check_prompt_reply(&mut self, client: ClientId, what: &str, asked: Time, wait: Duration) {
-        let waited = self.now.since(asked);
+        let host = self.clients.of(client).map(|client| &self.hosts[self.clients[client].host]);
+        // A suspended broker gets its requests when it wakes.
+        let waited = self.now.since(host.map_or(asked, |it| asked.max(it.woke_at)));
         if waited < wait {
             return;
         }
-        let core = self.clients.of(client).and_then(|client| self.hosts[self.clients[client].host].core.as_ref());
+        let core = host.and_then(|it| it.core.as_ref());
         let is_stretched = self.settings.link.measured && self.net.edges.iter().any(|it| it.delay >= DISTANT_DELAY_US);
         if core.is_some_and(|core| core.status_ext().starting) {
             self.complain(format!("{what} was confirmed after {waited:?} by a broker that was still starting"));
