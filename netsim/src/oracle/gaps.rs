@@ -62,6 +62,8 @@ pub(crate) struct GapCauses {
     horizons: Vec<Time>,
     /// The brokers whose retirement was requested, each with its incarnation at the last request.
     pub(crate) retired: BTreeMap<usize, u64>,
+    /// The broker that each of them was retired at, and its last incarnation in which that may not have seen it return.
+    pub(crate) retired_at: BTreeMap<usize, (usize, u64)>,
     /// The last position that retention has tried to delete at each broker.
     pub(crate) over_limit: BTreeMap<usize, Position>,
     pub(super) deletions: Vec<Deletion>,
@@ -95,6 +97,7 @@ impl World {
     /// Notes a convergence, after which earlier outages explain only the gaps that are stored.
     pub(crate) fn advance_gap_horizons(&mut self) {
         self.oracle.absences.note_convergence(self.now);
+        self.note_returns_from_retirement();
         let homes: BTreeSet<usize> = self.oracle.durable.subscriptions().map(|((home, _), ..)| *home).collect();
         let horizons = &mut self.oracle.gap_causes.horizons;
         horizons.resize(self.hosts.len(), Time(0));
@@ -110,6 +113,15 @@ impl World {
         // The checks of readers look back to their first events, and those of deletions to the time of each.
         if !self.readers.is_used() && self.oracle.gap_causes.deletions.is_empty() {
             self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
+        }
+    }
+
+    /// Ends each retirement whose broker is connected to the one that has accepted it.
+    fn note_returns_from_retirement(&mut self) {
+        for (&source, (witness, last_run)) in &mut self.oracle.gap_causes.retired_at {
+            if *last_run == u64::MAX && self.net.paths.joined(source, *witness, self.now, self.now) {
+                *last_run = self.hosts[source].incarnation;
+            }
         }
     }
 
@@ -140,7 +152,11 @@ impl World {
         if gap.is_dismissed() {
             let ages = self.hosts.iter().map(|it| it.disk.retention.max_age.unwrap_or_default());
             let may_be_overdue = self.now.since(Time(0)) >= ages.min().unwrap_or_default().max(EXPECTED_TIME);
-            if may_be_overdue && was_apart(source) || self.readers.has_orphaned_delay(client, gap.after.origin) {
+            // A retirement that was accepted during a partition can arrive after later runs of the source.
+            let may_be_retired = causes.retired_at.get(&source).is_some_and(|(_, run)| gap.after.incarnation <= *run);
+            if (may_be_overdue || may_be_retired) && was_apart(source)
+                || self.readers.has_orphaned_delay(client, gap.after.origin)
+            {
                 return true;
             }
         }

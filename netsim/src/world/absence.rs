@@ -213,6 +213,7 @@ impl World {
         self.oracle.replays.retire(host);
         self.oracle.reliable.retired.insert(host, self.oracle.history.moment());
         self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
+        self.oracle.gap_causes.retired_at.insert(host, (self.clients[client].host, u64::MAX));
         let broker = self.hosts[host].id.to_string().into();
         self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker });
     }
