@@ -6,7 +6,8 @@
 //!
 //! The rule does not hold at a leaf whose own path ends with the sleeper. Nor does it hold for a broker that may still
 //! be catching up, because the sleeper's reliable stream has begun since the convergence. A reader that still waits for
-//! memory gets a delay for the events that it lacks.
+//! memory gets a delay for the events that it lacks. The feed of a leaf that waits for its hub's memory loses the
+//! reliable ones, and gets a gap.
 
 use crate::World;
 use crate::world::clients::PendingRequest;
@@ -134,6 +135,15 @@ impl World {
         let incarnation = self.hosts[host].core.as_ref().filter(|_| self.oracle.calm)?.incarnation();
         let publications = self.oracle.reliable.publications.values();
         let mut volatile = publications.filter(|it| it.host == host && !it.is_durable);
+        let recent = volatile.clone().filter(|it| it.time >= self.oracle.absences.converged_at);
+        let bytes: usize = recent.map(|it| it.event.as_bytes().len()).sum();
+        let is_short = |hub: usize| {
+            !self.net.is_leaf(hub)
+                && hub != host
+                && self.hosts[hub].profile.reader_bytes.is_some_and(|limit| limit < bytes)
+        };
+        let may_wait_for_memory =
+            |leaf: usize| self.net.is_leaf(leaf) && self.net.chain(leaf).into_iter().any(is_short);
         let first = volatile.find(|it| it.id.is_none_or(|id| id.incarnation == incarnation));
         if first.is_some_and(|it| it.time >= self.oracle.absences.converged_at) {
             return None;
@@ -146,7 +156,7 @@ impl World {
             host,
             id: self.hosts[host].id,
             incarnation,
-            readers: readers.collect(),
+            readers: readers.filter(|it| !may_wait_for_memory(*it)).collect(),
             is_stopping: true,
             outlasts_faults: false,
         })
