@@ -2,11 +2,12 @@
 //!
 //! 1. Once it has converged, it opens and closes no link.
 //! 2. A route between two brokers of one region stays within it, unless cuts prevent that.
-//! 3. All routes between two regions use the same link, if one exists.
+//! 3. All routes between two regions use the same link, if one exists, unless a detour is much faster.
 //! 4. The events between the last two `settle` steps have entered each region about once. Each reader fetches the first
 //!    events of a stream by itself, so a scenario begins its streams earlier.
 //! 5. The archives have sent each of those events into each region about once. A link within a region has carried at
-//!    most one copy for each other hub of that region, and one for each other region.
+//!    most one copy for each other hub of that region, and one for each other region. A region on a detour also
+//!    carries the copies for others.
 
 use crate::World;
 use crate::oracle::history::number_of;
@@ -24,8 +25,20 @@ use std::time::Duration;
 const MAX_COPIES: f64 = 1.3;
 /// A link keeps the cost of a slow period for ten minutes, and a much faster detour wins meanwhile.
 const COST_RECOVERY_TIME: Duration = Duration::from_secs(660);
+/// The cost that a detour has to save for each further link between regions.
+const CROSSING_COST: u64 = 256;
 /// The most brokers whose routes are checked.
 const MAX_SOURCES: usize = 100;
+
+/// The routes between regions.
+#[derive(Debug, Default)]
+struct RegionRoutes {
+    active_links: BTreeSet<[usize; 2]>,
+    /// The brokers of third regions that faster detours pass through.
+    on_detours: BTreeSet<usize>,
+    /// The violations of rules 2 and 3.
+    complaints: BTreeSet<String>,
+}
 
 /// The copies of publications that have entered regions.
 #[derive(Debug, Default)]
@@ -84,7 +97,8 @@ impl World {
         if changes(self) > before {
             self.complain(format!("an idle network has changed its links {} times", changes(self) - before));
         }
-        for complaint in self.region_routes().1 {
+        let RegionRoutes { on_detours, complaints, .. } = self.region_routes();
+        for complaint in complaints {
             self.complain(complaint);
         }
         let [needed, copies] = std::mem::take(&mut self.oracle.region_copies.last);
@@ -93,11 +107,11 @@ impl World {
         if copies as f64 > MAX_COPIES * needed as f64 {
             self.complain(format!("{copies} copies have entered regions that needed {needed}"));
         }
-        self.check_archive_copies();
+        self.check_archive_copies(&on_detours);
     }
 
     /// Checks rule 5.
-    fn check_archive_copies(&mut self) {
+    fn check_archive_copies(&mut self, on_detours: &BTreeSet<usize>) {
         let ArchiveCopies { publications, on_links } = std::mem::take(&mut self.oracle.region_copies.last_archived);
         let Some(plan) = self.net.mesh.as_ref().map(|mesh| &mesh.plan).filter(|_| !publications.is_empty()) else {
             return;
@@ -106,7 +120,8 @@ impl World {
         let regions = BTreeSet::from_iter(plan.placements.values().map(|it| &it.region)).len();
         let mut entered: BTreeMap<&str, u64> = BTreeMap::new();
         let mut complaints = Vec::new();
-        for (&hop, &copies) in &on_links {
+        let is_passed = |host: usize| on_detours.iter().any(|it| plan.region(*it) == plan.region(host));
+        for (&hop, &copies) in on_links.iter().filter(|(hop, _)| !is_passed(hop[1])) {
             if let Some(region) = plan.region(hop[1]).filter(|_| plan.are_apart(hop)) {
                 *entered.entry(region).or_default() += copies;
             }
@@ -130,8 +145,9 @@ impl World {
 
     /// Crashes one end of each of some active links.
     pub(crate) fn crash_gateways(&mut self, count: usize) {
-        let mut gateways =
-            Vec::from_iter(self.region_routes().0.into_iter().map(|[gateway, _]| gateway).collect::<BTreeSet<_>>());
+        let mut gateways = Vec::from_iter(
+            self.region_routes().active_links.into_iter().map(|[gateway, _]| gateway).collect::<BTreeSet<_>>(),
+        );
         for _ in 0..count {
             let Some(gateway) = crate::pick(&mut self.random, &gateways) else { return };
             gateways.retain(|other| *other != gateway);
@@ -139,8 +155,7 @@ impl World {
         }
     }
 
-    /// The links that routes take between regions, and the violations of rules 2 and 3.
-    fn region_routes(&self) -> (BTreeSet<[usize; 2]>, BTreeSet<String>) {
+    fn region_routes(&self) -> RegionRoutes {
         let Some(plan) = self.net.mesh.as_ref().map(|mesh| &mesh.plan) else { return Default::default() };
         let graph = self.net.graph();
         let links = graph.neighbours.iter().enumerate().flat_map(|(a, others)| others.keys().map(move |&b| [a, b]));
@@ -150,6 +165,7 @@ impl World {
         let split = placed.iter().filter(|&&a| placed.iter().any(|&b| !plan.are_apart([a, b]) && inner[a] != inner[b]));
         let split: BTreeSet<_> = split.map(|host| plan.region(*host)).collect();
         let mut complaints = BTreeSet::new();
+        let mut on_detours = BTreeSet::new();
         if !self.net.edges.iter().any(|edge| edge.cut) {
             complaints
                 .extend(split.iter().flatten().map(|region| format!("region {region} is not connected by itself")));
@@ -158,7 +174,7 @@ impl World {
         for &from in whole.clone().step_by(placed.len().div_ceil(MAX_SOURCES).max(1)) {
             for &to in whole.clone() {
                 let (ends, route) = ([from, to].map(|host| plan.region(host)), self.route(from, to));
-                let mut crossings = route.into_iter().filter(|[a, b]| plan.region(*a) != plan.region(*b));
+                let mut crossings = route.iter().copied().filter(|[a, b]| plan.region(*a) != plan.region(*b));
                 let [a, b] = ends.map(Option::unwrap_or_default);
                 match (crossings.next(), crossings.next()) {
                     (None, _) => {}
@@ -167,11 +183,32 @@ impl World {
                     (Some(_), None) => _ = complaints.insert(format!("routes from {a} to {b} use several links")),
                     // A third region is the only way if both are behind firewalls, or cut off from each other.
                     _ if !linked.contains(&ends) && self.may_lack_link(plan, ends) => {}
+                    _ if self.is_faster_detour(plan, [from, to], &route) => {
+                        let brokers = route.iter().map(|[_, next]| *next);
+                        on_detours.extend(brokers.filter(|it| !ends.contains(&plan.region(*it))));
+                    }
                     _ => _ = complaints.insert(format!("a route from {a} to {b} passes through another region")),
                 }
             }
         }
-        (active.into_values().collect(), complaints)
+        RegionRoutes { active_links: active.into_values().collect(), on_detours, complaints }
+    }
+
+    /// Whether a route costs no more than one over a cheapest link between the regions of its ends.
+    fn is_faster_detour(&self, plan: &MeshPlan, [from, to]: [usize; 2], route: &[[usize; 2]]) -> bool {
+        let graph = self.net.graph();
+        let cost_of = |[a, b]: [usize; 2]| {
+            let edge = self.net.edges.iter().find(|it| it.hosts == [a, b] || it.hosts == [b, a]);
+            let measured = edge.map_or(0, |it| u64::from(it.costs[0].max(it.costs[1])));
+            measured + if plan.are_apart([a, b]) { CROSSING_COST } else { 0 }
+        };
+        let total = |route: &[[usize; 2]]| route.iter().copied().map(cost_of).sum::<u64>();
+        let links = graph.neighbours.iter().enumerate().flat_map(|(a, others)| others.keys().map(move |&b| [a, b]));
+        let regions = [from, to].map(|host| plan.region(host));
+        let direct = links.filter(|link| link.map(|host| plan.region(host)) == regions);
+        let least = direct.clone().map(cost_of).min();
+        let mut cheapest = direct.filter(|link| Some(cost_of(*link)) == least);
+        cheapest.any(|[a, b]| total(route) <= total(&self.route(from, a)) + cost_of([a, b]) + total(&self.route(b, to)))
     }
 
     fn may_lack_link(&self, plan: &MeshPlan, regions: [Option<&str>; 2]) -> bool {
