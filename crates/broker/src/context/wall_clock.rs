@@ -150,13 +150,12 @@ impl WallClock {
         self.is_start_refuted
     }
 
-    /// The seconds since 1970, unless the clock is not set.
+    /// The seconds since 1970, if the machine has a clock. One that is not set still shows a peer its pause.
     pub(crate) fn seconds(&self, now: Time) -> Option<u64> {
-        let time = self.read(now);
-        (time >= EARLIEST_TIME).then_some(time / 1_000_000)
+        self.own_offset.map(|_| self.read(now) / 1_000_000)
     }
 
-    /// The same on the machine's own clock. A leaf's parent may be the one whose time is wrong.
+    /// The seconds on the machine's own clock, if that is set. A leaf's parent may be the one whose time is wrong.
     pub(crate) fn own_seconds(&self, now: Time) -> Option<u64> {
         let time = self.uncorrected(now);
         (time >= EARLIEST_TIME).then_some(time / 1_000_000)

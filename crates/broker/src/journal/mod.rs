@@ -407,7 +407,7 @@ impl Journal {
         match stream {
             _ if self.has_subscriptions_from_earlier_runs(cx) => FOREVER,
             Stream::Durable => self.interested_since(cx),
-            Stream::Reliable => self.subscribed_since(cx),
+            Stream::Reliable => self.subscribed_since(cx) + cx.wall_clock.paused_since(cx.started_at),
         }
     }
 

@@ -77,6 +77,10 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        // The answer to the statement has the hub's time. If it was lost, the request is repeated after the next one.
+        if !net.has_confirmed_path() {
+            return;
+        }
         match self.leaf_streams.accept_in_feed(stream, feed, number, &net.cx) {
             FeedOrder::Stale => return,
             FeedOrder::Next if !self.leaf_streams.revoke_brief_request(stream, &item, &self.readers) => {}
