@@ -38,8 +38,8 @@ pub(crate) struct WallClock {
     parent_offset: Option<i64>,
     /// The same for the last peer that has stated its time, plus the pauses since.
     peer_offset: Option<i64>,
-    /// The last time of each peer minus the broker's time and all pauses until then.
-    leads: BTreeMap<BrokerId, i64>,
+    /// The incarnation of each peer, and its last time minus the broker's time and all pauses until then.
+    leads: BTreeMap<BrokerId, (u64, i64)>,
     /// Whether the broker has had a link. A step before that has only set the clock of a machine that was booting.
     has_had_link: bool,
     /// Oldest first.
@@ -121,19 +121,27 @@ impl WallClock {
     }
 
     /// Applies rule 2 to the growth of one peer's lead, as far as no pause explains it yet. A peer that now agrees with
-    /// the machine's clock has only corrected its own.
-    pub(crate) fn compare_with_earlier(&mut self, peer: BrokerId, seconds: u64, transit: Duration, now: Time) {
+    /// the machine's clock has only corrected its own. So may one that has restarted, as a device without a real-time
+    /// clock does.
+    pub(crate) fn compare_with_earlier(
+        &mut self,
+        (peer, run): (BrokerId, u64),
+        seconds: u64,
+        transit: Duration,
+        now: Time,
+    ) {
         let Ok(time) = i64::try_from(seconds.saturating_mul(1_000_000)) else { return };
         let offset = time.wrapping_sub_unsigned(now.0);
         let lead = |clock: &WallClock| offset.saturating_sub_unsigned(clock.paused_since(Time(0)).as_micros() as u64);
-        let growth = self.leads.get(&peer).and_then(|earlier| u64::try_from(lead(self).saturating_sub(*earlier)).ok());
+        let earlier = self.leads.get(&peer).filter(|(incarnation, _)| *incarnation == run);
+        let growth = earlier.and_then(|(_, earlier)| u64::try_from(lead(self).saturating_sub(*earlier)).ok());
         let growth = Duration::from_micros(growth.unwrap_or(0));
         let tolerance = LEAD_TOLERANCE + transit;
         let agrees = self.own_offset.is_some_and(|own| Duration::from_micros(own.abs_diff(offset)) <= tolerance);
         if growth > tolerance && !agrees {
             self.note_pause(growth + tolerance, now);
         }
-        self.leads.insert(peer, lead(self));
+        self.leads.insert(peer, (run, lead(self)));
         if self.leads.len() > MAX_LEADS {
             self.leads.pop_first();
         }
@@ -278,6 +286,17 @@ mod tests {
             clock.compare_with_leaf(time.as_secs(), Duration::ZERO, true, Time(0));
         }
         assert_eq!(clock.paused_since(Time(0)), HOUR + LEAD_TOLERANCE);
+    }
+
+    #[test]
+    fn the_lead_of_a_slow_peer_shows_a_pause_only_within_one_of_its_runs() {
+        for (run, expected) in [(1, HOUR + LEAD_TOLERANCE), (2, Duration::ZERO)] {
+            let mut clock = WallClock::default();
+            clock.set(TODAY, Time(0));
+            clock.compare_with_earlier((BrokerId(7), 1), (TODAY - 3 * HOUR).as_secs(), Duration::ZERO, Time(0));
+            clock.compare_with_earlier((BrokerId(7), run), (TODAY - 2 * HOUR).as_secs(), Duration::ZERO, Time(0));
+            assert_eq!(clock.paused_since(Time(0)), expected);
+        }
     }
 
     #[test]

@@ -89,9 +89,11 @@ impl Streams {
         net: &mut Network,
     ) {
         if let Some(time) = time {
-            let (transit, cx) = (net.round_trip(from), &mut net.cx);
+            let run = net.router.topology().incarnation(from).unwrap_or_default();
+            let transit = net.round_trip(from);
+            let cx = &mut net.cx;
             cx.wall_clock.compare_with_peer(time, transit, cx.now >= cx.started_at + cx.config.subscribe_wait, cx.now);
-            cx.wall_clock.compare_with_earlier(from, time, transit, cx.now);
+            cx.wall_clock.compare_with_earlier((from, run), time, transit, cx.now);
         }
         if net.router.topology().route(from).is_some() {
             self.statements.note_peer(from, stated, net);

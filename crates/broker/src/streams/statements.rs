@@ -212,7 +212,7 @@ pub(crate) fn on_statement_from_leaf(
             // A hub waits for no leaf, so it confirms subscriptions as soon as its start phase has ended.
             let has_waited = !net.router.is_starting() || cx.now >= cx.started_at + cx.config.subscribe_wait;
             cx.wall_clock.compare_with_leaf(time, transit, has_waited, cx.now);
-            cx.wall_clock.compare_with_earlier(leaf, time, transit, cx.now);
+            cx.wall_clock.compare_with_earlier((leaf, frame.id.incarnation), time, transit, cx.now);
         }
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
         let time = net.cx.wall_clock.seconds(net.cx.now);
