@@ -243,10 +243,10 @@ mod tests {
         for (message, kind, numbers, rest) in cases {
             let (stream, bytes) = (Stream::Durable, body(kind, numbers, rest));
             assert_eq!(message.to_bytes(stream, None), bytes);
-            assert_eq!(
-                message.to_bytes(Stream::Reliable, Some(BrokerId(7))),
-                body(kind + 16, &[&[7], numbers].concat(), rest)
-            );
+            // No release has sent the messages of a reliable feed, which are always packed.
+            let (other, named_kind) =
+                if (88..=90).contains(&kind) { (stream, kind + 32) } else { (Stream::Reliable, kind + 16) };
+            assert_eq!(message.to_bytes(other, Some(BrokerId(7))), body(named_kind, &[&[7], numbers].concat(), rest));
             assert_eq!(read(ID, bytes), Envelope::Stream(StreamEnvelope { stream, named: None, message }));
         }
     }

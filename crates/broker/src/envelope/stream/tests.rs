@@ -111,7 +111,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             let bytes = message.encode(stream, named, is_packed);
             assert!(is_control(&bytes));
             assert_eq!(StreamMessage::read(&bytes), Some(StreamEnvelope { stream, named, message: message.clone() }));
-            for length in 0..if super::is_packed(&bytes) { 7 } else { 18 } {
+            // The fields of an audit's step are not read, so it can be shorter than any other message.
+            for length in 0..bytes.len().min(if super::is_packed(&bytes) { 7 } else { 18 }) {
                 assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
             }
         }
