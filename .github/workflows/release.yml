@@ -47,7 +47,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/setup-node@v4
-        with: {node-version: 20}
+        with: {node-version: 26}
       - run: .github/prepare-release
       - run: deploy/release start "$GITHUB_REF_NAME"
         if: github.event_name == 'push'

@@ -57,12 +57,11 @@ pub(crate) fn is_tls_error(error: &std::io::Error) -> bool {
 /// Selects the cryptography for async-nats, which sets up TLS by itself if a server demands it at a `nats://` URL.
 /// rustls would panic there in a build that has two providers, as one of the whole workspace can.
 pub(crate) fn install_provider() {
-    // An error means that a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    enroute_crypto::provider();
 }
 
 fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, Failure> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(enroute_crypto::provider());
     ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().context("cannot set up TLS")
 }
 

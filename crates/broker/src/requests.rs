@@ -25,7 +25,7 @@ use crate::overlay::subscribers::DeliveryCounts;
 use crate::{ClientId, EventId, LinkId};
 use bytes::Bytes;
 use enroute_filter::Event;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most open requests. Beyond that, the oldest are dropped.
@@ -140,7 +140,7 @@ impl Requests {
         let has_route =
             request_id.origin != net.cx.identity.id && net.router.topology().route(request_id.origin).is_some();
         if has_route {
-            net.router.send_to(smallvec![request_id.origin], id, reply.body, &mut net.cx);
+            net.router.send_to(SmallVec::from([request_id.origin]), id, reply.body, &mut net.cx);
         }
         has_route
     }

@@ -3,7 +3,7 @@
 
 #![allow(unsafe_code, reason = "three functions of the allocator, which take or return numbers")]
 
-use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
+use libmimalloc_sys::{mi_collect, mi_option_page_max_reclaim, mi_option_purge_delay, mi_option_set};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
@@ -11,12 +11,6 @@ use std::time::Duration;
 
 /// How often free memory is returned to the operating system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(15);
-/// `mi_option_purge_delay` in mimalloc.h, which the crate does not export: the milliseconds after which any thread
-/// purges.
-const PURGE_DELAY: mi_option_t = 15;
-/// `mi_option_page_max_reclaim`: the pages of one size above which a thread does not take back a page that it has left.
-/// Without a limit, an idle thread keeps the pages of a past peak, and no other thread can purge them.
-const PAGE_MAX_RECLAIM: mi_option_t = 41;
 /// How often free memory is returned while it is [tight](set_tight).
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(500);
 /// That ends when the process has not grown for this long.
@@ -31,15 +25,17 @@ static IS_TIGHT: AtomicBool = AtomicBool::new(false);
 ///
 /// Call this before the broker's threads start. Options that the environment sets are respected.
 pub(crate) fn spawn_purge_thread() {
+    // Without a limit on the pages that it takes back, an idle thread keeps those of a past peak, and no other thread can
+    // purge them.
     if std::env::var_os("MIMALLOC_PAGE_MAX_RECLAIM").is_none() {
         // SAFETY: this stores a number in mimalloc's table of options. The only other thread is waiting for log lines.
-        unsafe { mi_option_set(PAGE_MAX_RECLAIM, 16) };
+        unsafe { mi_option_set(mi_option_page_max_reclaim, 16) };
     }
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_some() {
         return;
     }
     // SAFETY: as above.
-    unsafe { mi_option_set(PURGE_DELAY, 60_000) };
+    unsafe { mi_option_set(mi_option_purge_delay, 60_000) };
     // If the thread cannot start, memory is returned after the purge delay.
     let spawned = std::thread::Builder::new().name("memory".into()).spawn(|| {
         // mimalloc collects nothing for a thread that has never allocated.
@@ -160,16 +156,5 @@ impl Drop for SmallPages {
                 let _ = rustix::thread::disable_transparent_huge_pages(false);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn purge_delay_option_has_its_documented_default() {
-        // SAFETY: this reads a number from mimalloc's table of options.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1_000);
     }
 }

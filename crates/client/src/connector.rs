@@ -1,5 +1,7 @@
 //! A libp2p stream to the broker.
 
+#![allow(unreachable_code, reason = "libp2p's macro passes on the events of behaviours that have none")]
+
 use enroute_client_core::{ClientError, DialTarget, ReplicaAddresses};
 use enroute_transport::{TransportOptions, check_address};
 use enroute_wire::CLIENT_PROTOCOL;

@@ -45,7 +45,7 @@ impl State {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let records = bytes.chunks_exact(SLOT_BYTES).filter_map(State::decode);
+        let records = bytes.as_chunks::<SLOT_BYTES>().0.iter().filter_map(|slot| State::decode(slot));
         Ok(records.max_by_key(|(sequence, _)| *sequence))
     }
 

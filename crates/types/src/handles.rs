@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[non_exhaustive]
 pub struct Handles {
     /// The handles of the matching subscriptions, each once and in arbitrary order.
-    pub matching: SmallVec<[u32; 4]>,
+    pub matching: SmallVec<u32, 4>,
     /// New handles and their subscriptions' names. The client needs them even if this delivery is dropped.
     pub definitions: Vec<(u32, Arc<str>)>,
 }

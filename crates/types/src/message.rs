@@ -323,7 +323,7 @@ pub struct EventFrame {
     /// The destinations of this copy: sorted, unique and never empty. The copies that one broker sends have disjoint
     /// destinations. Between a leaf and its parent, the destination is the broker at the other end. Up to two
     /// destinations, the usual case, need no allocation.
-    pub destinations: SmallVec<[BrokerId; 2]>,
+    pub destinations: SmallVec<BrokerId, 2>,
     /// The event's id.
     pub id: EventId,
     /// The encoded [`enroute_filter::Event`], not yet validated.

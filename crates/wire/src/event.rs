@@ -167,7 +167,7 @@ fn read_event(frame: Frame) -> Result<EventFrame, WireError> {
     Ok(EventFrame { hop_limit, destinations, id, event })
 }
 
-fn read_destinations(reader: &mut Reader, slots: bool) -> Result<SmallVec<[BrokerId; 2]>, WireError> {
+fn read_destinations(reader: &mut Reader, slots: bool) -> Result<SmallVec<BrokerId, 2>, WireError> {
     let count = reader.count("destinations", MAX_DESTINATIONS)?;
     if count == 0 {
         return Err(reader.malformed("no destination"));

@@ -27,7 +27,7 @@ impl FrameReader {
         let (destination, [0, rest @ ..]) = split_varint(rest)? else { return None };
         let (id, event) = split_event_id(rest)?;
         let event = self.take(content.len(), event.len());
-        let destinations = SmallVec::from_buf_and_len([BrokerId(destination); 2], 1);
+        let destinations = SmallVec::inline([BrokerId(destination)]);
         Some(EventFrame { hop_limit: u16::from_le_bytes([low, high]), destinations, id, event })
     }
 
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn events_are_read_as_the_decoder_reads_them() {
         for destination in [0, 300, 1 << 62, u64::MAX] {
-            let (destinations, mut bytes) = (SmallVec::from_slice(&[BrokerId(destination)]), BytesMut::new());
+            let (destinations, mut bytes) = (SmallVec::from(&[BrokerId(destination)]), BytesMut::new());
             DataFrame::Event(EventFrame { hop_limit: 258, destinations, id: ID, event: EVENT })
                 .encode(&mut bytes)
                 .unwrap();

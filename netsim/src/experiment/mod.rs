@@ -31,7 +31,7 @@ fn in_parallel_while<T: Send>(
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let worker = || {
         let mut results = Vec::new();
-        while let Ok(number) = next.fetch_update(Relaxed, Relaxed, |next| is_needed(next).then_some(next + 1)) {
+        while let Ok(number) = next.try_update(Relaxed, Relaxed, |next| is_needed(next).then_some(next + 1)) {
             results.push((number, work(number)));
             progress(done.fetch_add(1, Relaxed) + 1);
         }

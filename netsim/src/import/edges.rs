@@ -24,7 +24,7 @@ const ENDS: [[&str; 2]; 13] = [
 ];
 const NOUNS: [&str; 11] = ["", "node", "site", "end", "broker", "host", "router", "city", "office", "location", "name"];
 
-const SEPARATORS: [u8; 4] = [b';', b'\t', b',', b'|'];
+const SEPARATORS: [u8; 4] = *b";\t,|";
 
 /// The number of lines that are searched for the header.
 const SEARCHED_LINES: usize = 50;

@@ -209,13 +209,12 @@ pub fn read_text(path: &Path) -> Result<String, ScenarioError> {
 
 /// Decodes a file's bytes as text.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, ScenarioError> {
-    let units = |read: fn([u8; 2]) -> u16| bytes[2..].chunks_exact(2).map(|pair| read([pair[0], pair[1]])).collect();
-    let units: Vec<u16> = match bytes.get(..2) {
-        Some([0xff, 0xfe]) => units(u16::from_le_bytes),
-        Some([0xfe, 0xff]) => units(u16::from_be_bytes),
+    let text = match &bytes[..] {
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest),
         _ => return String::from_utf8(bytes).map_err(|_| not_text("UTF-8; save it in that encoding")),
     };
-    String::from_utf16(&units).map_err(|_| not_text("valid UTF-16, although it has a UTF-16 byte-order mark"))
+    text.map_err(|_| not_text("valid UTF-16, although it has a UTF-16 byte-order mark"))
 }
 
 fn not_text(what: &str) -> ScenarioError {

@@ -20,7 +20,7 @@ use crate::journal::{Journal, OnCommit};
 use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -239,7 +239,7 @@ impl Lookups {
     ) {
         let answer =
             LookupMessage::Answer { number, location: self.location_of(name, asker, sessions, journal, &net.cx) };
-        net.router.send_control(smallvec![asker], answer.to_bytes(), &mut net.cx);
+        net.router.send_control(SmallVec::from([asker]), answer.to_bytes(), &mut net.cx);
     }
 
     fn on_location(

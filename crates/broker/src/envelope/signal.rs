@@ -31,7 +31,7 @@ use super::stream::{FeedRequest, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, AskStored, Stored};
 use super::{EventRange, RosterMessage, RunScope, Verdict, Witness};
 use crate::{BrokerId, EventId, Gap, Position};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -204,10 +204,10 @@ impl Request {
 
 impl Signal {
     /// The kind, and the numbers that follow it.
-    pub(super) fn numbers(&self) -> (u64, SmallVec<[u64; 8]>) {
+    pub(super) fn numbers(&self) -> (u64, SmallVec<u64, 8>) {
         match self {
-            Signal::Probe(number) => (PROBE, smallvec![*number]),
-            Signal::Echo(number) => (ECHO, smallvec![*number]),
+            Signal::Probe(number) => (PROBE, SmallVec::from([*number])),
+            Signal::Echo(number) => (ECHO, SmallVec::from([*number])),
             Signal::Statement { hop, stated, time } => {
                 (ECHO, [NO_PROBE, hop.0, stated.0].into_iter().chain(*time).collect())
             }
@@ -218,12 +218,12 @@ impl Signal {
             Signal::Stored(answer) => (STORED, answer.numbers().collect()),
             Signal::Archive(_) => (ARCHIVE, SmallVec::new()),
             Signal::Roster(_) => (ROSTER, SmallVec::new()),
-            Signal::Standby(number) => (STANDBY, smallvec![number.unwrap_or(UNASKED)]),
+            Signal::Standby(number) => (STANDBY, SmallVec::from([number.unwrap_or(UNASKED)])),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
             Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
             Signal::Cancel(request) => (CANCEL, request.numbers().into_iter().collect()),
             Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
-            Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
+            Signal::Hold(holds) => (HOLD, SmallVec::from([u64::from(*holds)])),
             Signal::Audit(request) => (AUDIT, request.numbers().collect()),
             Signal::AuditStep(kind) => (*kind, SmallVec::new()),
             Signal::Inquiry(inquiry) => (INQUIRY, inquiry.numbers().collect()),

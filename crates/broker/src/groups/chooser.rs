@@ -14,7 +14,7 @@ use crate::requests::Requests;
 use crate::{AnnouncedFilter, BrokerId, EventId, Time};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -240,7 +240,7 @@ impl Groups {
         if broker == net.cx.identity.id {
             return self.offer(assignment, requests, net);
         }
-        net.router.send_control(smallvec![broker], assignment.to_bytes(AssignmentKind::Deliver), &mut net.cx);
+        net.router.send_control(SmallVec::from([broker]), assignment.to_bytes(AssignmentKind::Deliver), &mut net.cx);
     }
 
     pub(super) fn choose(

@@ -21,7 +21,7 @@ use crate::envelope::{Assignment, AssignmentKind, MAX_UNWANTED, Probe, Run, Tick
 use crate::overlay::interest::Network;
 use crate::requests::Requests;
 use crate::{BrokerId, Time};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +152,7 @@ impl Groups {
                 self.on_confirmation(from, &probe.ticket, requests, net);
             }
         } else if !self.keyed.inbound.contains(&key, id) {
-            net.router.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes(), &mut net.cx);
+            net.router.send_control(SmallVec::from([from]), Probe { is_answer: true, ..probe }.to_bytes(), &mut net.cx);
         }
     }
 }
@@ -267,7 +267,7 @@ impl Groups {
         } else if ticket.chooser == net.cx.identity.id {
             self.on_confirmation(ticket.chooser, ticket, requests, net);
         } else {
-            net.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut net.cx);
+            net.router.send_control(SmallVec::from([ticket.chooser]), ticket.to_bytes(), &mut net.cx);
         }
     }
 
@@ -342,7 +342,7 @@ impl Groups {
         }
         for (holder, probe) in self.keyed.outbound.due_probes(now, net.longest_round_trip()) {
             if holder != own {
-                net.router.send_control(smallvec![holder], probe.to_bytes(), &mut net.cx);
+                net.router.send_control(SmallVec::from([holder]), probe.to_bytes(), &mut net.cx);
             }
         }
         for key in self.keyed.outbound.idle_keys() {

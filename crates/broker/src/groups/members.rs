@@ -14,7 +14,7 @@ use crate::{AnnouncedFilter, BrokerId, ClientId, Delivery, LinkId, MemberOptions
 use enroute_collections::Order;
 use enroute_filter::Filter;
 use enroute_matcher::SubscriptionId;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -420,7 +420,7 @@ impl Groups {
         } else if assignment.chooser == net.cx.identity.id {
             self.reassign(kind, assignment, requests, net);
         } else {
-            net.router.send_control(smallvec![assignment.chooser], assignment.to_bytes(kind), &mut net.cx);
+            net.router.send_control(SmallVec::from([assignment.chooser]), assignment.to_bytes(kind), &mut net.cx);
         }
     }
 

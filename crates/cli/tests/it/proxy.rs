@@ -20,8 +20,8 @@ impl Credentials {
         let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let mut ca = ca_parameters();
         ca.distinguished_name.push(DnType::CommonName, "A private CA");
-        let ca = ca.self_signed(&ca_key).unwrap();
-        let certificate = CertificateParams::new(["localhost".into()]).unwrap().signed_by(&key, &ca, &ca_key).unwrap();
+        let ca = rcgen::CertifiedIssuer::self_signed(ca, ca_key).unwrap();
+        let certificate = CertificateParams::new(["localhost".into()]).unwrap().signed_by(&key, &ca).unwrap();
         Credentials { certificate: certificate.pem(), key: key.serialize_pem(), ca: ca.pem() }
     }
 

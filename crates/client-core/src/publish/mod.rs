@@ -153,7 +153,7 @@ fn warn_of_missing_levels(purpose: Purpose, event: &Event) {
     static UNEXAMINED: AtomicUsize = AtomicUsize::new(10_000);
     static WARNING: Once = Once::new();
     let is_examined = purpose != Purpose::Event(Mode::BestEffort)
-        || UNEXAMINED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        || UNEXAMINED.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
     if is_examined && lacks_levels(event) {
         WARNING.call_once(|| tracing::warn!("{NO_LEVELS}; publish it as a message to that topic"));
     }

@@ -84,9 +84,9 @@ const PREFETCH_BLOCKS: usize = 4;
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     /// One span per constraint.
-    spans: SmallVec<[Span; INLINE_CONSTRAINTS]>,
+    spans: SmallVec<Span, INLINE_CONSTRAINTS>,
     /// One digest per constraint.
-    digests: SmallVec<[Digest; INLINE_CONSTRAINTS]>,
+    digests: SmallVec<Digest, INLINE_CONSTRAINTS>,
     /// Position hints for the first constraints.
     hint: [Hints; INLINE_CONSTRAINTS],
     signature: u32,
@@ -146,13 +146,13 @@ impl RootIndex {
     /// Prepares a conjunction for lookups.
     pub(crate) fn analyze(&self, conjunction: &Conjunction) -> Query {
         let constraints = conjunction.constraints();
-        let spans: SmallVec<[Span; INLINE_CONSTRAINTS]> =
+        let spans: SmallVec<Span, INLINE_CONSTRAINTS> =
             constraints.iter().map(|constraint| Span::of(constraint.test())).collect();
         let digest = |(constraint, span): (&Constraint, &Span)| Digest {
             attribute: self.names.get(&**constraint.attribute()).copied().unwrap_or(UNKNOWN),
             compact: span.compact(constraint.test()),
         };
-        let digests: SmallVec<[Digest; INLINE_CONSTRAINTS]> = constraints.iter().zip(&spans).map(digest).collect();
+        let digests: SmallVec<Digest, INLINE_CONSTRAINTS> = constraints.iter().zip(&spans).map(digest).collect();
         let signature = signature(&digests);
         let hint = [[NO_HINT; 2]; INLINE_CONSTRAINTS];
         let pattern_bits = PatternBits::of(conjunction);

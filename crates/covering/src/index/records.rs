@@ -76,9 +76,9 @@ impl Records {
         };
         let record = &mut self.pages[begin / PAGE][begin % PAGE..][..length];
         record[..HEADER].copy_from_slice(&[node.0, (posted << 16 | digests.len()) as u32]);
-        for (words, digest) in record[HEADER..].chunks_exact_mut(3).zip(digests) {
+        for (words, digest) in record[HEADER..].as_chunks_mut().0.iter_mut().zip(digests) {
             let CompactSpan { kind, low, high } = digest.compact;
-            words.copy_from_slice(&[digest.attribute << 8 | u32::from(kind), low, high]);
+            *words = [digest.attribute << 8 | u32::from(kind), low, high];
         }
         if let Some(pattern_bits) = pattern_bits {
             record[1] |= HAS_PIECES;
@@ -101,7 +101,7 @@ impl Records {
     }
 
     /// Returns the ids of the postings whose signatures satisfy `fits`, and prefetches their records.
-    pub(super) fn filter_by_signature(&self, postings: &[Posting], fits: impl Fn(u32) -> bool) -> SmallVec<[u32; 16]> {
+    pub(super) fn filter_by_signature(&self, postings: &[Posting], fits: impl Fn(u32) -> bool) -> SmallVec<u32, 16> {
         let mut ids = SmallVec::new();
         let mut take = |posting: &Posting| {
             self.prefetch(posting.id);

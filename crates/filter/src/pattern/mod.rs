@@ -115,8 +115,8 @@ const CHUNK_SYMBOLS: usize = 64;
 
 /// Returns the length of the common prefix, rounded down to whole chunks.
 fn common_prefix_length(mine: &[Symbol], theirs: &[Symbol]) -> usize {
-    let pieces = mine.chunks_exact(CHUNK_SYMBOLS).zip(theirs.chunks_exact(CHUNK_SYMBOLS));
-    let is_same = |(mine, theirs): &(&[Symbol], &[Symbol])| {
+    let pieces = mine.as_chunks().0.iter().zip(theirs.as_chunks().0);
+    let is_same = |(mine, theirs): &(&[Symbol; CHUNK_SYMBOLS], &[Symbol; CHUNK_SYMBOLS])| {
         mine.iter().zip(*theirs).fold(true, |same, (a, b)| same & (a.number() == b.number()))
     };
     pieces.take_while(is_same).count() * CHUNK_SYMBOLS

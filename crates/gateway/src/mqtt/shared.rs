@@ -104,7 +104,7 @@ pub(super) async fn join(
     }
     // A queue has one filter. A member that may not or does not want to read all of it would lose messages that others
     // want, so each distinct filter has its own queue.
-    let own = Some(&selection.filter).filter(|_| selection.is_narrowed).map(|filter| format!("{filter:#}"));
+    let own = selection.is_narrowed.then(|| format!("{:#}", selection.filter));
     // The guards are not part of the name, which must stay that of the stored queue.
     let permitted = if has_guards { member.narrowed(filter).await? } else { client.narrowed(group) };
     let permitted = permitted.map(|filter| format!("{filter:#}"));

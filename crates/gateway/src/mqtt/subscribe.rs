@@ -351,7 +351,7 @@ impl Connection {
     fn send_retained(&mut self, number: u32, until: Option<i64>) {
         let Some(Subscription { pattern, selection, .. }) = self.subscriptions.get(number) else { return };
         if selection.group.is_none() {
-            let pattern = Some(pattern.as_str()).filter(|_| !selection.is_view);
+            let pattern = (!selection.is_view).then_some(pattern.as_str());
             self.feed
                 .add_retained(number, self.service.retained.lookup(&self.caller, pattern, &selection.filter, until));
         }

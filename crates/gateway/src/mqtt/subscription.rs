@@ -96,7 +96,7 @@ impl Subscription {
 
     /// Returns its entry in the stored session.
     pub(super) fn entry(&self) -> Put {
-        self.options.entry(&self.pattern, Some(&self.selection.filter).filter(|_| self.selection.group.is_none()))
+        self.options.entry(&self.pattern, self.selection.group.is_none().then_some(&self.selection.filter))
     }
 }
 

@@ -39,7 +39,7 @@ impl Quota {
     /// Takes a unit, unless `limit` are in use.
     pub(crate) fn try_take(&self, limit: usize) -> Option<Permit> {
         let add = |count| (count < limit).then(|| count + 1);
-        self.0.count.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
+        self.0.count.try_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
         Some(Permit(Arc::clone(&self.0)))
     }
 

@@ -26,16 +26,15 @@ pub(super) fn complete(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{CertificateParams, CertifiedKey, DnType, KeyPair};
+    use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
 
-    fn issue(name: &str, issuer: Option<&CertifiedKey>) -> CertifiedKey {
+    fn issue(name: &str, issuer: Option<&CertifiedIssuer<KeyPair>>) -> CertifiedIssuer<'static, KeyPair> {
         let (mut params, key_pair) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
-        let cert = match issuer {
-            Some(issuer) => params.signed_by(&key_pair, &issuer.cert, &issuer.key_pair),
-            None => params.self_signed(&key_pair),
-        };
-        CertifiedKey { cert: cert.unwrap(), key_pair }
+        match issuer {
+            Some(issuer) => CertifiedIssuer::signed_by(params, key_pair, issuer).unwrap(),
+            None => CertifiedIssuer::self_signed(params, key_pair).unwrap(),
+        }
     }
 
     #[test]
@@ -44,8 +43,8 @@ mod tests {
         let upper = issue("upper", Some(&root));
         let [lower, namesake, unrelated] = ["lower", "lower", "devices"].map(|name| issue(name, Some(&upper)));
         let server = issue("server", Some(&lower));
-        let authorities = [&root, &upper, &lower, &namesake, &unrelated].map(|it| it.cert.der().clone());
-        let expected = [&server, &lower, &upper].map(|it| it.cert.der().clone());
+        let authorities = [&root, &upper, &lower, &namesake, &unrelated].map(|it| it.der().clone());
+        let expected = [&server, &lower, &upper].map(|it| it.der().clone());
         for given in 1..=expected.len() {
             let mut chain = expected[..given].to_vec();
             complete(&mut chain, &authorities, &enroute_crypto::provider());

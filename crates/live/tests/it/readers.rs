@@ -111,7 +111,8 @@ fn each_reader_has_exactly_the_rows_that_match() {
             for attribute in 0..ATTRIBUTES {
                 row[format!("a{attribute}")] = random.pick(&values).clone();
             }
-            rows.insert(key, Some((site.put(&row), site.now)).filter(|_| !is_gone));
+            let version = (site.put(&row), site.now);
+            rows.insert(key, (!is_gone).then_some(version));
             if random.below(200) == 0 {
                 site.turn(&mut clients);
             }

@@ -84,7 +84,7 @@ use subscribers::variants::{Member, Variants};
 use subscribers::{Group, Location, PREFETCH_GROUPS, Subscribers};
 
 /// One item per predicate of an entry. Nearly all entries fit without allocation.
-type PerPredicate<T> = smallvec::SmallVec<[T; 10]>;
+type PerPredicate<T> = smallvec::SmallVec<T, 10>;
 
 /// Testing up to this many rows is faster than looking up keys. It is lower in unit tests, so that they exercise the
 /// lookup.

@@ -56,8 +56,8 @@ impl Enindex {
         if !self.should_prefetch_events(scratch) {
             return;
         }
-        let mut words = SmallVec::<[_; 64]>::new();
-        let mut keys = SmallVec::<[_; 64]>::new();
+        let mut words = SmallVec::<_, 64>::new();
+        let mut keys = SmallVec::<_, 64>::new();
         let is_key = |slot: u32| slot != NO_SLOT && self.slots[slot].equalities > 0;
         let names = &mut scratch.state.names;
         names.begin(&self.slots);

@@ -227,7 +227,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
     }
     let limit = context.max_clients;
     let place = |clients: usize| (clients < limit).then_some(clients + 1);
-    if context.clients.fetch_update(Ordering::AcqRel, Ordering::Acquire, place).is_err() {
+    if context.clients.try_update(Ordering::AcqRel, Ordering::Acquire, place).is_err() {
         let text = format!("this broker has reached its limit of {limit} clients");
         return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
     }

@@ -1,5 +1,7 @@
 //! The libp2p swarm: transports and behaviours.
 
+#![allow(unreachable_code, reason = "libp2p's macro passes on the events of behaviours that have none")]
+
 use crate::NodeError;
 use crate::endpoints::connection::Connections;
 use crate::links::connection_limit::ConnectionLimit;

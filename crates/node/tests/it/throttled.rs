@@ -74,7 +74,7 @@ async fn a_throttled_link_bounds_its_queue_and_recovers() {
     let (publisher, subscriber, other) = (client(&near).await, client(&far).await, client(&far).await);
     within("subscribe", subscriber.subscribe("all", filter("n >= 0"))).await.unwrap();
     let overload = async {
-        for n in 0.. {
+        for n in 0..i64::MAX {
             within("publish", publisher.publish(event_with_payload(n, PAYLOAD_BYTES))).await.unwrap();
         }
     };

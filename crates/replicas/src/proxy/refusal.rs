@@ -3,6 +3,8 @@
 //! It holds the broker's key and answers each hello with a refusal of the first release, so programs of every release
 //! show the reason and keep retrying.
 
+#![allow(unreachable_code, reason = "libp2p's macro passes on the events of behaviours that have none")]
+
 use super::forward::{NO_MAJORITY, REFUSAL_TIMEOUT};
 use bytes::BytesMut;
 use enroute_node::NodeError;

@@ -139,10 +139,7 @@ fn invalid(source: &dyn fmt::Display, reason: &str) -> Error {
 /// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes when it redirects output.
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes.strip_prefix(&[0xff, 0xfe]) {
-        Some(rest) => {
-            let units: Vec<u16> = rest.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])).collect();
-            String::from_utf16(&units).ok()
-        }
+        Some(rest) => String::from_utf16le(rest).ok(),
         None => String::from_utf8(bytes.to_vec()).ok(),
     };
     text.ok_or_else(|| "it is not text; `enroute replicas new` prints a set file".to_owned())

@@ -188,7 +188,7 @@ impl Participant<'_> {
             self.machine.snapshot_due().await;
             if self.raft.trigger().snapshot().await.is_err() {
                 // The observer reports why Raft has stopped.
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
         }
     }

@@ -88,7 +88,7 @@ impl Workload {
         }
         let workload = self.clone();
         tasks.spawn(async move {
-            for turn in 0.. {
+            for turn in 0..usize::MAX {
                 workload.pause_after(workload.audit(turn).await, AUDIT_INTERVAL).await;
             }
         });

@@ -48,7 +48,7 @@ impl Log {
         let sizes = self.unwritten.iter().map(|entry| ENTRY_HEADER_BYTES + entry.bytes.len() as u64);
         self.bytes += WRITE_HEADER_BYTES + sizes.sum::<u64>();
         self.entries.append(&mut self.unwritten);
-        for block in self.entries.chunks_exact(BLOCK_ENTRIES).skip(self.summaries.len()) {
+        for block in self.entries.as_chunks::<BLOCK_ENTRIES>().0.iter().skip(self.summaries.len()) {
             let mut summary = SummaryBuilder::default();
             for entry in block {
                 summary.add(&entry.bytes);

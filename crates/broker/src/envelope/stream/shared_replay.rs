@@ -6,7 +6,7 @@ use crate::Position;
 use crate::envelope::reserved::stream_kind::{SHARED_FEED_EVENTS, SHARED_REPLAY_RESPONSES};
 use bytes::Bytes;
 use enroute_collections::Order;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::time::Duration;
 
 /// The most bytes that a member takes, and the usual number.
@@ -21,7 +21,7 @@ pub(crate) struct SharedReplay {
     kind: Kind,
     /// The incarnation of all the members' ids.
     incarnation: u64,
-    members: SmallVec<[Member; 1]>,
+    members: SmallVec<Member, 1>,
     age: Duration,
     pub(crate) event: Bytes,
 }
@@ -74,7 +74,7 @@ impl SharedReplay {
     /// Begins with one member. Returns `None` for a message that cannot be shared.
     pub(crate) fn of(message: &StreamMessage) -> Option<SharedReplay> {
         let Part { kind, id, place, age, event } = Part::of(message)?;
-        let members = smallvec![Member { id: id.number, place }];
+        let members = SmallVec::from([Member { id: id.number, place }]);
         Some(SharedReplay { kind, incarnation: id.incarnation, members, age, event: event.clone() })
     }
 

@@ -72,7 +72,7 @@ impl<'a> Packed<'a> {
         let event = if self.flags == IS_WHOLE {
             Event::from_bytes(Bytes::copy_from_slice(self.whole), &Limits::default())
         } else {
-            let mut attributes = SmallVec::<[_; 16]>::new();
+            let mut attributes = SmallVec::<_, 16>::new();
             for (name, number) in NUMBERS.into_iter().zip(self.numbers) {
                 attributes.extend(number.map(|it| (name, ValueRef::Int(it.wrapping_add(base(name, version))))));
             }

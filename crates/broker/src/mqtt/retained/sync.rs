@@ -20,7 +20,7 @@ use crate::stream_dispatch::Streams;
 use crate::{BrokerId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -48,7 +48,7 @@ pub(super) enum Path {
 impl Path {
     pub(super) fn send(self, to: BrokerId, message: &RetainedMessage, net: &mut Network) {
         match self {
-            Path::Core => net.router.send_control(smallvec![to], message.to_bytes(), &mut net.cx),
+            Path::Core => net.router.send_control(SmallVec::from([to]), message.to_bytes(), &mut net.cx),
             Path::Parent => _ = net.interest.send_control_to_parent(message.to_bytes(), &mut net.cx),
             Path::Leaf(link) => {
                 let id = net.cx.next_control_id();

@@ -8,7 +8,7 @@ use crate::envelope::session::{Epoch, Packet, SessionMessage};
 use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_replicated};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -215,7 +215,7 @@ fn is_connected(peer: BrokerId, kind: PeerKind, net: &Network) -> bool {
 
 fn transmit(peer: BrokerId, kind: PeerKind, packet: &Packet, net: &mut Network) {
     match kind {
-        PeerKind::Core => net.router.send_control(smallvec![peer], packet.to_bytes(), &mut net.cx),
+        PeerKind::Core => net.router.send_control(SmallVec::from([peer]), packet.to_bytes(), &mut net.cx),
         PeerKind::Parent => _ = net.interest.send_control_to_parent(packet.to_bytes(), &mut net.cx),
         PeerKind::Leaf(link) => {
             let id = net.cx.next_control_id();

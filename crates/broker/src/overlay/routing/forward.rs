@@ -72,7 +72,7 @@ impl Router {
     #[inline]
     pub(crate) fn send_to(
         &mut self,
-        destinations: SmallVec<[BrokerId; 2]>,
+        destinations: SmallVec<BrokerId, 2>,
         id: EventId,
         event: Bytes,
         cx: &mut Context,
@@ -81,7 +81,7 @@ impl Router {
     }
 
     /// Sends an encoded control message to other core brokers.
-    pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes, cx: &mut Context) {
+    pub(crate) fn send_control(&mut self, destinations: SmallVec<BrokerId, 2>, body: Bytes, cx: &mut Context) {
         let id = cx.next_control_id();
         self.send_to(destinations, id, body, cx);
     }
@@ -106,7 +106,7 @@ impl Router {
 
     /// Sends the copies that have a route, and returns a frame with the remaining destinations.
     fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> Option<EventFrame> {
-        let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
+        let mut copies: BTreeMap<LinkId, SmallVec<BrokerId, 2>> = BTreeMap::new();
         let mut unroutable = SmallVec::new();
         for &destination in &frame.destinations {
             match self.link_towards(destination, from) {

@@ -8,7 +8,7 @@ use crate::overlay::interest::Network;
 use crate::overlay::routing::SentCopies;
 use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, MatchedSubscriptions, Position, Time};
 use enroute_filter::Event;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::time::Duration;
 
 /// The way by which an event has reached this broker.
@@ -194,7 +194,7 @@ fn send_to_leaves(
             Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream, chain)).clone(),
             None => event.as_bytes().clone(),
         };
-        let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
+        let frame = EventFrame { hop_limit: 0, destinations: SmallVec::from([leaf]), id, event };
         net.cx.out.push(Output::Forward { link, frame });
     }
 }

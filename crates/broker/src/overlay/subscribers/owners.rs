@@ -239,7 +239,7 @@ impl Owners {
     /// existed at `latest`. Handles must pass through [`Owners::define`] before they are delivered.
     pub(super) fn receivers(&self, matching: &[SubscriptionId], latest: Time, out: &mut Vec<Recipient>) {
         let keys = self.keys_of(matching, latest);
-        let mut runs = SmallVec::<[Run; INLINE_MATCHES]>::new();
+        let mut runs = SmallVec::<Run, INLINE_MATCHES>::new();
         let mut start = 0;
         for keys in keys.chunk_by(|one, other| one.subscriber == other.subscriber) {
             let ids = &matching[start..start + keys.len()];
@@ -302,8 +302,8 @@ impl Owners {
     }
 
     /// The key of each match.
-    fn keys_of(&self, matching: &[SubscriptionId], latest: Time) -> SmallVec<[Key; INLINE_MATCHES]> {
-        let mut keys = SmallVec::from_elem(NO_KEY, matching.len());
+    fn keys_of(&self, matching: &[SubscriptionId], latest: Time) -> SmallVec<Key, INLINE_MATCHES> {
+        let mut keys = smallvec::from_elem(NO_KEY, matching.len());
         let all_existed = self.newest <= latest;
         for (place, id) in keys.iter_mut().zip(matching) {
             let slot = Slot::of(*id);
@@ -319,7 +319,7 @@ impl Owners {
 
     fn sorted_names(&self, slots: impl Iterator<Item = Slot>, count: usize) -> Arc<[Arc<str>]> {
         // Each entry has room for the first bytes of its name, which decide nearly all comparisons.
-        let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(count);
+        let mut names = SmallVec::<_, INLINE_MATCHES>::with_capacity(count);
         names.extend(slots.map(|slot| (0, self.subscription(slot).name.text())));
         if count > INLINE_MATCHES {
             // Separate passes let the cache misses of many names overlap.

@@ -195,7 +195,7 @@ impl Archive {
             *since = net.cx.now;
         }
 
-        let end = Some(page.until).filter(|_| page.is_end);
+        let end = page.is_end.then_some(page.until);
         self.copy_entries(hub, page, journal, &mut net.cx);
         if let Some(end) = end {
             self.note_end(hub, end, journal);

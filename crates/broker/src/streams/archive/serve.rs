@@ -134,7 +134,7 @@ impl Archive {
         if follower.idle_at.is_some() {
             return self.wake_follower(id, pacer, journal, net);
         }
-        let due = Some(follower.due.max(follower.until)).filter(|_| !self.neighbours.contains(&id));
+        let due = (!self.neighbours.contains(&id)).then_some(follower.due.max(follower.until));
         if follower.read.is_none()
             && !pacer.outbox((id, Stream::Durable)).is_some_and(|it| it.has_queued(Flow::Archive))
         {

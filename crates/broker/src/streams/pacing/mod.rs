@@ -34,7 +34,7 @@ use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use membership::Convoys;
 use outbox::Waiting;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(crate) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
 pub(crate) type Destination = (BrokerId, Stream);
 
 /// The flows whose last waiting messages have been sent, each with its receiver.
-pub(crate) type Drained = SmallVec<[(BrokerId, Flow); 1]>;
+pub(crate) type Drained = SmallVec<(BrokerId, Flow), 1>;
 
 /// A sequence of messages that must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -196,7 +196,7 @@ impl Pacer {
         match link {
             _ if to == own => self.loopback.push_back((id, body)),
             Some(link) => leaves.send_to_child(link, id, body, &mut net.cx),
-            None if has_route => _ = net.router.send_to(smallvec![to], id, body, &mut net.cx),
+            None if has_route => _ = net.router.send_to(SmallVec::from([to]), id, body, &mut net.cx),
             None => {}
         }
         bytes
@@ -295,7 +295,7 @@ impl Pacer {
     /// Sends one probe to those of some core brokers, in ascending order, whose windows need one.
     fn probe_where(&mut self, all: &[BrokerId], stream: Stream, is_due: fn(&SendWindow) -> bool, net: &mut Network) {
         let due = all.iter().copied().filter(|to| self.outbox((*to, stream)).is_some_and(|it| is_due(&it.window)));
-        let mut due: SmallVec<[BrokerId; 2]> = due.collect();
+        let mut due: SmallVec<BrokerId, 2> = due.collect();
         self.last_probe += u64::from(!due.is_empty());
         for &to in &due {
             self.await_echo((to, stream), net);

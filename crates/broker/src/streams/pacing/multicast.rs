@@ -23,7 +23,7 @@ const MAX_LISTED_BYTES: usize = 28;
 const LISTED_BYTES: usize = 10;
 
 /// Readers, each with the position of the previous event that it has been sent.
-pub(crate) type Predecessors = SmallVec<[(BrokerId, Position); 4]>;
+pub(crate) type Predecessors = SmallVec<(BrokerId, Position), 4>;
 
 /// Whether a frame has room for the predecessors of some readers beside an event.
 pub(super) fn can_list(event_bytes: usize, readers: usize) -> bool {
@@ -63,8 +63,7 @@ impl Pacer {
         if let [only] = readers {
             return self.send_in_order(live.for_reader(*only), net);
         }
-        let mut by_link: SmallVec<[_; 4]> =
-            readers.iter().map(|it| (net.router.link_towards(it.0, None), *it)).collect();
+        let mut by_link: SmallVec<_, 4> = readers.iter().map(|it| (net.router.link_towards(it.0, None), *it)).collect();
         by_link.order();
         for group in by_link.chunk_by(|(a, _), (b, _)| a == b && a.is_some()) {
             match group {
@@ -156,7 +155,7 @@ impl Pacer {
     /// Sends an event in as few frames as its readers understand, and counts it against their windows.
     fn send_frames(&mut self, live: &LiveEvent, readers: &[(BrokerId, Position)], net: &mut Network) {
         let stream = live.origin.1;
-        let all: SmallVec<[BrokerId; 4]> = readers.iter().map(|(to, _)| *to).collect();
+        let all: SmallVec<BrokerId, 4> = readers.iter().map(|(to, _)| *to).collect();
         self.measure_bases(&all, stream, net);
         let can_list = can_list(live.event.len(), readers.len());
         let is_long = LISTED_BYTES * readers.len() > live.event.len();

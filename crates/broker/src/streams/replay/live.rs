@@ -14,7 +14,7 @@ pub(crate) struct Takers {
     /// Whether the event is in the kind of stream that they read by position.
     is_ordered: bool,
     /// The sorted links that lead to one leaf, whose feed brings it the event for all its readers.
-    pub(crate) fed: SmallVec<[LinkId; 4]>,
+    pub(crate) fed: SmallVec<LinkId, 4>,
 }
 
 impl Replays {
@@ -33,7 +33,7 @@ impl Replays {
         net: &Network,
     ) -> Takers {
         let is_ordered = stream == Some(self.stream);
-        let (mut keys, mut fed) = (self.index.matches(event), SmallVec::<[LinkId; 4]>::new());
+        let (mut keys, mut fed) = (self.index.matches(event), SmallVec::<LinkId, 4>::new());
         keys.retain(|key| {
             let Some(replay) = self.replays.get(key) else { return false };
             match replay.target {

@@ -402,7 +402,7 @@ impl Roster {
             entry.inherit_reliable_end(&earlier.entry);
         }
         let is_corrected = entry.revision != revision;
-        self.put(entry, Some(from).filter(|_| !is_corrected), journal, net);
+        self.put(entry, (!is_corrected).then_some(from), journal, net);
         match self.leaves.get(&id).copied() {
             _ if id == own && state == RosterState::Connected && has_archive == is_archiving(journal, net) => {}
             _ if id == own => self.put(own_entry(RosterState::Connected, journal, net), None, journal, net),

@@ -210,7 +210,7 @@ impl Roster {
         net: &mut Network,
     ) {
         let merged = journal.profile(*leaf).cloned().unwrap_or_default().merge(theirs.clone());
-        let knower = Some(from).filter(|_| merged == *theirs);
+        let knower = (merged == *theirs).then_some(from);
         self.put_profile(*leaf, merged, knower, journal, net);
     }
 

@@ -269,7 +269,7 @@ impl Sources {
     fn send_live(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) -> usize {
         self.pause_unsynced_readers(origin, event, net);
         let wanted = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
-        let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
+        let mut wanted: SmallVec<BrokerId, 4> = wanted.collect();
         if origin.0 != net.cx.identity.id {
             wanted.push(net.cx.identity.id);
         }
@@ -298,7 +298,7 @@ impl Sources {
 
     /// Prompts a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
     pub(crate) fn prompt(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        let origins: SmallVec<Origin, 2> = self.streams.origins().collect();
         for origin in origins {
             self.prompt_for(origin, broker, pacer, net);
         }
@@ -348,7 +348,7 @@ impl Sources {
 
     /// Removes a reader that has a new incarnation or has been unreachable for too long.
     pub(crate) fn remove_reader(&mut self, broker: BrokerId, pacer: &mut Pacer) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        let origins: SmallVec<Origin, 2> = self.streams.origins().collect();
         for origin in origins {
             self.streams[origin].readers.remove(&broker);
             self.reminders.set((broker, origin), None);
@@ -358,7 +358,7 @@ impl Sources {
 
     /// Removes all readers, because this broker starts a new incarnation.
     pub(crate) fn remove_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        let origins: SmallVec<Origin, 2> = self.streams.origins().collect();
         for origin in origins {
             self.remove_readers_of(origin);
             if origin.0 != net.cx.identity.id {

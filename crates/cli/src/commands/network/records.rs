@@ -84,12 +84,12 @@ fn append(path: &Path, line: &str) -> Result<(), Failure> {
     let write = || {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         // An editor may have left the last line without its end.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if file.metadata()?.len() > 0 {
             file.seek(SeekFrom::End(-1))?;
             file.read_exact(&mut last)?;
         }
-        file.write_all(format!("{}{line}\n", if last == [b'\n'] { "" } else { "\n" }).as_bytes())?;
+        file.write_all(format!("{}{line}\n", if last == *b"\n" { "" } else { "\n" }).as_bytes())?;
         file.sync_data()
     };
     write().context(format!("cannot write {}", path.display()))

@@ -27,7 +27,8 @@ impl Volume {
             // `ENROUTE_REQUIRE_TOOLS` does not apply, because CI may lack this right and cannot install it.
             let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
         }
-        Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
+        let volume = Volume { path: format!("/proc/{}/root{point}", holder.id()), holder };
+        is_mounted.then_some(volume)
     }
 
     /// No file may be open for writing.

@@ -238,7 +238,7 @@ fn reserve_little(postings: &mut Vec<Posting>) {
 /// The blocks that a lookup found.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
-    runs: SmallVec<[RangeInclusive<BlockPosition>; 2]>,
+    runs: SmallVec<RangeInclusive<BlockPosition>, 2>,
 }
 
 impl Found {

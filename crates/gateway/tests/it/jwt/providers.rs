@@ -65,7 +65,7 @@ async fn a_key_file_can_be_a_map_of_certificates() {
     let signer = rcgen::generate_simple_self_signed(["login".to_owned()]).unwrap();
     let settings = settings("certificates", &json!({ "1": signer.cert.pem() }).to_string(), "");
     let site = Site::with(&settings.replace("HS256", "ES256")).await;
-    let token = sign(Algorithm::ES256, &EncodingKey::from_ec_der(&signer.key_pair.serialize_der()), Some("1"));
+    let token = sign(Algorithm::ES256, &EncodingKey::from_ec_der(&signer.signing_key.serialize_der()), Some("1"));
     assert_eq!(verdict(&site, &token).await, "accepted");
 }
 

@@ -73,13 +73,15 @@ async fn a_renewed_certificate_encrypts_both_ports() {
     // The certificate is renewed in place. The clients below trust only the new one.
     let made = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
-    std::fs::write(&key, made.key_pair.serialize_pem()).unwrap();
+    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     site.gateway.reload(&toml::from_str(&settings).unwrap()).unwrap();
     assert_eq!(site.gateway.certificate_warning(), None);
 
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let builder = ClientConfig::builder_with_provider(enroute_crypto::provider().into());
+    let config =
+        builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     let connector = TlsConnector::from(Arc::new(config));
     let open = async |address| {
         let stream = TcpStream::connect(address).await.unwrap();

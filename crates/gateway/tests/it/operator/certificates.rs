@@ -3,8 +3,8 @@
 use super::{Device, Files, NOT_AUTHORIZED, PASSWORDS, login, reload};
 use crate::site::Site;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedKey, DnType, IsCa, KeyIdMethod,
-    KeyPair, RevokedCertParams, date_time_ymd, generate_simple_self_signed,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CertifiedKey, DnType, IsCa,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd, generate_simple_self_signed,
 };
 use rmqtt_codec::v5::Connect;
 use std::sync::Arc;
@@ -17,32 +17,33 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion
 
 /// A certificate and a key in PEM format.
 type Identity = (String, String);
+type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// A gateway with one TLS listener.
 struct Fixture {
     site: Site,
     settings: String,
-    server: CertifiedKey,
+    server: CertifiedKey<KeyPair>,
 }
 
-fn authority() -> CertifiedKey {
+fn authority() -> Authority {
     authority_until(2099)
 }
 
-fn authority_until(year: i32) -> CertifiedKey {
+fn authority_until(year: i32) -> Authority {
     let (mut params, key_pair) = (CertificateParams::default(), KeyPair::generate().unwrap());
     (params.is_ca, params.not_after) = (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(year, 1, 1));
-    CertifiedKey { cert: params.self_signed(&key_pair).unwrap(), key_pair }
+    Authority::self_signed(params, key_pair).unwrap()
 }
 
-fn issue(authority: &CertifiedKey, name: &str, serial: u64) -> Identity {
+fn issue(authority: &Authority, name: &str, serial: u64) -> Identity {
     let (mut params, key) = (CertificateParams::new(["device".to_owned()]).unwrap(), KeyPair::generate().unwrap());
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some(serial.into());
-    (params.signed_by(&key, &authority.cert, &authority.key_pair).unwrap().pem(), key.serialize_pem())
+    (params.signed_by(&key, authority).unwrap().pem(), key.serialize_pem())
 }
 
-fn revocation_list(authority: &CertifiedKey, serial: u64, until: i32) -> String {
+fn revocation_list(authority: &Authority, serial: u64, until: i32) -> String {
     let this_update = date_time_ymd(2020, 1, 1);
     let (serial_number, revocation_time) = (serial.into(), this_update);
     let revoked = RevokedCertParams { serial_number, revocation_time, reason_code: None, invalidity_date: None };
@@ -54,14 +55,14 @@ fn revocation_list(authority: &CertifiedKey, serial: u64, until: i32) -> String 
         revoked_certs: vec![revoked],
         key_identifier_method: KeyIdMethod::Sha256,
     };
-    params.signed_by(&authority.cert, &authority.key_pair).unwrap().pem().unwrap()
+    params.signed_by(authority).unwrap().pem().unwrap()
 }
 
 impl Fixture {
     async fn start(files: &Files, settings: &str) -> Fixture {
         let server = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let tls =
-            files.setting("certificate", &server.cert.pem()) + &files.setting("key", &server.key_pair.serialize_pem());
+        let tls = files.setting("certificate", &server.cert.pem())
+            + &files.setting("key", &server.signing_key.serialize_pem());
         let settings = format!("[[listeners]]\naddress = '127.0.0.1:0'\n{tls}{settings}");
         Fixture { site: Site::mqtt(&settings).await, settings, server }
     }
@@ -78,7 +79,8 @@ impl Fixture {
     ) -> Result<Device, Option<u8>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.server.cert.der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_protocol_versions(&[version]).with_root_certificates(roots);
+        let builder = ClientConfig::builder_with_provider(enroute_crypto::provider().into());
+        let builder = builder.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
         let config = match identity {
             None => builder.with_no_client_auth(),
             // This way rustls checks neither the certificate's version nor that the key belongs to it.
@@ -98,8 +100,7 @@ impl Fixture {
 #[tokio::test]
 async fn a_certificate_names_the_user_until_it_is_revoked() {
     let (files, ca) = (Files::new("certificates"), authority());
-    let trust =
-        files.setting("client_ca", &ca.cert.pem()) + &files.setting("client_crl", &revocation_list(&ca, 9, 2099));
+    let trust = files.setting("client_ca", &ca.pem()) + &files.setting("client_crl", &revocation_list(&ca, 9, 2099));
     let acl = files.setting("acl_file", "pattern write users/%u");
     let fixture = Fixture::start(&files, &format!("{trust}{acl}user_from_certificate = 'common_name'")).await;
     let (ann, bob) = (issue(&ca, "ann", 1), issue(&ca, "bob", 2));
@@ -117,7 +118,7 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
     files.setting("client_crl", &revocation_list(&ca, 1, 2021));
     reload(&fixture.site, &fixture.settings);
     assert!(fixture.connect(Some(&bob), login("c", None, None)).await.is_err(), "the list has expired");
-    files.setting("client_ca", &authority().cert.pem());
+    files.setting("client_ca", &authority().pem());
     reload(&fixture.site, &fixture.settings);
     assert!(!second.is_connected().await);
 }
@@ -125,7 +126,7 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
 #[tokio::test]
 async fn a_client_without_an_optional_certificate_needs_a_password() {
     let (files, ca) = (Files::new("optional"), authority());
-    let users = files.setting("client_ca", &ca.cert.pem()) + &files.setting("password_file", PASSWORDS);
+    let users = files.setting("client_ca", &ca.pem()) + &files.setting("password_file", PASSWORDS);
     let settings = format!("{users}client_certificate_optional = true\nuser_from_certificate = 'subject'");
     let fixture = Fixture::start(&files, &settings).await;
     assert!(fixture.connect(Some(&issue(&ca, "ann", 1)), login("a", None, None)).await.is_ok());
@@ -136,7 +137,7 @@ async fn a_client_without_an_optional_certificate_needs_a_password() {
 #[tokio::test]
 async fn an_expired_authority_admits_no_client() {
     let (files, expired, valid) = (Files::new("expired-authority"), authority_until(2021), authority());
-    let trust = files.setting("client_ca", &format!("{}{}", expired.cert.pem(), valid.cert.pem()));
+    let trust = files.setting("client_ca", &format!("{}{}", expired.pem(), valid.pem()));
     let fixture = Fixture::start(&files, &trust).await;
     for (authority, is_accepted) in [(&expired, false), (&valid, true)] {
         let result = fixture.connect(Some(&issue(authority, "ann", 1)), login("a", None, None)).await;
@@ -152,10 +153,10 @@ async fn a_trusted_certificate_that_is_no_authority_admits_only_itself() {
         let key_pair = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, "pump");
         params.is_ca = is_ca;
-        let pump = CertifiedKey { cert: params.self_signed(&key_pair).unwrap(), key_pair };
-        let trust = files.setting("client_ca", &format!("{}{}", pump.cert.pem(), ca.cert.pem()));
+        let pump = Authority::self_signed(params, key_pair).unwrap();
+        let trust = files.setting("client_ca", &format!("{}{}", pump.pem(), ca.pem()));
         let fixture = Fixture::start(&files, &trust).await;
-        let own = (pump.cert.pem(), pump.key_pair.serialize_pem());
+        let own = (pump.pem(), pump.key().serialize_pem());
         for (identity, is_accepted) in [(own, true), (issue(&ca, "ann", 1), true), (issue(&pump, "ann", 1), false)] {
             let result = fixture.connect(Some(&identity), login("a", None, None)).await;
             assert_eq!(result.is_ok(), is_accepted, "{}", identity.0);

@@ -216,9 +216,9 @@ impl Dense {
     }
 
     /// Returns the view and band of each bitmap that is worth reading for an event, in a scan of `entries` entries.
-    fn select_bitmaps(&self, buckets: &[u8; 32], entries: usize) -> SmallVec<[(usize, usize); 32]> {
+    fn select_bitmaps(&self, buckets: &[u8; 32], entries: usize) -> SmallVec<(usize, usize), 32> {
         let failing = |&(view, band): &(usize, usize)| self.failing[view][band];
-        let mut bitmaps: SmallVec<[_; 32]> = (0..self.views.len()).zip(buckets.map(band)).collect();
+        let mut bitmaps: SmallVec<_, 32> = (0..self.views.len()).zip(buckets.map(band)).collect();
         bitmaps.order_by_key(|bitmap| std::cmp::Reverse(failing(bitmap)));
         // The estimate assumes that slots are independent.
         let mut left = self.count as f32;

@@ -15,7 +15,7 @@ use crate::engine::statistics::Histogram;
 use enroute_collections::Multimap;
 use enroute_filter::keys::{Cell, Grids, cells};
 use enroute_filter::{Test, ValueRef};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// A range of more codes is left to the histogram. These are about 1 % of a number, or 20 hours.
 const MAX_NARROW_CODES: u32 = 1 << 14;
@@ -51,7 +51,7 @@ pub(crate) fn is_coarse(rated: &RatedPredicate, histogram: &Histogram) -> bool {
 pub(crate) struct CellKey {
     pub(crate) key: u64,
     slot: u32,
-    cells: SmallVec<[Cell; 1]>,
+    cells: SmallVec<Cell, 1>,
 }
 
 impl CellKey {
@@ -63,7 +63,7 @@ impl CellKey {
             None if aspect == Aspect::Time => Cell::around_times(time_of(first), time_of(last))?,
             None => Cell::around_numbers(number_of(first), number_of(last))?,
         };
-        Some(CellKey { key: keys::cell(predicate.slot, cell), slot: predicate.slot, cells: smallvec![cell] })
+        Some(CellKey { key: keys::cell(predicate.slot, cell), slot: predicate.slot, cells: SmallVec::from([cell]) })
     }
 
     fn of_set(slot: u32, test: u32, sets: &Sets) -> Option<CellKey> {

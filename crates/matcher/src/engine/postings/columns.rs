@@ -28,7 +28,7 @@ const MAX_LOOSE_WORDS: usize = if cfg!(test) { 128 } else { 3_072 };
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     /// The view and layout of each predicate. The first orders the entries, if any predicate can.
-    predicates: SmallVec<[(u32, ColumnLayout); MAX_COLUMNS]>,
+    predicates: SmallVec<(u32, ColumnLayout), MAX_COLUMNS>,
     is_complete: bool,
     /// Some blocks may be empty.
     blocks: Vec<Block>,
@@ -46,7 +46,7 @@ fn order_key_and_reach(layout: ColumnLayout, words: &[u16]) -> (u16, u16) {
 
 impl Group {
     pub(crate) fn new(shape: &Shape, form: Form) -> Group {
-        let mut predicates: SmallVec<[_; MAX_COLUMNS]> =
+        let mut predicates: SmallVec<_, MAX_COLUMNS> =
             shape.encoded.iter().map(|encoded| (encoded.view, encoded.layout.in_form(form))).collect();
         if let Some(ordered) = predicates.iter().position(|(_, layout)| layout.has_order()) {
             predicates[..=ordered].rotate_right(1);
@@ -132,7 +132,7 @@ impl Group {
             if block.words[lane] < middle {
                 continue;
             }
-            let words: SmallVec<[u16; 16]> =
+            let words: SmallVec<u16, 16> =
                 (0..columns).map(|column| block.words[column * block.capacity() + lane]).collect();
             let row = block.row(lane);
             let tag = block.tag(lane);

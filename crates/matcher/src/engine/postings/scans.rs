@@ -50,7 +50,7 @@ impl BlockScan<'_> {
 
 /// The pending batch of block scans.
 pub(crate) struct BlockScans<'a> {
-    waiting: SmallVec<[BlockScan<'a>; BATCH_BLOCKS]>,
+    waiting: SmallVec<BlockScan<'a>, BATCH_BLOCKS>,
     recheck: RecheckMask,
 }
 

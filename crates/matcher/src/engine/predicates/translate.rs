@@ -236,7 +236,7 @@ impl Translator<'_> {
         aspect: Aspect,
         intervals: impl ExactSizeIterator<Item = (Key, Key)>,
     ) -> Option<Predicate> {
-        let intervals: SmallVec<[(Key, Key); 2]> = intervals.collect();
+        let intervals: SmallVec<(Key, Key), 2> = intervals.collect();
         let (least, greatest) = (intervals[0].0, intervals[intervals.len() - 1].1);
         // The earliest time has no exact key, but as a lower bound it excludes nothing.
         let starts_exactly = least.is_exact || is_least_time(constraint);
@@ -327,7 +327,7 @@ impl Translator<'_> {
         words: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> Option<Predicate> {
         let slot = self.slots.acquire(constraint.attribute(), aspect);
-        let codes: SmallVec<[u32; 8]> = words.map(|word| self.slots.acquire_word(slot, word.as_ref())).collect();
+        let codes: SmallVec<u32, 8> = words.map(|word| self.slots.acquire_word(slot, word.as_ref())).collect();
         if let [code] = codes[..] {
             return Some(Predicate { slot, kind: Kind::Codes, words: [code, code, 0, 0] });
         }

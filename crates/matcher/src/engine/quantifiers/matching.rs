@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         self.evaluator.quantifiers.matched.push(id);
         let mut open = bodies.numbers.len();
         if open <= MAX_SEARCHED_BODIES + self.array_of(any).len() / BYTES_PER_BODY {
-            let numbers: SmallVec<[u32; FEW_BODIES]> =
+            let numbers: SmallVec<u32, FEW_BODIES> =
                 bodies.numbers.iter().copied().filter(|it| self.is_open(*it)).collect();
             open = numbers.len();
             if id.1 == POSTED && open <= FEW_BODIES && self.evaluate_each(&numbers) {

@@ -70,7 +70,7 @@ struct Stored {
     hash: u32,
     attribute: u32,
     /// The searches for the literals that the array must have. They rule out a test without flattening any element.
-    searches: SmallVec<[u32; 2]>,
+    searches: SmallVec<u32, 2>,
     /// The number of predicates that use it.
     users: u32,
     /// The rows that have it as their key.

@@ -41,7 +41,7 @@ impl Posting {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Literals {
     /// The texts of each attribute.
-    by_attribute: Vec<SmallVec<[u32; 2]>>,
+    by_attribute: Vec<SmallVec<u32, 2>>,
     pub(super) texts: Pages<Text>,
     literals: Pages<Stored>,
     by_bytes: Directory,
@@ -71,7 +71,7 @@ pub(super) struct Text {
 #[derive(Clone, Debug, Default)]
 struct Stored {
     literal: Literal,
-    postings: SmallVec<[Posting; 2]>,
+    postings: SmallVec<Posting, 2>,
     users: u32,
     text: u32,
     gram: Option<u32>,
@@ -89,7 +89,7 @@ struct GramKey {
 struct Gram {
     key: GramKey,
     /// The list is empty while the number is vacant.
-    literals: SmallVec<[Listed; 1]>,
+    literals: SmallVec<Listed, 1>,
 }
 
 /// A literal in the list of a gram. Its ends reject most occurrences of the gram without two cache misses for its bytes.

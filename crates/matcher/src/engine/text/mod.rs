@@ -37,7 +37,7 @@ struct Stored {
     program: Box<[Node]>,
     sets: Box<[StringSet]>,
     /// The distinct literals under which it is posted.
-    keys: SmallVec<[u32; 2]>,
+    keys: SmallVec<u32, 2>,
     /// The generation in which they were chosen.
     generation: u32,
     hash: u32,

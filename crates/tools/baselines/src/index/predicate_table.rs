@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use std::collections::HashMap;
 
 /// Most predicates have very few users, which are then stored inline.
-type SmallList = SmallVec<[u32; 3]>;
+type SmallList = SmallVec<u32, 3>;
 
 /// The numbered predicates of an index, with the conjunctions that use them.
 #[derive(Clone, Debug, Default)]

@@ -23,7 +23,7 @@ use enroute_filter::{Event, Filter};
 use matcher::LeafMatcher;
 use narrowing::Narrowing;
 use quench::{Quench, Quenched};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use source_links::SourceLinks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -235,7 +235,7 @@ impl Leaves {
     /// Sends an encoded control message or reply to the leaf broker on a link.
     pub(crate) fn send_to_child(&self, link: LinkId, id: EventId, event: Bytes, cx: &mut Context) {
         if let Some(leaf) = self.leaf_on(link) {
-            let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
+            let frame = EventFrame { hop_limit: 0, destinations: SmallVec::from([leaf]), id, event };
             cx.out.push(Output::Forward { link, frame });
         }
     }

@@ -13,7 +13,7 @@ use crate::overlay::routing::SentCopies;
 use crate::{Bound, EventFrame, EventId};
 use bytes::Bytes;
 use enroute_filter::Event;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// A leaf's decision about an event.
@@ -103,7 +103,8 @@ impl Interests {
         }
         parent.counts.events_sent += 1;
         cx.counters.forwarded += 1;
-        let frame = EventFrame { hop_limit, destinations: smallvec![parent.id], id, event: event.as_bytes().clone() };
+        let frame =
+            EventFrame { hop_limit, destinations: SmallVec::from([parent.id]), id, event: event.as_bytes().clone() };
         sent.add(parent.id.0);
         cx.out.push(Output::Forward { link: parent.link, frame });
         sent
@@ -137,7 +138,7 @@ impl Interests {
             return;
         };
         parent.counts.events_sent += u64::from(!is_housekeeping(&frame.event));
-        let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
+        let frame = EventFrame { destinations: SmallVec::from([parent.id]), ..frame };
         cx.out.push(Output::Forward { link: parent.link, frame });
     }
 
@@ -180,7 +181,7 @@ impl Interests {
     /// Sends an encoded control message or reply to the parent. Returns false if there is none.
     pub(crate) fn send_to_parent(&self, id: EventId, event: Bytes, hop_limit: u16, cx: &mut Context) -> bool {
         let Some(parent) = self.uplink.as_ref().and_then(Uplink::attached) else { return false };
-        let frame = EventFrame { hop_limit, destinations: smallvec![parent.id], id, event };
+        let frame = EventFrame { hop_limit, destinations: SmallVec::from([parent.id]), id, event };
         cx.out.push(Output::Forward { link: parent.link, frame });
         true
     }
