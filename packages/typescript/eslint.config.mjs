@@ -1,4 +1,8 @@
+// typescript-eslint does not support TypeScript 7. So package.json installs version 6 as `typescript`, and the
+// compiler `tsc` as `@typescript/native`.
+
 import js from "@eslint/js";
+import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
 const nodeGlobals = [
@@ -13,7 +17,7 @@ const nodeGlobals = [
   "process",
 ];
 
-export default typescript.config(
+export default defineConfig(
   { ignores: ["dist"] },
   js.configs.recommended,
   { rules: { eqeqeq: ["error", "smart"], "max-len": ["error", 120], "prefer-const": "error" } },

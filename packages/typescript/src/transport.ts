@@ -104,10 +104,6 @@ function usesSocket({ transport = "http" }: ClientOptions): boolean {
   if (!["http", "websocket"].includes(transport)) {
     throw new InvalidInputError("option", `unknown transport "${transport}"`, 'pass "http" or "websocket"');
   }
-  if (transport === "websocket" && typeof WebSocket === "undefined") {
-    const hint = "use Node 22 or `node --experimental-websocket`, or omit `transport`";
-    throw new InvalidInputError("option", "this runtime has no WebSocket", hint);
-  }
   return transport === "websocket";
 }
 

@@ -54,7 +54,7 @@ test("the manual's examples compile, and print what their comments say", async (
   const code = [...manual.matchAll(/^```ts\n(.*?)^```/gms)].map((match) => match[1]).join("\n");
   writeFileSync(join(project, "manual.ts"), code.replaceAll("http://localhost:7480", url));
   const options = ["--strict", "--module", "nodenext", "--target", "es2022", "--skipDefaultLibCheck"];
-  await node(join(PACKAGE, "node_modules/typescript/bin/tsc"), ...options, "manual.ts");
+  await node(join(PACKAGE, "node_modules/.bin/tsc"), ...options, "manual.ts");
   const expected = [...code.matchAll(/\/\/ prints: (.*)/g)].map((match) => match[1]);
   assert.ok(expected.length > 0);
   assert.deepEqual((await node("manual.js")).trim().split("\n"), expected);
