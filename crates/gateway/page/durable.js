@@ -10,15 +10,15 @@ const PEEKED_EVENTS = 20;
 const EVENT_PREVIEW_LENGTH = 600;
 
 /**
- * A reviver that keeps the digits of large integers, in browsers that can do so.
+ * A reviver that keeps the digits of large integers.
  * @param {string} _key
  * @param {unknown} value
- * @param {{ source?: string }} [context]
+ * @param {{ source?: string }} context
  * @returns {unknown}
  */
 function keepLargeIntegers(_key, value, context) {
   const isRounded = typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
-  return isRounded && context?.source && JSON.rawJSON ? JSON.rawJSON(context.source) : value;
+  return isRounded && context.source ? JSON.rawJSON(context.source) : value;
 }
 
 /**

@@ -25,7 +25,3 @@ declare function request(path: string, options?: RequestInit): Promise<Response>
 interface History {
   (key: string): number[];
 }
-
-interface JSON {
-  rawJSON?: (text: string) => unknown;
-}

@@ -2,6 +2,12 @@
 
 import { InvalidInputError } from "./errors.js";
 
+/** The linter's version of TypeScript lacks these additions of ES2026. */
+declare const JSON: typeof globalThis.JSON & {
+  parse(text: string, reviver: (name: string, value: unknown, context: { source?: string }) => unknown): unknown;
+  rawJSON(text: string): unknown;
+};
+
 /** A value in a received event. An integer beyond ±(2^53 − 1) is a `bigint`. */
 export type Json = string | number | bigint | boolean | null | Json[] | JsonObject;
 
@@ -16,22 +22,14 @@ export function randomId(): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/**
- * Node 20 gives a reviver no access to a number's digits, so a large integer passes through `JSON` as a string with
- * this prefix. The prefix never leaves the process, so no event can imitate it.
- */
-let bigintPrefix: string | undefined;
-
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** Matches every integer beyond ±(2^53 − 1), and little else. */
+const LARGE_INTEGER = /(?<![".\d])(?:9\d{15}|\d{17})/;
 
 export function parse(text: string): unknown {
-  if (!/(?<![.\d])\d{16}/.test(text)) return JSON.parse(text);
-  const prefix = (bigintPrefix ??= randomId());
-  const isLarge = (token: string): boolean => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
-  const marked = text.replace(STRING_OR_NUMBER, (token) => (isLarge(token) ? `"${prefix}${token}"` : token));
-  if (marked.length === text.length) return JSON.parse(text);
-  return JSON.parse(marked, (_, value: unknown) =>
-    typeof value === "string" && value.startsWith(prefix) ? BigInt(value.slice(prefix.length)) : value,
+  // A reviver makes parsing several times slower.
+  if (!LARGE_INTEGER.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_: string, value: unknown, { source = "" }: { source?: string }) =>
+    !Number.isSafeInteger(value) && /^-?\d+$/.test(source) ? BigInt(source) : value,
   );
 }
 
@@ -45,10 +43,9 @@ function typeName(value: unknown): string {
 
 /** Serializes a value. Members that are `undefined` are omitted. */
 export function stringify(root: unknown): string {
-  const prefix = (bigintPrefix ??= randomId());
   function replace(this: Record<string, unknown>, name: string, value: unknown): unknown {
     const original = this[name];
-    if (typeof original === "bigint") return prefix + original.toString();
+    if (typeof original === "bigint") return JSON.rawJSON(original.toString());
     if (typeof value === "number" && !Number.isFinite(value)) {
       throw unrepresentable(name, `${value}, which JSON cannot represent`, "use null, or omit the value");
     }
@@ -60,15 +57,13 @@ export function stringify(root: unknown): string {
     }
     return value;
   }
-  let text: string;
   try {
-    text = JSON.stringify(root, replace);
+    return JSON.stringify(root, replace);
   } catch (cause) {
     if (cause instanceof InvalidInputError) throw cause;
     const hint = "remove circular references and very deep nesting";
     throw new InvalidInputError("unrepresentable", "the value cannot be converted to JSON", hint, cause);
   }
-  return text.includes(prefix) ? text.replace(new RegExp(`"${prefix}(-?\\d+)"`, "g"), "$1") : text;
 }
 
 /** Serializes an event, and returns the dotted names of its dates, which become timestamps. */

@@ -12,6 +12,8 @@ test("values arrive unchanged, or are refused", async (t) => {
   const events = [
     { id: 2n ** 63n - 1n, list: [-(2n ** 70n), 9007199254740991], text: '"9007199254740993\\', float: 0.1 + 0.2 },
     { nested: { empty: {}, none: null, list: [{ a: [] }] }, text: "Zoë \u{1f680}\n\u2028", large: 1.5e300 },
+    { least: 2n ** 53n },
+    { negative: -(2n ** 53n), digits: "9007199254740993", text: "Zoë \u{1f680}", float: 1e21 },
     JSON.parse('{"__proto__":{"admin":true}}'),
     { quotes: '"'.repeat(300_000), id: 9007199254740993n },
   ];
