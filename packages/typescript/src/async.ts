@@ -14,7 +14,7 @@ const abortCallbacks = new WeakMap<AbortSignal, Set<() => void>>();
 /**
  * Calls back when a signal aborts, or immediately if it has. Returns a function that removes the callback.
  *
- * A signal gets only one listener, because Node warns about more than ten.
+ * A signal gets only one listener, because Node searches all of them whenever one is added.
  */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
   if (signal?.aborted) callback();
@@ -30,7 +30,12 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
   return () => callbacks.delete(callback);
 }
 
-/** An abort controller that follows other signals until it is released. In Node 20, `AbortSignal.any` leaks memory. */
+/**
+ * An abort controller that follows other signals until it is released.
+ *
+ * A signal from `AbortSignal.any` cannot be released. It would abort a stream that has outlived its call, and with a
+ * listener it would stay in memory as long as the client.
+ */
 export class Scope extends AbortController {
   readonly #removers: (() => void)[];
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -59,8 +64,8 @@ export class Scope extends AbortController {
 /** Waits for a promise, but no longer than until the signal aborts. */
 export async function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (!signal) return promise;
-  let remove = (): void => undefined;
-  const aborted = new Promise<never>((_, reject) => (remove = onAbort(signal, () => reject(signal.reason as Error))));
+  const { promise: aborted, reject } = Promise.withResolvers<never>();
+  const remove = onAbort(signal, () => reject(signal.reason));
   try {
     return await Promise.race([aborted, promise]);
   } finally {
@@ -70,8 +75,8 @@ export async function abortable<T>(promise: Promise<T>, signal: AbortSignal | un
 
 /** In Node, a wait in the background does not keep the process running. */
 export async function sleep(milliseconds: number, signal?: AbortSignal, { isBackground = false } = {}): Promise<void> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds)));
+  const { promise: elapsed, resolve } = Promise.withResolvers<void>();
+  const timer = setTimeout(resolve, milliseconds);
   if (isBackground) (timer as { unref?: () => void } | undefined)?.unref?.();
   try {
     await abortable(elapsed, signal);
@@ -85,8 +90,8 @@ export class Condition {
   readonly #waiters = new Set<() => void>();
 
   async wait(signal?: AbortSignal): Promise<void> {
-    let wake = (): void => undefined;
-    const woken = new Promise<void>((resolve) => this.#waiters.add((wake = resolve)));
+    const { promise: woken, resolve: wake } = Promise.withResolvers<void>();
+    this.#waiters.add(wake);
     try {
       await abortable(woken, signal);
     } finally {

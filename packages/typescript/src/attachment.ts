@@ -33,8 +33,7 @@ class Settlement {
   readonly nack: ({ number: number; reason: string | undefined } & NackFields)[] = [];
   /** Whether it has failed names. Several such lists could exceed the size of a call. */
   hasNames = false;
-  resolve: (isConfirmed: boolean) => void = () => undefined;
-  readonly isConfirmed = new Promise<boolean>((resolve) => (this.resolve = resolve));
+  readonly isConfirmed = Promise.withResolvers<boolean>();
 }
 
 /** The time for which a fetch waits at the gateway, which allows 25 s. */
@@ -138,7 +137,7 @@ export class Attachment {
     }
     add(settlement);
     if (!this.#isSettling) void this.#sendSettlements();
-    return settlement.isConfirmed;
+    return settlement.isConfirmed.promise;
   }
 
   async #sendSettlements(): Promise<void> {
@@ -146,10 +145,10 @@ export class Attachment {
     for (let next = this.#settlements.shift(); next; next = this.#settlements.shift()) {
       try {
         await this.#post({ ack: next.ack, nack: next.nack, max: 0 });
-        next.resolve(true);
+        next.isConfirmed.resolve(true);
       } catch (error) {
         this.#fail(error);
-        next.resolve(false);
+        next.isConfirmed.resolve(false);
       }
     }
     this.#isSettling = false;

@@ -94,8 +94,7 @@ export async function take(receiver, count) {
 
 /** Returns a promise, and the function that resolves it. */
 export function deferred() {
-  let resolve;
-  const promise = new Promise((done) => (resolve = done));
+  const { promise, resolve } = Promise.withResolvers();
   return [promise, resolve];
 }
 
