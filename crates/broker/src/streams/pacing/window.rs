@@ -25,6 +25,9 @@ const OVERDRAFT: u64 = 6;
 const OVERDRAFT_MESSAGES: usize = 4;
 /// The time that events may spend in queues, in addition to half of the base.
 const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(150);
+/// Above this base, the rule would at most double a window, and its ramp would delay a burst by seconds. Such a window
+/// grows fourfold while the path has no queue at all.
+const LONG_PATH: Duration = Duration::from_millis(300);
 /// The base of a window that has collapsed is measured again after this long, and after at least 20 round trips.
 const BASE_LIFETIME: Duration = Duration::from_secs(10);
 /// A window has collapsed if it holds no more than this many bytes, or this many messages.
@@ -116,7 +119,9 @@ impl Account {
     fn adapt(&mut self, in_flight: u64, round_trip: Duration, base: Duration, may_shrink: bool) {
         let scaled = u128::from(in_flight) * (base + allowance(base)).as_micros() / round_trip.as_micros().max(1);
         let mut estimate = scaled.min(4 * u128::from(in_flight)) as u64;
-        if round_trip - base < allowance(base) / 4 {
+        if base > LONG_PATH && round_trip - base < allowance(base) / 16 {
+            estimate = 4 * in_flight;
+        } else if round_trip - base < allowance(base) / 4 {
             estimate = estimate.max(2 * in_flight);
         }
         estimate += MIN_PROBE_SPACING;

@@ -38,7 +38,7 @@ fn a_burst_beyond_the_window_arrives_whole() {
         let (mut world, hub, leaf) = site(SECOND * 6 / 10);
         world.publish_in(mode, hub, 0);
         burst(&mut world, hub, mode, (1..=70_000).map(|x| event("x", x)));
-        world.advance(10 * SECOND);
+        world.advance(5 * SECOND);
         assert!(world.values(leaf, 1).into_iter().eq(1..=70_000), "{mode:?}: {}", world.values(leaf, 1).len());
     }
 }
