@@ -148,7 +148,10 @@ impl Streams {
             reached += local.clients.deliver_to_clients(id, event, stream, latest, age, net);
             self.note_delivered(event);
         }
-        if self.durables.has_durable_subscriptions() {
+        // The margin of the request reaches into the last run, whose copies may be in the log.
+        let may_be_stored =
+            stream == Stream::Reliable && latest <= net.cx.started_at && self.readers.lacks_reliable_positions(&net.cx);
+        if self.durables.has_durable_subscriptions() && !may_be_stored {
             let arrival = Arrival { id, stream: Some(stream), event, latest, least_age: running, age };
             reached += self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx);
         }

@@ -29,6 +29,12 @@ impl Readers {
         self.store(Stream::ALL.into_iter().filter_map(offset), journal, cx);
     }
 
+    /// Whether release 0.1.7 has written this leaf's log, and has stored the reliable events without their positions.
+    pub(crate) fn lacks_reliable_positions(&self, cx: &Context) -> bool {
+        let has_caught_up = |stream| self.cursors.contains_key(&cx.own_stream(stream));
+        has_caught_up(Stream::Durable) && !has_caught_up(Stream::Reliable)
+    }
+
     /// Drops the positions of a leaf's feed, also from the log.
     pub(crate) fn forget_positions(&mut self, stream: Stream, journal: &mut Journal, cx: &mut Context) {
         let own = cx.own_stream(Stream::Reliable);
