@@ -234,8 +234,14 @@ impl History {
 
     /// Records a subscription request, which replaces one of the same name. Returns the number for [`History::answer`].
     pub fn subscribe(&mut self, client: usize, name: Arc<str>, filter: Filter) -> u64 {
+        let number = self.request(client, name, filter);
+        self.end_replaced(number);
+        number
+    }
+
+    /// Like [`History::subscribe`], but the replaced subscription may receive events until [`History::end_replaced`].
+    pub(crate) fn request(&mut self, client: usize, name: Arc<str>, filter: Filter) -> u64 {
         self.withdraw(client, &name);
-        self.withdrawn(client, &name);
         let number = self.next_subscription;
         self.next_subscription += 1;
         let subscription = Subscription {
@@ -251,6 +257,17 @@ impl History {
         self.subscriptions.insert(number, subscription);
         self.of_client.entry(client).or_default().insert(number);
         number
+    }
+
+    /// Records that a request has reached its broker, which ends the earlier subscriptions of that name.
+    pub(crate) fn end_replaced(&mut self, number: u64) {
+        let Some(Subscription { client, name, .. }) = self.subscriptions.get(&number) else { return };
+        let name = name.clone();
+        for earlier in self.of_client[client].range(..number) {
+            if let Some(replaced) = self.subscriptions.get_mut(earlier).filter(|it| it.name == name) {
+                replaced.withdrawn.get_or_insert(self.moment);
+            }
+        }
     }
 
     /// Records a subscription's confirmation. `in_force` is false if it has not yet reached all brokers.

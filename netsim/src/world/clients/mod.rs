@@ -361,7 +361,9 @@ impl World {
         self.clients[client].subscriptions.insert(name.clone(), filter.clone());
         self.clients[client].session?;
         self.note(|| WorkloadEntry::Subscribe { client, name: name.clone(), filter: filter.clone() });
-        let number = self.oracle.history.subscribe(client, name.clone(), filter.clone());
+        let number = self.oracle.history.request(client, name.clone(), filter.clone());
+        // A suspended broker first handles the earlier publications, with the earlier filter.
+        self.when_awake(self.clients[client].host, move |world| world.oracle.history.end_replaced(number));
         self.ask(client, PendingRequest::Subscription { number, asked: self.now }, Command::Subscribe { name, filter })
     }
 
