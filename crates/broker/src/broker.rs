@@ -365,6 +365,11 @@ impl Broker {
         self.net.interest.local().postpones_withdrawals()
     }
 
+    /// Whether this leaf has a path to the core, and its statement has no answer yet. This method is internal to Enroute.
+    pub fn has_unconfirmed_path(&self) -> bool {
+        self.net.cx.config.leaf && self.net.interest.has_path_to_core() && !self.net.has_confirmed_path()
+    }
+
     /// The number of local and remote filters that an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A link's backlog is reported as the cause of a timeout only if it exceeds this.
 const CONGESTION_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// A network has converged after this time without activity. It exceeds the longest retry delay.
+/// A network has converged after this time without activity. It exceeds the retry delays, except for that of a statement.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 /// The extra time for a network that has missed its limit, so that all its events can still be judged.
@@ -122,7 +122,7 @@ impl World {
         loop {
             let next = self.scheduler.next_time();
             let has_work = self.scheduler.has_work() || !self.background_stops.is_empty();
-            if !has_work && self.clients.open.is_empty() && !self.can_leaf_attach() {
+            if !has_work && self.clients.open.is_empty() && !self.can_leaf_attach() && !self.has_unconfirmed_path() {
                 let quiet_at = self.scheduler.last_activity.max(start) + quiet;
                 // A broker without links narrows its scope without any output, and may be in the pause after that.
                 let pause_end = quiet_at + self.settings.config.scope_pause;
@@ -162,6 +162,11 @@ impl World {
             self.converge(QUIET_PERIOD, None)?;
         }
         Ok(())
+    }
+
+    /// Whether a leaf will repeat a lost statement. The pause before that can exceed the quiet period.
+    fn has_unconfirmed_path(&self) -> bool {
+        self.hosts.iter().filter_map(|host| host.core.as_ref()).any(|core| core.has_unconfirmed_path())
     }
 
     fn has_limited_rates(&self) -> bool {

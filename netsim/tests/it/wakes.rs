@@ -97,6 +97,8 @@ fn a_site_uploads_and_receives_everything_although_statements_are_lost() {
     for seed in 0..size(12, 200) {
         let mut random = seeded(seed, "statements");
         let mut steps = beginning();
+        // The pauses between lost statements can exceed the default limit of the first `settle`.
+        steps.insert(0, "'settle', within_ms = 600_000".into());
         steps.push("'subscribe-durably', client = 'sensor', name = 'commands', filter = 'n >= 100'".into());
         steps.push("'settle', within_ms = 600_000".into());
         for n in 0..6 {
