@@ -92,6 +92,7 @@ impl Outbox {
             self.fronts.insert(flow, waiting.next_event().filter(|_| self.can_share));
             if flow.is_feed() {
                 self.feed = Some(flow);
+                self.window.serves_feed = true;
             }
         }
         queue.push_back(waiting);

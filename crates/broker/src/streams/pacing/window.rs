@@ -25,8 +25,9 @@ const OVERDRAFT: u64 = 6;
 const OVERDRAFT_MESSAGES: usize = 4;
 /// The time that events may spend in queues, in addition to half of the base.
 const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(150);
-/// Above this base, the rule would at most double a window, and its ramp would delay a burst by seconds. Such a window
-/// grows fourfold while the path has no queue at all.
+/// Above this base, the rule would at most double a window, and its ramp would delay a burst by seconds. The window of
+/// a feed then grows fourfold while the path has no queue at all. Other windows must not, because the members of a convoy
+/// can measure each other's queue as their base.
 const LONG_PATH: Duration = Duration::from_millis(300);
 /// The base of a window that has collapsed is measured again after this long, and after at least 20 round trips.
 const BASE_LIFETIME: Duration = Duration::from_secs(10);
@@ -116,10 +117,10 @@ impl Account {
     }
 
     /// Applies the rule.
-    fn adapt(&mut self, in_flight: u64, round_trip: Duration, base: Duration, may_shrink: bool) {
+    fn adapt(&mut self, in_flight: u64, round_trip: Duration, base: Duration, may_shrink: bool, serves_feed: bool) {
         let scaled = u128::from(in_flight) * (base + allowance(base)).as_micros() / round_trip.as_micros().max(1);
         let mut estimate = scaled.min(4 * u128::from(in_flight)) as u64;
-        if base > LONG_PATH && round_trip - base < allowance(base) / 16 {
+        if serves_feed && base > LONG_PATH && round_trip - base < allowance(base) / 16 {
             estimate = 4 * in_flight;
         } else if round_trip - base < allowance(base) / 4 {
             estimate = estimate.max(2 * in_flight);
@@ -151,6 +152,8 @@ pub(super) struct SendWindow {
     /// The number of timeouts since the last echo.
     timeouts: u32,
     last_message_bytes: u64,
+    /// See [`LONG_PATH`].
+    pub(super) serves_feed: bool,
 }
 
 impl SendWindow {
@@ -273,8 +276,8 @@ impl SendWindow {
             // Few bytes in flight say nothing about the path, unless even those are delayed.
             let is_delayed = round_trip - base > allowance(base);
             let has_ceded = probe.own.in_flight < probe.total.in_flight;
-            self.total.adapt(probe.total.in_flight, round_trip, base, is_delayed);
-            self.own.adapt(probe.own.in_flight, round_trip, base, is_delayed && !has_ceded);
+            self.total.adapt(probe.total.in_flight, round_trip, base, is_delayed, self.serves_feed);
+            self.own.adapt(probe.own.in_flight, round_trip, base, is_delayed && !has_ceded, self.serves_feed);
             // A path that has become longer, or is loaded by others, would otherwise keep the window at its minimum.
             if is_delayed && self.has_collapsed() && now.since(measured_at) > BASE_LIFETIME.max(20 * base) {
                 self.phase = Phase::Draining;
