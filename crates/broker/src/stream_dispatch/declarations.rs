@@ -60,6 +60,10 @@ impl Streams {
     /// declared one.
     pub(super) fn review_unheard_runs(&mut self, source: BrokerId, local: &Recipients, net: &mut Network) {
         let origin = (source, Stream::Reliable);
+        let has_ended_run = self.journal.roster_record(source).is_some_and(|it| it.entry.ended_run().is_some());
+        if source == net.cx.identity.id && has_ended_run {
+            self.reliable_feeds.add_replay_source(source, base!(self), net);
+        }
         if self.roster.take_ended_run(source)
             && let Some(skipped) = self.readers.unheard_run(source, &self.journal, &net.cx)
         {

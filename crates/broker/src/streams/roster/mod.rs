@@ -399,7 +399,12 @@ impl Roster {
             entry.revision.number = revision.number.saturating_add(1);
         }
         if let Some(earlier) = journal.roster_record(id) {
+            let stated = entry.reliable_end;
             entry.inherit_reliable_end(&earlier.entry);
+            // A hub without a log has to learn of its last run, of which its leaves may never have heard.
+            if id == from && stated.is_unset() && entry.ended_run().is_some() {
+                entry.revision.number = revision.number.saturating_add(1);
+            }
         }
         let is_corrected = entry.revision != revision;
         self.put(entry, (!is_corrected).then_some(from), journal, net);
