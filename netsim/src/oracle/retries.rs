@@ -29,6 +29,11 @@ impl Retries {
         self.rejections.insert(at, (now, retry));
     }
 
+    /// Forgets a rejection that the broker has refused.
+    pub(crate) fn withdraw(&mut self, at: Position) {
+        self.rejections.remove(&at);
+    }
+
     pub(crate) fn deliver(&mut self, at: Position, key: Option<String>, now: Time) -> Checked {
         let last = key.and_then(|key| self.last_of_key.insert(key, at));
         require(last <= Some(at), "delivered an event after a later one of its key")?;

@@ -51,15 +51,20 @@ enum Request {
     Edit,
     Confirm,
     Acknowledge(Vec<(Position, Arc<str>)>),
+    /// Rejects a message, apart from the names that are done.
+    FailNames {
+        at: Position,
+        done: Vec<(Position, Arc<str>)>,
+    },
     Other,
 }
 
 impl Set {
-    /// Records a worker's success with some names, and returns the purpose of the request that reports it.
-    fn process(&mut self, at: Position, names: Vec<Arc<str>>) -> Request {
+    /// Records a worker's success with some names, and returns each with its message.
+    fn process(&mut self, at: Position, names: Vec<Arc<str>>) -> Vec<(Position, Arc<str>)> {
         let names: Vec<_> = names.into_iter().map(|name| (at, name)).collect();
         self.oracle.processed.extend(names.clone());
-        Request::Acknowledge(names)
+        names
     }
 }
 
@@ -156,8 +161,14 @@ impl World {
         match output {
             _ if !self.filter_sets.at(host).connections.contains(&client) => {}
             Output::DeliverDurably { at, delivery, .. } => self.on_set_message(host, client, at, &delivery),
-            // The client waits for the broker's restart. No gap excuses a missing match.
-            Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } | Output::Gap { .. } => {}
+            // The client waits for the broker's restart.
+            Output::Reply { request, reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => {
+                if let Request::FailNames { at, .. } = self.filter_sets.requests[request.0 as usize - 1] {
+                    self.filter_sets.at(host).retries.withdraw(at);
+                }
+            }
+            // No gap excuses a missing match.
+            Output::Gap { .. } => {}
             Output::Reply { request, reply: Reply::Stored | Reply::InForce { .. } | Reply::Partial { .. }, .. }
             | Output::Reply { request, reply: Reply::Count(_) | Reply::RefusedFilters(_), .. } => {
                 self.on_set_reply(host, client, self.filter_sets.requests[request.0 as usize - 1].clone());
@@ -182,7 +193,7 @@ impl World {
                 self.oracle.history.count("set_edits");
                 self.send_next_edit(host, client);
             }
-            Request::Acknowledge(names) => set.oracle.acknowledged.extend(names),
+            Request::Acknowledge(done) | Request::FailNames { done, .. } => set.oracle.acknowledged.extend(done),
             Request::Other => {}
         }
     }
@@ -203,7 +214,7 @@ impl World {
     }
 
     fn settle_set_message(&mut self, host: usize, client: ClientId, at: Position, names: Vec<Arc<str>>) {
-        let (purpose, command) = match self.random.random_range(0..10) {
+        let done = match self.random.random_range(0..10) {
             _ if !self.filter_sets.at(host).connections.contains(&client) => return,
             0 => {
                 self.oracle.history.count("set_workers_crashed");
@@ -213,9 +224,10 @@ impl World {
             }
             1 => return self.reject_set_message(host, client, Request::Other, at, None),
             2..6 => return self.fail_some_names(host, client, at, names),
-            _ => (self.filter_sets.at(host).process(at, names), Command::Acknowledge { name: name_of(host), upto: at }),
+            _ => self.filter_sets.at(host).process(at, names),
         };
-        let request = self.filter_sets.request(purpose);
+        let request = self.filter_sets.request(Request::Acknowledge(done));
+        let command = Command::Acknowledge { name: name_of(host), upto: at };
         self.feed(host, Input::Command { client, request, command });
     }
 
@@ -225,7 +237,7 @@ impl World {
             self.oracle.history.count("set_partial_failures");
         }
         let names = failed.iter().map(|name| NameHash::of(name)).collect();
-        let purpose = self.filter_sets.at(host).process(at, done);
+        let purpose = Request::FailNames { at, done: self.filter_sets.at(host).process(at, done) };
         self.oracle.disturb();
         self.reject_set_message(host, client, purpose, at, Some(names));
     }
