@@ -249,7 +249,9 @@ impl Log<'_> {
             let has_witness = self.witnessed.contains(&number) || seen < at && received(number);
             // The gap that the witness reveals ends at the broker's next start.
             let is_beyond = || self.segments.has_started_between(seen, at) && is_told_up_to(seen);
-            has_witness && self.lost(other) == Some(cause) && self.has_forgotten(other) && !is_beyond()
+            // A second restore can bring back the record of that loss, and the witness then reveals nothing.
+            let is_news = || !is_beyond() && !self.segments.has_gap_only_for(seen, at);
+            has_witness && self.lost(other) == Some(cause) && self.has_forgotten(other) && is_news()
         };
         let has_gap_of_restore = match cause {
             Cause::AboveGap(start) => is_told_up_to(start) || !self.segments.has_started_at(start),

@@ -79,6 +79,11 @@ impl Segments {
         self.gaps.iter().filter(|(after, _)| *after < at).max()?.1
     }
 
+    /// Whether a recorded gap includes one position, and ends before another.
+    pub(crate) fn has_gap_only_for(&self, at: Position, later: Position) -> bool {
+        self.gaps.iter().any(|(after, until)| *after < at && until.is_some_and(|until| at <= until && until < later))
+    }
+
     /// Whether this log has a run that began after one position and no later than another.
     pub(crate) fn has_started_between(&self, after: Position, until: Position) -> bool {
         self.entries()
