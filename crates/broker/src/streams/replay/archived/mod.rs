@@ -68,6 +68,8 @@ pub(super) enum Detachment {
     Deleted,
     /// The source is only faster, so its absence is no loss.
     Shortcut,
+    /// The replay has skipped archived events that the source was to bring, so its absence is no loss either.
+    Skipped,
 }
 
 /// The events that the archive lacks according to an entry.
@@ -83,7 +85,8 @@ fn gap_in(ArchiveEntry { source, previous, at, kind, .. }: ArchiveEntry) -> Opti
 impl Reading {
     /// Detaches a source of which the archive lacks events, and returns whether it was attached.
     fn detach(&mut self, source: BrokerId) -> bool {
-        self.detached.insert(source, Detachment::Incomplete).is_none()
+        self.detached.get(&source) != Some(&Detachment::Skipped)
+            && self.detached.insert(source, Detachment::Incomplete).is_none()
     }
 }
 
@@ -280,7 +283,7 @@ impl Replays {
         let has_hole = is_detached && progress.offset < previous;
         let awaits_hole = has_hole
             && match reading.detached[&source] {
-                Detachment::Shortcut => true,
+                Detachment::Shortcut | Detachment::Skipped => true,
                 Detachment::Incomplete => is_new,
                 Detachment::Deleted => false,
             };
@@ -290,6 +293,9 @@ impl Replays {
             base.readers.is_reachable(source, base.sources, net)
         };
         if has_hole && (is_awaited || kind == EntryKind::Unreachable) || is_detached && is_awaited && !is_feed {
+            if item.event.is_some() {
+                reading.detached.insert(source, Detachment::Skipped);
+            }
             return;
         }
         let detachment = reading.detached.remove(&source);
