@@ -5,12 +5,13 @@
 //! 2. A forward step may mean that the machine was paused, and that all its other clocks have missed that time. An event
 //!    then seems to be older than subscriptions that it follows. The step therefore counts in favour of delivery.
 //!    So does the time of a peer whose lead over this broker's clock has grown, which shows the pause before the step.
-//!    A core broker also compares each peer with its own earlier time, so that one wrong clock does not hide the others.
+//!    Within one of its runs, a peer's uptime shows the same, however the wall clocks have been set.
 //! 3. The time at the start has measured the downtime before this run. It is refuted if the clock is set later, or if a
 //!    leaf's core broker states a later time.
 
+use crate::envelope::Clocks;
 use crate::envelope::reserved::attribute::MQTT_AT;
-use crate::{BrokerId, Time};
+use crate::{BrokerId, EventId, Time};
 use enroute_filter::{Event, ValueRef};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,8 +39,7 @@ pub(crate) struct WallClock {
     parent_offset: Option<i64>,
     /// The same for the last peer that has stated its time, plus the pauses since.
     peer_offset: Option<i64>,
-    /// The incarnation of each peer, and its last time minus the broker's time and all pauses until then.
-    leads: BTreeMap<BrokerId, (u64, i64)>,
+    leads: BTreeMap<BrokerId, Lead>,
     /// Whether the broker has had a link. A step before that has only set the clock of a machine that was booting.
     has_had_link: bool,
     /// Oldest first.
@@ -49,6 +49,16 @@ pub(crate) struct WallClock {
     /// The first value of `own_offset`.
     start_offset: Option<i64>,
     is_start_refuted: bool,
+}
+
+/// The clocks at a peer's last statement.
+#[derive(Clone, Copy, Debug)]
+struct Lead {
+    /// The incarnation of the peer.
+    run: u64,
+    /// Its uptime minus the broker's time and all pauses until then.
+    micros: i128,
+    own_offset: Option<i64>,
 }
 
 /// A step that may be a pause.
@@ -120,31 +130,30 @@ impl WallClock {
         }
     }
 
-    /// Applies rule 2 to the growth of one peer's lead, as far as no pause explains it yet. A peer that now agrees with
-    /// the machine's clock has only corrected its own. So may one that has restarted, as a device without a real-time
-    /// clock does.
-    pub(crate) fn compare_with_earlier(
-        &mut self,
-        (peer, run): (BrokerId, u64),
-        seconds: u64,
-        transit: Duration,
-        now: Time,
-    ) {
-        let Ok(time) = i64::try_from(seconds.saturating_mul(1_000_000)) else { return };
-        let offset = time.wrapping_sub_unsigned(now.0);
-        let lead = |clock: &WallClock| offset.saturating_sub_unsigned(clock.paused_since(Time(0)).as_micros() as u64);
-        let earlier = self.leads.get(&peer).filter(|(incarnation, _)| *incarnation == run);
-        let growth = earlier.and_then(|(_, earlier)| u64::try_from(lead(self).saturating_sub(*earlier)).ok());
-        let growth = Duration::from_micros(growth.unwrap_or(0));
+    /// Applies rule 2 to the uptime in a peer's statement, as far as no pause explains its lead yet. Returns whether it
+    /// has shown a pause.
+    pub(crate) fn compare_with_earlier(&mut self, id: EventId, clocks: Clocks, transit: Duration, now: Time) -> bool {
+        let offset_of = |seconds: u64| i128::from(seconds) * 1_000_000 - i128::from(now.0);
+        let Some(uptime) = clocks.uptime else { return false };
+        let lead = |clock: &WallClock| Lead {
+            run: id.incarnation,
+            micros: offset_of(uptime) - clock.paused_since(Time(0)).as_micros() as i128,
+            own_offset: clock.own_offset,
+        };
         let tolerance = LEAD_TOLERANCE + transit;
-        let agrees = self.own_offset.is_some_and(|own| Duration::from_micros(own.abs_diff(offset)) <= tolerance);
-        if growth > tolerance && !agrees {
-            self.note_pause(growth + tolerance, now);
-        }
-        self.leads.insert(peer, (run, lead(self)));
+        let agrees =
+            |offset: i128| self.own_offset.is_some_and(|own| offset.abs_diff(own.into()) <= tolerance.as_micros());
+        // A clock that was not set meanwhile and is still right has missed nothing, so a statement was only delayed.
+        let is_right = |it: &Lead| it.own_offset.is_some_and(|it| agrees(it.into())) && agrees(offset_of(clocks.wall));
+        let earlier = self.leads.get(&id.origin).filter(|it| it.run == id.incarnation && !is_right(it));
+        let growth = earlier.and_then(|earlier| u64::try_from(lead(self).micros - earlier.micros).ok());
+        let growth = Duration::from_micros(growth.unwrap_or(0));
+        let is_pause = growth > tolerance && self.note_pause(growth + tolerance, now);
+        self.leads.insert(id.origin, lead(self));
         if self.leads.len() > MAX_LEADS {
             self.leads.pop_first();
         }
+        is_pause
     }
 
     /// Applies rule 3 to the time of the core broker. An earlier one proves nothing, because it may have been delayed.
@@ -288,14 +297,38 @@ mod tests {
         assert_eq!(clock.paused_since(Time(0)), HOUR + LEAD_TOLERANCE);
     }
 
+    /// Passes the statement of a peer, and returns whether its uptime has shown a pause.
+    fn hear(clock: &mut WallClock, run: u64, wall: Duration, uptime: Duration) -> bool {
+        let id = EventId { origin: BrokerId(7), incarnation: run, sequence: 1 };
+        let clocks = Clocks { wall: wall.as_secs(), uptime: Some(uptime.as_secs()) };
+        clock.compare_with_earlier(id, clocks, Duration::ZERO, Time(0))
+    }
+
     #[test]
-    fn the_lead_of_a_slow_peer_shows_a_pause_only_within_one_of_its_runs() {
-        for (run, expected) in [(1, HOUR + LEAD_TOLERANCE), (2, Duration::ZERO)] {
+    fn the_uptime_of_a_peer_shows_a_pause_within_one_run_however_its_clock_is_set() {
+        for wall in [Duration::ZERO, TODAY - 3 * HOUR, TODAY + 3 * HOUR] {
+            for (run, uptime, is_pause) in [(1, 2 * HOUR, true), (2, 2 * HOUR, false), (1, HOUR, false)] {
+                let mut clock = WallClock::default();
+                clock.set(TODAY, Time(0));
+                hear(&mut clock, 1, TODAY, HOUR);
+                assert_eq!(hear(&mut clock, run, wall, uptime), is_pause);
+                assert!(!hear(&mut clock, run, wall, uptime));
+                assert_eq!(clock.paused_since(Time(0)), if is_pause { HOUR + LEAD_TOLERANCE } else { Duration::ZERO });
+            }
+        }
+    }
+
+    #[test]
+    fn a_right_clock_refutes_a_pause_unless_it_was_set() {
+        for step in [Duration::ZERO, HOUR] {
             let mut clock = WallClock::default();
             clock.set(TODAY, Time(0));
-            clock.compare_with_earlier((BrokerId(7), 1), (TODAY - 3 * HOUR).as_secs(), Duration::ZERO, Time(0));
-            clock.compare_with_earlier((BrokerId(7), run), (TODAY - 2 * HOUR).as_secs(), Duration::ZERO, Time(0));
-            assert_eq!(clock.paused_since(Time(0)), expected);
+            clock.note_link();
+            // The step only catches up with this fast peer, so it does not count by itself.
+            clock.compare_with_peer((TODAY + 2 * HOUR).as_secs(), Duration::ZERO, false, Time(0));
+            hear(&mut clock, 1, TODAY, HOUR);
+            clock.set(TODAY + step, Time(0));
+            assert_eq!(hear(&mut clock, 1, TODAY + step, 2 * HOUR), !step.is_zero());
         }
     }
 

@@ -60,7 +60,7 @@ pub(crate) use retained::{
 };
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
-pub(crate) use signal::{Inquiry, LagReport, Missed, Request, Signal};
+pub(crate) use signal::{Clocks, Inquiry, LagReport, Missed, Request, Signal};
 pub(crate) use statement::Statement;
 pub(crate) use stored::{AskStored, Awaited, Stored};
 pub(crate) use stream::{

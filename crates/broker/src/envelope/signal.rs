@@ -15,7 +15,7 @@
 //! | partition | its age in microseconds; no number once the partition has ended |
 //! | lag | head; the microseconds for which the next event has waited, if it is live |
 //! | audited | id, the microseconds since the request |
-//! | statement | kind and number of an echo that answers no probe; the last hop, the bits of the statement; a core broker's time may follow |
+//! | statement | kind and number of an echo that answers no probe; the last hop, the bits of the statement; the [`Clocks`] of its origin may follow |
 //! | unknown ages | source, first, last |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
@@ -170,8 +170,7 @@ pub(crate) enum Signal {
     Statement {
         hop: BrokerId,
         stated: Statement,
-        /// The wall clock of a core broker, in seconds since 1970.
-        time: Option<u64>,
+        clocks: Option<Clocks>,
     },
     /// The ages of these events, which follow, lack a downtime.
     UnknownAges(EventRange),
@@ -202,14 +201,24 @@ impl Request {
     }
 }
 
+/// The clocks of the broker that has made a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Clocks {
+    /// The seconds since 1970. A leaf whose clock is not set states 0.
+    pub(crate) wall: u64,
+    /// The seconds since the start of its run, on the monotonic clock. Release 0.1.7 omits them.
+    pub(crate) uptime: Option<u64>,
+}
+
 impl Signal {
     /// The kind, and the numbers that follow it.
     pub(super) fn numbers(&self) -> (u64, SmallVec<u64, 8>) {
         match self {
             Signal::Probe(number) => (PROBE, SmallVec::from([*number])),
             Signal::Echo(number) => (ECHO, SmallVec::from([*number])),
-            Signal::Statement { hop, stated, time } => {
-                (ECHO, [NO_PROBE, hop.0, stated.0].into_iter().chain(*time).collect())
+            Signal::Statement { hop, stated, clocks } => {
+                let clocks = clocks.iter().flat_map(|it| [it.wall].into_iter().chain(it.uptime));
+                (ECHO, [NO_PROBE, hop.0, stated.0].into_iter().chain(clocks).collect())
             }
             Signal::UnknownAges(range) => (UNKNOWN_AGES, range.numbers().into_iter().collect()),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
@@ -248,7 +257,7 @@ impl Signal {
                 NO_PROBE => Signal::Statement {
                     hop: BrokerId(numbers.number()?),
                     stated: numbers.statement(),
-                    time: numbers.number(),
+                    clocks: numbers.number().map(|wall| Clocks { wall, uptime: numbers.number() }),
                 },
                 number => Signal::Echo(number),
             },

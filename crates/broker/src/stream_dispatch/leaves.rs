@@ -120,7 +120,7 @@ impl Streams {
                         return;
                     }
                 }
-                self.on_signal(from, [own; 2], signal, local, net)
+                self.on_signal(frame.id, [own; 2], signal, local, net)
             }
             _ => net.cx.counters.strays += 1,
         }
@@ -238,8 +238,8 @@ impl Streams {
                 }
             }
         }
-        if let StreamMessage::Signal(Signal::Statement { stated, time, .. }) = message {
-            on_statement_from_leaf(link, &frame, stated, time, net);
+        if let StreamMessage::Signal(Signal::Statement { stated, clocks, .. }) = message {
+            on_statement_from_leaf(link, &frame, stated, clocks, net);
             if net.interest.uplink.is_none() && !stated.has_plain_feeds() {
                 OldLeaves::on_statement(leaf, &mut self.pacer, net);
             }
@@ -296,7 +296,7 @@ impl Streams {
             StreamMessage::Relay(request) => self.replays.relay_to_leaf(leaf, request, base!(self), net),
             StreamMessage::RelayAck { feed, number } => self.replays.on_relay_ack(leaf, feed, number, base!(self), net),
             StreamMessage::Ack { upto } => replays_in!(self, stream).on_feed_ack(leaf, upto, base!(self), net),
-            StreamMessage::Signal(signal) => self.on_signal(leaf, [origin; 2], signal, local, net),
+            StreamMessage::Signal(signal) => self.on_signal(frame.id, [origin; 2], signal, local, net),
             _ => {}
         }
     }

@@ -306,7 +306,7 @@ impl Streams {
                     self.check_stand_in(theirs.0, net);
                 }
             }
-            StreamMessage::Signal(signal) => self.on_signal(from, [requested, theirs], signal, local, net),
+            StreamMessage::Signal(signal) => self.on_signal(id, [requested, theirs], signal, local, net),
             // These travel only between leaf brokers and their parents.
             StreamMessage::Offer { .. }
             | StreamMessage::Feed(_)
@@ -327,12 +327,13 @@ impl Streams {
     /// Handles a signal. One from a requester concerns the stream `requested`, and one from a source `theirs`.
     fn on_signal(
         &mut self,
-        from: BrokerId,
+        id: EventId,
         [requested, theirs]: [Origin; 2],
         signal: Signal,
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        let from = id.origin;
         let (stream, is_leaf) = (requested.1, net.interest.uplink.is_some());
         let is_from_leaf = !is_leaf && net.interest.leaves.link_to_source(from).is_some();
         match signal {
@@ -388,8 +389,10 @@ impl Streams {
             Signal::UnknownAges(range) if !is_from_leaf || range.source == from => {
                 self.journal.mark_unknown_ages(range, &mut net.cx)
             }
-            Signal::Statement { stated, time, .. } if is_leaf => self.on_path_confirmed(from, stated, time, local, net),
-            Signal::Statement { stated, time, .. } => self.on_statement_from_peer(from, stated, time, net),
+            Signal::Statement { stated, clocks, .. } if is_leaf => {
+                self.on_path_confirmed(id, stated, clocks, local, net)
+            }
+            Signal::Statement { stated, clocks, .. } => self.on_statement_from_peer(id, stated, clocks, net),
             Signal::Roster(message) if is_leaf => {
                 self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)
             }

@@ -1,13 +1,13 @@
 //! The consequences of [statements](crate::streams::statements).
 
 use super::Streams;
-use crate::envelope::{Signal, Statement, StreamEnvelope, StreamMessage};
+use crate::envelope::{Clocks, Signal, Statement, StreamEnvelope, StreamMessage};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::roster::say_hello;
 use crate::streams::shared::core_of;
 use crate::streams::statements::state_to_peer;
-use crate::{BrokerId, CloseReason, LinkId};
+use crate::{BrokerId, CloseReason, EventId, LinkId};
 
 impl Streams {
     /// Refuses a message on the link to a leaf if it shows an unsupported broker.
@@ -45,16 +45,17 @@ impl Streams {
     /// Handles the core broker's answer to this leaf's statement.
     pub(super) fn on_path_confirmed(
         &mut self,
-        core: BrokerId,
+        id: EventId,
         path: Statement,
-        time: Option<u64>,
+        clocks: Option<Clocks>,
         local: &Recipients,
         net: &mut Network,
     ) {
+        let core = id.origin;
         if core != core_of(net) {
             return;
         }
-        let is_clock_wrong = time.is_some_and(|time| self.compare_with_hub(time, net));
+        let is_clock_wrong = clocks.is_some_and(|clocks| self.compare_with_hub(id, clocks, net));
         let was_repeated = self.statements.on_answer(core, path, net);
         self.leaf_streams.on_path_confirmed(path.has_plain_feeds());
         if was_repeated {
@@ -70,30 +71,33 @@ impl Streams {
         self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
     }
 
-    /// Returns whether the time of this leaf's core broker has shown a pause, or has refuted the time of the start.
-    fn compare_with_hub(&mut self, time: u64, net: &mut Network) -> bool {
+    /// Returns whether the clocks of this leaf's core broker have shown a pause, or have refuted the time of the start.
+    fn compare_with_hub(&mut self, id: EventId, clocks: Clocks, net: &mut Network) -> bool {
         let (transit, cx) = (net.round_trip(core_of(net)), &mut net.cx);
         let was_refuted = cx.wall_clock.is_start_refuted();
-        cx.wall_clock.compare_with_core(time, cx.now);
+        cx.wall_clock.compare_with_core(clocks.wall, cx.now);
         self.journal.review_downtime(cx);
-        let was_paused = cx.wall_clock.compare_with_peer(time, transit, self.leaf_streams.has_outage(), cx.now);
+        let has_waited = self.leaf_streams.has_outage();
+        let mut was_paused = cx.wall_clock.compare_with_peer(clocks.wall, transit, has_waited, cx.now);
+        was_paused |= cx.wall_clock.compare_with_earlier(id, clocks, transit, cx.now);
         was_paused || cx.wall_clock.is_start_refuted() != was_refuted
     }
 
     /// Handles the signal with another core broker's statement, and answers its first.
     pub(super) fn on_statement_from_peer(
         &mut self,
-        from: BrokerId,
+        id: EventId,
         stated: Statement,
-        time: Option<u64>,
+        clocks: Option<Clocks>,
         net: &mut Network,
     ) {
-        if let Some(time) = time {
-            let run = net.router.topology().incarnation(from).unwrap_or_default();
+        let from = id.origin;
+        if let Some(clocks) = clocks {
             let transit = net.round_trip(from);
             let cx = &mut net.cx;
-            cx.wall_clock.compare_with_peer(time, transit, cx.now >= cx.started_at + cx.config.subscribe_wait, cx.now);
-            cx.wall_clock.compare_with_earlier((from, run), time, transit, cx.now);
+            let has_waited = cx.now >= cx.started_at + cx.config.subscribe_wait;
+            cx.wall_clock.compare_with_peer(clocks.wall, transit, has_waited, cx.now);
+            cx.wall_clock.compare_with_earlier(id, clocks, transit, cx.now);
         }
         if net.router.topology().route(from).is_some() {
             self.statements.note_peer(from, stated, net);

@@ -12,8 +12,8 @@
 
 use super::pacing::Pacer;
 use super::shared::core_of;
-use crate::context::Timer;
-use crate::envelope::{Signal, Statement, Stream, StreamMessage};
+use crate::context::{Context, Timer};
+use crate::envelope::{Clocks, Signal, Statement, Stream, StreamMessage};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::{BrokerId, CloseReason, EventFrame, LinkId, Problem, Time};
@@ -80,7 +80,8 @@ impl Statements {
 
     fn state_upwards(&self, net: &mut Network) {
         // A hub without other hubs has no further witness of its own pause.
-        let own = message(net.cx.statement(), net.cx.wall_clock.own_seconds(net.cx.now), net);
+        let clocks = own_clocks(net.cx.wall_clock.own_seconds(net.cx.now).unwrap_or(0), &net.cx);
+        let own = message(net.cx.statement(), Some(clocks), net);
         net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
         let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(MAX_DOUBLINGS));
         net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
@@ -189,10 +190,14 @@ fn is_current(broker: BrokerId, at: Time, net: &Network) -> bool {
     net.cx.now.since(at) < REPORT_TIME || net.router.topology().route(broker).is_some()
 }
 
+fn own_clocks(wall: u64, cx: &Context) -> Clocks {
+    Clocks { wall, uptime: Some(cx.now.since(cx.started_at).as_secs()) }
+}
+
 /// The message in which this broker passes on the statement of a path.
-fn message(path: Statement, time: Option<u64>, net: &Network) -> StreamMessage {
+fn message(path: Statement, clocks: Option<Clocks>, net: &Network) -> StreamMessage {
     let stated = path.through(net.cx.statement());
-    StreamMessage::Signal(Signal::Statement { hop: net.cx.identity.id, stated, time })
+    StreamMessage::Signal(Signal::Statement { hop: net.cx.identity.id, stated, clocks })
 }
 
 /// Passes the checked statement of a leaf upstream, or records and answers it at the core broker.
@@ -200,27 +205,27 @@ pub(crate) fn on_statement_from_leaf(
     link: LinkId,
     frame: &EventFrame,
     path: Statement,
-    time: Option<u64>,
+    clocks: Option<Clocks>,
     net: &mut Network,
 ) {
     let leaf = frame.id.origin;
     net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
         net.cx.confirmed.insert(leaf, path);
-        if let Some(time) = time {
+        if let Some(clocks) = clocks {
             let (transit, cx) = (net.round_trip(leaf), &mut net.cx);
             // A hub waits for no leaf, so it confirms subscriptions as soon as its start phase has ended.
             let has_waited = !net.router.is_starting() || cx.now >= cx.started_at + cx.config.subscribe_wait;
-            cx.wall_clock.compare_with_leaf(time, transit, has_waited, cx.now);
-            cx.wall_clock.compare_with_earlier((leaf, frame.id.incarnation), time, transit, cx.now);
+            cx.wall_clock.compare_with_leaf(clocks.wall, transit, has_waited, cx.now);
+            cx.wall_clock.compare_with_earlier(frame.id, clocks, transit, cx.now);
         }
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
-        let time = net.cx.wall_clock.seconds(net.cx.now);
-        let body = message(path, time, net).to_bytes(Stream::Durable, Some(leaf));
+        let own = net.cx.wall_clock.seconds(net.cx.now).map(|wall| own_clocks(wall, &net.cx));
+        let body = message(path, own, net).to_bytes(Stream::Durable, Some(leaf));
         let id = net.cx.next_control_id();
         net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
     } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-        let event = message(path, time, net).to_bytes(Stream::Durable, None);
+        let event = message(path, clocks, net).to_bytes(Stream::Durable, None);
         let frame = EventFrame { hop_limit, destinations: SmallVec::new(), id: frame.id, event };
         net.interest.forward_up(frame, &mut net.cx);
     }
@@ -243,7 +248,7 @@ pub(crate) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) 
 /// Sends a reader this broker's time, ahead of the ages in a response. The reader may have been paused.
 pub(crate) fn state_time(to: BrokerId, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
     if let Some(time) = net.cx.wall_clock.seconds(net.cx.now).filter(|_| to != net.cx.identity.id) {
-        let own = message(net.cx.statement(), Some(time), net);
+        let own = message(net.cx.statement(), Some(own_clocks(time, &net.cx)), net);
         pacer.send_message(to, net.cx.own_stream(stream), &own, net);
     }
 }
