@@ -135,7 +135,8 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let (latest, age) = (net.cx.latest_publish_time(running), self.leaf_streams.total_age(stream, running));
+        let latest = self.readers.date_event((id.origin, stream), running, &net.cx);
+        let age = self.leaf_streams.total_age(stream, running);
         self.durables.retained.note_late(event, latest, &self.journal, &net.cx);
         self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
         let mut reached = 0;
@@ -194,7 +195,8 @@ impl Streams {
         } else {
             self.readers.advance(origin, resume, journal, cx)
         };
-        let (gap, latest) = (gap_of(origin.0, [after, resume], lost), cx.latest_publish_time(age));
+        let gap = gap_of(origin.0, [after, resume], lost);
+        let latest = cx.latest_publish_time(age).max(self.readers.published_by(origin));
         if stream == Stream::Reliable {
             // The proxy can learn of a run after a later one has ended.
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, cx);

@@ -420,8 +420,8 @@ impl Streams {
         if let Some(age) = age {
             self.readers.lags.note((id.origin, stream), age.running, net.cx.now);
         }
-        let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
         let (origin, at) = ((id.origin, stream), Position::from(id));
+        let latest = age.map_or(Time(u64::MAX), |age| self.readers.date_event(origin, age.running, &net.cx));
         let waited = || self.readers.leaf_delay(origin, at).unwrap_or_else(|| self.sources.delay_of(origin, at));
         let age = age.unwrap_or_else(|| Age { downtime: waited(), ..Age::default() });
         let proxy = self.readers.proxy_or_source(origin);
@@ -466,6 +466,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let gap = gap_of(origin, between, lost);
+        let latest = latest.max(self.readers.published_by((origin, stream)));
         self.readers.note_gap((origin, stream), gap);
         self.old_leaves.queue_gap(stream, gap, latest);
         if stream == Stream::Reliable {

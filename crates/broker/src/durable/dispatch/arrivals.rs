@@ -27,7 +27,7 @@ pub(crate) struct Arrival<'a> {
     pub(crate) event: &'a Event,
     /// The latest possible time of publication. Subscriptions that were created later do not get it.
     pub(crate) latest: Time,
-    /// The age from which `latest` results. Unlike that time, it can reach back before the broker's start.
+    /// The least age of the event. Unlike `latest`, it can reach back before the broker's start.
     pub(crate) least_age: Duration,
     /// The age that counts towards its time to live.
     pub(crate) age: Duration,
@@ -68,7 +68,7 @@ impl Durables {
         if is_durable {
             self.backfills.owe(id, &excluded, cx.now);
         }
-        let cutoff = SetClock::read(cx).latest_publish_time(least_age, cx);
+        let cutoff = SetClock::read(cx).latest_publish_time(latest, least_age, cx);
         let mut hits = self.sets.matches(event, cutoff);
         excluded.extend(hits.extract_if(.., |hit| hit.names.is_empty()).map(|hit| hit.set));
         if names.is_empty() && hits.is_empty() && sessions.queued.is_empty() {

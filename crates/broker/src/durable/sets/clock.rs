@@ -24,9 +24,10 @@ impl SetClock {
         SetClock { id, now: cx.now + start }
     }
 
-    /// As [`Context::latest_publish_time`], on this clock.
-    pub(crate) fn latest_publish_time(self, age: Duration, cx: &Context) -> Time {
-        Time(self.now.0.saturating_sub(cx.wall_clock.least_elapsed(age, cx.now).as_micros() as u64))
+    /// Converts the `latest` time of a publication to this clock. Only its `age` reaches back before the broker's time.
+    pub(crate) fn latest_publish_time(self, latest: Time, age: Duration, cx: &Context) -> Time {
+        let elapsed = if latest > Time(0) { cx.now.since(latest) } else { cx.wall_clock.least_elapsed(age, cx.now) };
+        Time(self.now.0.saturating_sub(elapsed.as_micros() as u64))
     }
 
     /// Converts a time of this clock into the broker's time, which is 0 for an earlier incarnation.

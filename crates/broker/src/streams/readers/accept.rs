@@ -3,7 +3,7 @@
 use super::cursor::{Completion, Cursor, Downtime, LeafDelay, Phase, Presence};
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::common::Backoff;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, is_same_run};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
@@ -205,6 +205,7 @@ impl Readers {
             return None;
         }
         let has_left_run = cursor.move_to(at, net.cx.now);
+        cursor.published_by = net.cx.now;
         cursor.bytes += bytes;
         let follow_up = if at.incarnation < cursor.prompt.incarnation {
             // The restarted source did not have this event for its response, so it must validate the new position.
@@ -219,6 +220,23 @@ impl Readers {
             self.store_cursor_trail(origin, journal, &mut net.cx);
         }
         Some(follow_up)
+    }
+
+    /// Dates the event to which a cursor has just moved, and returns the latest time at which it can have been published.
+    ///
+    /// A pause that no clock has shown makes an age reach back too far. The order of the stream limits that, so a
+    /// subscription that was old enough for one event of a stream is old enough for all later ones.
+    pub(crate) fn date_event(&mut self, origin: Origin, age: Duration, cx: &Context) -> Time {
+        let latest = cx.latest_publish_time(age).max(self.published_by(origin));
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.published_by = latest;
+        }
+        latest
+    }
+
+    /// The latest time at which the last event that a cursor has accepted can have been published.
+    pub(crate) fn published_by(&self, origin: Origin) -> Time {
+        self.cursors.get(&origin).map_or(Time(0), |cursor| cursor.published_by)
     }
 
     /// Applies one message of a response, or a reminder of the last position. Returns `None` if it is ignored.

@@ -37,6 +37,8 @@ pub(crate) struct Cursor {
     pub(super) restored: Position,
     /// When the cursor last moved, or its source was given up.
     pub(super) active_at: Option<Time>,
+    /// The latest time at which the last event can have been published. No later one in the stream is older.
+    pub(super) published_by: Time,
     pub(super) phase: Phase,
     /// The number of the last fetch.
     pub(super) last_fetch: u64,
