@@ -2,7 +2,7 @@
 
 use super::storage_poll::Poll;
 use crate::common::Backoff;
-use crate::envelope::{Origin, Pushes, Stream};
+use crate::envelope::{Origin, PositionKind, Pushes, Stream, is_same_run};
 use crate::{BrokerId, Position, ReliableStatus, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, VecDeque};
@@ -251,7 +251,11 @@ impl Source {
             self.evicted.is_some_and(|evicted| evicted.at == at)
                 || self.events.binary_search_by_key(&at, |kept| kept.at).is_ok()
         };
-        Some(at.incarnation) <= self.leaf_incarnation && (stream == Stream::Reliable || is_known())
+        // A restored leaf can repeat an incarnation, with higher or lower numbers than the lost run had.
+        let may_be_other_run = at.is_entry()
+            && Some(at.incarnation) == self.leaf_incarnation
+            && !(self.head().is_entry() && is_same_run(at, self.head()));
+        Some(at.incarnation) <= self.leaf_incarnation && (stream == Stream::Reliable && !may_be_other_run || is_known())
     }
 
     pub(super) fn evict_oldest(&mut self) {
