@@ -5,7 +5,7 @@ use crate::common::FOREVER;
 use crate::common::PeerFilter;
 use crate::context::Context;
 use crate::envelope::{FeedGap, PositionKind, Stream, to_bookmark};
-use crate::journal::{READ_BYTES, ReadOwner, ReadResult};
+use crate::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::overlay::interest::Network;
 use crate::streams::archive::Item;
 use crate::streams::base::Base;
@@ -27,6 +27,15 @@ impl Replay {
     fn reach(&self, cx: &Context) -> Duration {
         self.earliest_start().map_or(self.since, |start| self.since.min(start + START_MARGIN))
             + cx.longest_since(self.created)
+    }
+
+    /// Whether the rest of the scan may cross entries that damage has taken.
+    fn may_reach_damage(&self, journal: &Journal, cx: &Context) -> bool {
+        let damaged = journal.archive().damaged_upto;
+        match self.reading.as_ref().and_then(|it| it.at) {
+            Some(at) => at < damaged,
+            None => journal.ledger().evicted_upto < damaged && self.reach(cx) >= cx.now.since(cx.started_at),
+        }
     }
 }
 
@@ -68,7 +77,7 @@ impl Replays {
     /// Chooses the start of a new replay.
     fn begin_scan(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let (is_new, reach) = (replay.earliest_start().is_some(), replay.reach(&net.cx));
+        let is_new = replay.earliest_start().is_some();
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::New) else { return };
         let own = reading.given.get(&net.cx.identity.id).filter(|_| !is_new);
         reading.at = own.and_then(|at| base.journal.place_of(*at, &net.cx));
@@ -89,11 +98,8 @@ impl Replays {
             reading.detached.extend(asked.into_iter().map(|source| (source, Detachment::Shortcut)));
             reading.at = absent.first().map(|_| Position::default());
         }
-        let damaged = base.journal.archive().damaged_upto;
-        let may_reach_damage =
-            base.journal.ledger().evicted_upto < damaged && reach >= net.cx.now.since(net.cx.started_at);
-        if reading.at.map_or(may_reach_damage, |at| at < damaged) {
-            self.on_entries_lost(key, damaged, base, net);
+        if reading.relies_on_bookmark && replay.may_reach_damage(base.journal, &net.cx) {
+            self.on_entries_lost(key, base.journal.archive().damaged_upto, base, net);
         }
         self.update_askers(key);
     }
@@ -111,11 +117,29 @@ impl Replays {
             if !self.replays.get(key).is_some_and(|replay| replay.can_read()) {
                 return false;
             }
+            self.cross_damage(key, item.at, base, net);
             self.visit(key, &item, base, net);
             self.move_scan(key, item.at);
         }
+        self.cross_damage(key, end, base, net);
         self.move_scan(key, end);
         true
+    }
+
+    /// Handles the damage before the next position of a scan without a bookmark. If the sources were detached any
+    /// earlier, the entries that the filter has skipped would look like holes.
+    fn cross_damage(&mut self, key: &Key, next: Position, base: &mut Base, net: &mut Network) {
+        let replay = self.replays.get(key).filter(|it| it.may_reach_damage(base.journal, &net.cx));
+        let Some(reading) = replay.and_then(|it| it.reading.as_ref()).filter(|it| !it.relies_on_bookmark) else {
+            return;
+        };
+        let index = base.journal.archive();
+        let ranges = base.journal.log_history().gaps.range(..next.min(index.damaged_upto));
+        let crossed = ranges
+            .filter(|(after, until)| reading.at < Some(**until) && index.entries.may_lie_between(**after, **until));
+        if let Some(until) = crossed.map(|(_, until)| index.damaged_upto.min(*until)).max() {
+            self.on_entries_lost(key, until, base, net);
+        }
     }
 
     fn move_scan(&mut self, key: &Key, at: Position) {
