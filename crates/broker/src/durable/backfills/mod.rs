@@ -19,7 +19,7 @@ use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Crossing, Received, Receiver, Subsystem};
 use crate::envelope::event_id;
 use crate::envelope::{PositionKind, Stream, Trail, is_same_run};
-use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit, Subscription};
 use crate::overlay::interest::Network;
 use crate::streams::base::base;
 use crate::streams::replay::{AsksLeaves, Key, Namespace, ReplayOptions, ReplayRequest, Replays, Selection};
@@ -229,11 +229,21 @@ impl Backfills {
         }
     }
 
+    /// Whether a subscription gets an event from its backfill, and not from the stream.
+    pub(super) fn has_passed(&self, name: &Arc<str>, subscription: &Subscription, id: EventId) -> bool {
+        // A cursor that was led back can find that the source still has the backfill's run.
+        let has_read = |&(last, defined_at): &(Position, Position)| {
+            defined_at == subscription.defined_at && is_same_run(last, id.into()) && Position::from(id) <= last
+        };
+        subscription.is_backfilled(id)
+            || !self.abandoned.is_empty() && self.abandoned.get(&(name.clone(), id.origin)).is_some_and(has_read)
+    }
+
     /// Excludes the subscriptions whose backfills have passed an event, even if it does not match them. A later change
     /// of filter would deliver it after its successors.
     pub(super) fn exclude_overtakers(&self, id: EventId, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
         if self.stored_upto.get(&id.origin).is_some_and(|upto| Position::from(id) <= *upto) {
-            let ahead = journal.ledger().subscriptions.iter().filter(|(_, it)| it.is_backfilled(id));
+            let ahead = journal.ledger().subscriptions.iter().filter(|(name, it)| self.has_passed(name, it, id));
             excluded.extend(ahead.map(|(name, _)| name.clone()));
             excluded.sort_unstable();
             excluded.dedup();

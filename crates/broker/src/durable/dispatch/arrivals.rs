@@ -62,7 +62,8 @@ impl Durables {
             let subscription = journal.ledger().subscriptions.get(name);
             self.subscriptions.created_at(name).is_some_and(|created| created > latest)
                 && !(is_durable && self.subscriptions.is_in_history(name, age, journal, cx))
-                || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
+                || stream == Some(Stream::Durable)
+                    && subscription.is_some_and(|it| self.backfills.has_passed(name, it, id))
         };
         let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
         if is_durable {
