@@ -1,6 +1,6 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and feeds.
 
-use super::{Streams, outlets, replays_in};
+use super::{Streams, lower, outlets, replays_in};
 use crate::context::{Context, Restart, Timer, Waiter};
 use crate::durable::Arrival;
 use crate::envelope::event_id;
@@ -79,6 +79,7 @@ impl Streams {
         if origin.1 == Stream::Durable {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
             self.durables.on_source_returned(event_id(origin.0, read), &mut self.journal, &mut net.cx);
+            self.durables.extend_trail(origin.0, lower!(self), net);
         }
         if proxy != origin.0 {
             if !is_same_offer(known, prompt) {

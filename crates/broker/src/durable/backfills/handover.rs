@@ -205,8 +205,8 @@ impl Backfills {
             backfill.stage = Stage::HandingOver(returned);
             return;
         }
-        for (source, trail) in &backfill.trails {
-            lower.readers.prepend_runs(*source, trail, lower.journal, net);
+        for source in backfill.trails.keys() {
+            backfill.extend_trail(*source, lower, net);
         }
         for source in std::mem::take(&mut backfill.retired).into_keys() {
             self.skip_history(name, source, lower.journal, &mut net.cx);

@@ -88,6 +88,8 @@ struct Backfill {
     retired: Debts,
     /// The last event that it has stored of each run.
     trails: BTreeMap<BrokerId, Trail>,
+    /// The incarnation of each source that has served its last event.
+    served_in: BTreeMap<BrokerId, Option<u64>>,
     stage: Stage,
     /// The earliest time at which it stores its positions again.
     next_store: Time,
@@ -118,6 +120,14 @@ impl Backfill {
 
     fn key(&self) -> Key {
         (namespace_of(self.number), self.name.clone())
+    }
+
+    /// Adds the runs of a source that only this backfill has read to the cursor's trail.
+    fn extend_trail(&self, source: BrokerId, lower: &mut Lower, net: &mut Network) {
+        if let Some(read) = self.trails.get(&source) {
+            let served_in = self.served_in.get(&source).copied().flatten();
+            lower.readers.prepend_runs(source, read, served_in, lower.journal, net);
+        }
     }
 }
 
@@ -186,6 +196,13 @@ impl Backfills {
             && cursor().is_some_and(|it| id.incarnation < it.offset().incarnation)
         {
             self.restored_runs.insert(id.origin, RestoredRun { at: id.into(), served_in });
+        }
+    }
+
+    /// Completes the trail that the cursor is about to present to a source. A backfill can stay open for long.
+    pub(super) fn extend_trail(&self, source: BrokerId, lower: &mut Lower, net: &mut Network) {
+        for backfill in self.running.values() {
+            backfill.extend_trail(source, lower, net);
         }
     }
 
@@ -310,6 +327,7 @@ impl Backfills {
                 .iter()
                 .map(|(source, at)| (*source, Trail::from_iter([*at])))
                 .collect(),
+            served_in: BTreeMap::new(),
             stage: Stage::Fetching,
             next_store: net.cx.now,
         };
@@ -378,7 +396,18 @@ impl Backfills {
                 backfill.unacknowledged = Some(at);
                 let is_remote = is_durable && id.origin != net.cx.identity.id;
                 if is_remote && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
-                    backfill.trails.entry(id.origin).or_default().push(id.into());
+                    let trail = backfill.trails.entry(id.origin).or_default();
+                    let is_new_run = !trail.positions().any(|it| is_same_run(it, id.into()));
+                    trail.push(id.into());
+                    // A leaf has no link state, and only a live cursor is known to have its current prompt.
+                    let cursor = lower.readers.cursors().get(&(id.origin, Stream::Durable));
+                    let offered_in = cursor.filter(|it| it.accepts_live()).map(|it| it.prompt().incarnation);
+                    let served_in = net.router.topology().incarnation(id.origin).or(offered_in);
+                    backfill.served_in.insert(id.origin, served_in);
+                    if is_new_run {
+                        // After a restart, the backfill knows only its last run.
+                        backfill.extend_trail(id.origin, lower, net);
+                    }
                     self.note_restored_run(&name, id, lower, net);
                     let record = LogRecord::Backfilled { name: name.clone(), id, age };
                     self.note_stored(id.origin, id.into());

@@ -120,6 +120,10 @@ impl Durables {
         self.backfills.review(&self.consumers, stores!(self), lower, net);
     }
 
+    pub(crate) fn extend_trail(&self, source: BrokerId, lower: &mut Lower, net: &mut Network) {
+        self.backfills.extend_trail(source, lower, net);
+    }
+
     /// Handles the return of a source whose durable stream continues after an id.
     pub(crate) fn on_source_returned(&mut self, after: crate::EventId, journal: &mut Journal, cx: &mut Context) {
         self.backfills.report_skipped(after, &self.consumers, journal, cx);

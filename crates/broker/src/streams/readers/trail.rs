@@ -113,18 +113,36 @@ impl Readers {
     }
 
     /// Extends a trail back to the runs that only a backfill has read. A source that is restored to one of them would
-    /// otherwise take this broker for a new reader, and repeat their events.
-    pub(crate) fn prepend_runs(&mut self, source: BrokerId, read: &Trail, journal: &mut Journal, net: &mut Network) {
+    /// otherwise take this broker for a new reader, and repeat their events. `served_in` is the incarnation that has
+    /// served the backfill.
+    pub(crate) fn prepend_runs(
+        &mut self,
+        source: BrokerId,
+        read: &Trail,
+        served_in: Option<u64>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
         let origin = (source, Stream::Durable);
         let Some(cursor) = self.cursors.get_mut(&origin) else { return };
         // A restore can begin a lower run, which the cursor must not take for read.
-        let is_same_log = cursor.is_live()
-            && net.router.topology().incarnation(source).is_none_or(|it| it == cursor.prompt.incarnation)
-            && read.positions().is_sorted();
-        let first = cursor.trail.positions().map(|it| it.incarnation).fold(cursor.offset.incarnation, u64::min);
-        let earlier = Vec::from_iter(read.positions().filter(|it| it.incarnation < first));
+        let is_current = cursor.is_live()
+            && net.router.topology().incarnation(source).is_none_or(|it| it == cursor.prompt.incarnation);
+        let is_same_log =
+            (is_current || served_in == Some(cursor.validated_under.incarnation)) && read.positions().is_sorted();
+        let mut ends = Vec::from_iter(cursor.trail.positions());
+        // The order of incarnations shows the place of a run, unless a restore has led the cursor back.
+        let ascends = ends.is_sorted();
+        let lowest = ends.iter().map(|it| it.incarnation).fold(cursor.offset.incarnation, u64::min);
+        let limit = if ascends { cursor.offset.incarnation } else { lowest };
+        let earlier =
+            Vec::from_iter(read.positions().filter(|it| it.incarnation < limit && !cursor.trail.has_passed(*it)));
         if is_same_log && !earlier.is_empty() {
-            cursor.trail = earlier.into_iter().chain(cursor.trail.positions()).collect();
+            ends.splice(..0, earlier);
+            if ascends {
+                ends.sort_unstable();
+            }
+            cursor.trail = ends.into_iter().collect();
             self.store_cursor_trail(origin, journal, &mut net.cx);
         }
     }
