@@ -9,9 +9,12 @@ fn here(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// The directory of this test, which also contains the libraries.
+/// The directory of the latest build of the libraries. Cargo gives each build of this package a directory of its own.
 fn libraries() -> PathBuf {
-    std::env::current_exe().unwrap().parent().unwrap().to_owned()
+    let test = std::env::current_exe().unwrap();
+    let builds = test.ancestors().nth(3).unwrap().read_dir().unwrap().map(|build| build.unwrap().path().join("out"));
+    let built_at = |directory: &PathBuf| directory.join("libenroute.a").metadata().and_then(|it| it.modified()).ok();
+    builds.max_by_key(built_at).unwrap()
 }
 
 fn run(command: &mut Command) -> String {
