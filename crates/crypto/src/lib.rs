@@ -9,7 +9,7 @@ mod validity;
 
 use ml_kem::MlKem768;
 use ml_kem::kem::{Decapsulate, Encapsulate, Kem, KeyExport};
-use rustls::crypto::ring::kx_group::X25519;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{ActiveKeyExchange, CompletedKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup};
 use rustls::ffdhe_groups::FfdheGroup;
 use rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
@@ -30,8 +30,8 @@ const CIPHERTEXT_LEN: usize = 1088;
 pub fn provider() -> CryptoProvider {
     #[allow(deprecated, reason = "rustls 0.23.48 deprecates it for lacking the key exchange that is added here")]
     let ring = rustls::crypto::ring::default_provider();
-    let groups = [X25519MLKEM768].into_iter().chain(ring.kx_groups).collect();
-    let provider = CryptoProvider { kx_groups: groups, ..ring };
+    // rustls would put P-384, the slowest, ahead of X25519.
+    let provider = CryptoProvider { kx_groups: vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1], ..ring };
     // This fails if the program has installed its own provider, which then stays.
     let _ = provider.clone().install_default();
     provider

@@ -88,7 +88,7 @@ impl WebhookSettings {
             if OWN_HEADERS.contains(&name.as_str()) {
                 return Err(Failure::permanent(format_args!("the bridge sets the header {name} itself")));
             }
-            headers.insert(name, HeaderValue::try_from(value.read(directory)?).context(&invalid)?);
+            headers.insert(name, HeaderValue::from_bytes(value.read(directory)?.as_bytes()).context(&invalid)?);
         }
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(endpoint.tls.clone().map_or_else(tls::unused, Ok)?);
@@ -151,15 +151,15 @@ impl Webhook {
         let mut builder = Request::post(&self.endpoint.url)
             .header(USER_AGENT, concat!("enroute-bridge/", env!("CARGO_PKG_VERSION")))
             .header(CONTENT_TYPE, if message.is_json { "application/json" } else { "application/octet-stream" })
-            .header("idempotency-key", &message.id)
-            .header("webhook-id", &message.id)
+            .header("idempotency-key", message.id.as_bytes())
+            .header("webhook-id", message.id.as_bytes())
             .header("webhook-timestamp", now);
         if let Some(key) = &self.key {
             let signature = hmac::sign(key, &[format!("{}.{now}.", message.id).as_bytes(), &message.body].concat());
             builder = builder.header("webhook-signature", format!("v1,{}", BASE64.encode(signature.as_ref())));
         }
         for (name, value) in &message.headers {
-            builder = builder.header(*name, value);
+            builder = builder.header(*name, value.as_bytes());
         }
         let mut request = builder.body(Full::new(message.body.clone()))?;
         request.headers_mut().extend(self.headers.clone());

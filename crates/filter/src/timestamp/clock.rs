@@ -44,7 +44,7 @@ times! {
         i128::from(time.timestamp()) * 1_000_000_000 + i128::from(time.timestamp_subsec_nanos())
     };
     #[cfg(feature = "jiff")] [] jiff::Timestamp: |time| time.as_nanosecond();
-    #[cfg(feature = "jiff")] [] jiff::Zoned: |time| time.timestamp().as_nanosecond();
+    #[cfg(feature = "jiff")] [] jiff::ZonedDateTime: |time| time.timestamp().as_nanosecond();
 }
 
 #[cfg(test)]

@@ -96,7 +96,7 @@ impl Site {
             request = request.header("host", self.gateway.address().to_string());
         }
         for (name, value) in headers.lines().filter_map(|header| header.split_once(": ")) {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         request.body(Full::new(body.into())).unwrap()
     }

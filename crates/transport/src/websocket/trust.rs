@@ -58,11 +58,10 @@ impl Trust {
             Some(path) => read_ca_file(path).map(|(roots, listed)| (Arc::new(roots), listed))?,
             None => (SYSTEM_ROOTS.clone(), Vec::new()),
         };
-        #[expect(
-            deprecated,
-            reason = "the connection inside has its own key exchange, and a second hybrid one costs 2 kB"
-        )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut provider = enroute_crypto::provider();
+        // The connection inside has its own key exchange, and a second hybrid one would cost 2 kB.
+        provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::X25519MLKEM768);
+        let provider = Arc::new(provider);
         let chains = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
         let verifier = Verifier { chains: chains.map_err(io::Error::other)?, listed };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

@@ -153,7 +153,7 @@ impl Dispatcher {
         *request.headers_mut() = self.headers.clone();
         for (name, value) in headers {
             let name = STREAM_HEADERS.into_iter().find(|known| known.eq_ignore_ascii_case(&name));
-            let value = HeaderValue::try_from(value).ok().filter(|it| it.len() <= MAX_BUFFER_BYTES);
+            let value = HeaderValue::from_bytes(value.as_bytes()).ok().filter(|it| it.len() <= MAX_BUFFER_BYTES);
             let Some((name, value)) = name.zip(value) else {
                 let hint = format!("a stream may set {}", STREAM_HEADERS.join(", "));
                 return Err(Problem::bad("options", "a header has an unknown name or an invalid value").hint(hint));

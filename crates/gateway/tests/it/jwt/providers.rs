@@ -62,10 +62,11 @@ async fn an_entra_token_of_version_1_has_the_keys_of_its_tenant() {
 
 #[tokio::test]
 async fn a_key_file_can_be_a_map_of_certificates() {
-    let signer = rcgen::generate_simple_self_signed(["login".to_owned()]).unwrap();
-    let settings = settings("certificates", &json!({ "1": signer.cert.pem() }).to_string(), "");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+    let settings = settings("certificates", &json!({ "1": certificate.pem() }).to_string(), "");
     let site = Site::with(&settings.replace("HS256", "ES256")).await;
-    let token = sign(Algorithm::ES256, &EncodingKey::from_ec_der(&signer.signing_key.serialize_der()), Some("1"));
+    let token = sign(Algorithm::ES256, &EncodingKey::from_ec_der(&key.serialize_der()), Some("1"));
     assert_eq!(verdict(&site, &token).await, "accepted");
 }
 
