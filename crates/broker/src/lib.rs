@@ -97,6 +97,7 @@ mod commands;
 mod common;
 mod config;
 mod context;
+mod decoded;
 mod dispatch;
 mod durable;
 mod envelope;
@@ -130,6 +131,7 @@ pub use broker::Broker;
 pub use common::{Bound, CleanupBudget, is_revocation};
 pub use common::{DeliveryToken, is_window_full};
 pub use config::{ArchiveConfig, ClientIds, Config, Identity, RetainedConfig, RetentionPolicy, RunConfig};
+pub use decoded::Decoded;
 pub use enroute_covering::{Budget, MergingConfig};
 pub use envelope::{DroppedCopies, Overflow, TrafficKind, archived_events_of};
 pub use envelope::{

@@ -38,7 +38,7 @@ use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
 use enroute_broker::output::Output;
-use enroute_broker::{Config, Input};
+use enroute_broker::{Config, Decoded, Input};
 use enroute_types::{BrokerId, EventId, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use filter_sets::FilterSets;
@@ -580,7 +580,7 @@ impl World {
             self.oracle.durable.release_keys(host);
         }
         for output in outputs.drain(..) {
-            self.trace(host, &output);
+            self.trace(host, &Decoded(&output));
             let is_counted = !driver::is_administrative(&output);
             self.perform(host, output);
             if is_counted && self.count_down_to_crash(host) {

@@ -14,7 +14,7 @@ use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
 use crate::{Random, World, seeded};
 use bytes::Bytes;
-use enroute_broker::{After, Input, LOG_FORMAT, LogEntry, ReadFilter, Recovered, SummaryBuilder};
+use enroute_broker::{After, Decoded, Input, LOG_FORMAT, LogEntry, ReadFilter, Recovered, SummaryBuilder};
 use enroute_types::{Position, Time};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -294,7 +294,7 @@ impl World {
             }
         }
         for output in outputs {
-            self.trace(host, &output);
+            self.trace(host, &Decoded(&output));
             self.perform(host, output);
         }
         self.adopt_restored_subscriptions(host);
