@@ -12,7 +12,7 @@ use enroute_types::{BrokerId, Gap};
 pub(super) const ARCHIVED_TAG: u8 = 33;
 
 /// The source of an entry of the archive, and the incarnation of its position.
-fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
+pub(super) fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
     let mut rest = entry.strip_prefix(&[ARCHIVED_TAG])?;
     let [source, _, _, incarnation] = [(); 4].map(|()| take_number(&mut rest));
     Some((BrokerId(source?), incarnation?))
@@ -33,7 +33,7 @@ impl Log<'_> {
 
     /// Whether this log has lost an entry of its archive that concerns a source.
     pub(super) fn has_lost_archive_of(&self, source: BrokerId) -> bool {
-        self.losses.entries().any(|entry| archived_run(&entry.bytes).is_some_and(|(of, _)| of == source))
+        self.losses.of_archive(source).next().is_some()
     }
 
     /// Whether damage has taken an entry between two that this log has archived of a source. The broker cannot tell
@@ -54,17 +54,15 @@ impl Log<'_> {
 
 /// Whether some archive has lost its copy of an event.
 pub(super) fn is_lost_by_archive(event: &ReliableEvent, logs: &[Log<'_>]) -> bool {
-    let mut lost = logs.iter().flat_map(|log| log.losses.entries());
-    lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && ends_with(&entry.bytes, &event.event))
+    let mut lost = logs.iter().flat_map(|log| log.losses.with_event(&event.event));
+    lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]))
 }
 
 /// Whether a gap covers a lost copy of an event, or a lost entry of the archive that may have reported its loss.
 pub(super) fn is_reported_by_archive(event: &ReliableEvent, gaps: &[Gap], logs: &[Log<'_>]) -> bool {
     let source = &logs[event.host];
     let has_gap = |log: &Log<'_>| {
-        let mut lost =
-            log.losses.entries().filter(|entry| archived_run(&entry.bytes).is_some_and(|it| it.0 == source.broker));
-        lost.any(|entry| gaps.iter().any(|gap| covers(gap, log.broker, entry.at)))
+        log.losses.of_archive(source.broker).any(|entry| gaps.iter().any(|gap| covers(gap, log.broker, entry.at)))
     };
     match is_lost_by_archive(event, logs) {
         true => gaps.iter().any(|gap| event.is_in(gap)) || logs.iter().any(has_gap),

@@ -13,7 +13,7 @@
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
 //! event that the log still has.
 
-use super::archive::{ARCHIVED_TAG, take_number};
+use super::archive::{ARCHIVED_TAG, archived_run, take_number};
 use super::undetectable::Undetectable;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -52,7 +52,31 @@ impl Cause {
 
 /// The entries that a broker's log has lost at any time. An entry stays here even if a later restore brings it back.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(BTreeMap<Position, (LogEntry, Cause)>);
+pub(crate) struct Losses {
+    entries: BTreeMap<Position, (LogEntry, Cause)>,
+    /// Each convergence judges every missing event again, so the checks must not scan all losses.
+    index: BTreeSet<(Subject, Position)>,
+}
+
+/// A key of the index of lost entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    /// The last bytes of an entry, which has its event at the end.
+    Ending(Option<[u8; 8]>),
+    ArchiveOf(BrokerId),
+    Gap,
+}
+
+impl Subject {
+    fn ending(bytes: &[u8]) -> Subject {
+        Subject::Ending(bytes.last_chunk().copied())
+    }
+
+    fn all_of(entry: &[u8]) -> impl Iterator<Item = Subject> {
+        let archive = archived_run(entry).map(|(source, _)| Subject::ArchiveOf(source));
+        [Some(Subject::ending(entry)), archive, records_gap(entry).then_some(Subject::Gap)].into_iter().flatten()
+    }
+}
 
 impl Losses {
     /// Records lost entries. An entry that a plain restore has hidden before keeps that cause, because readers may have
@@ -60,13 +84,19 @@ impl Losses {
     pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = LogEntry>, cause: Cause) {
         for entry in entries {
             let hidden = self.cause(entry.at).filter(|known| matches!(known, Cause::PlainRestore(_)));
-            self.0.insert(entry.at, (entry, hidden.unwrap_or(cause)));
+            if let Some((replaced, _)) = self.entries.get(&entry.at) {
+                for subject in Subject::all_of(&replaced.bytes) {
+                    self.index.remove(&(subject, entry.at));
+                }
+            }
+            self.index.extend(Subject::all_of(&entry.bytes).map(|subject| (subject, entry.at)));
+            self.entries.insert(entry.at, (entry, hidden.unwrap_or(cause)));
         }
     }
 
     /// Changes the cause of the losses after a position, because a restore has replaced the log's record of them.
     pub(crate) fn reassign_after(&mut self, after: Position, cause: Cause) {
-        for (entry, known) in self.0.values_mut() {
+        for (entry, known) in self.entries.values_mut() {
             if entry.at > after && !matches!(known, Cause::PlainRestore(_)) {
                 *known = cause;
             }
@@ -75,15 +105,30 @@ impl Losses {
 
     /// The positions that are lost after a position.
     pub(crate) fn after(&self, after: Position) -> impl Iterator<Item = Position> {
-        self.0.keys().copied().filter(move |at| after < *at)
+        self.entries.keys().copied().filter(move |at| after < *at)
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &LogEntry> {
-        self.0.values().map(|(entry, _)| entry)
+        self.entries.values().map(|(entry, _)| entry)
+    }
+
+    fn about(&self, subject: Subject) -> impl Iterator<Item = &LogEntry> {
+        let keys = self.index.range((subject, Position::default())..).take_while(move |(it, _)| *it == subject);
+        keys.map(|(_, at)| &self.entries[at].0)
+    }
+
+    /// The lost entries that end with an event.
+    pub(super) fn with_event(&self, event: &Event) -> impl Iterator<Item = &LogEntry> {
+        self.about(Subject::ending(event.as_bytes())).filter(|entry| ends_with(&entry.bytes, event))
+    }
+
+    /// The lost entries of the archive that concern a source.
+    pub(super) fn of_archive(&self, source: BrokerId) -> impl Iterator<Item = &LogEntry> {
+        self.about(Subject::ArchiveOf(source))
     }
 
     pub(crate) fn has(&self, at: Position) -> bool {
-        self.0.contains_key(&at)
+        self.entries.contains_key(&at)
     }
 
     /// Whether a fault rather than retention has taken an entry.
@@ -92,7 +137,7 @@ impl Losses {
     }
 
     fn cause(&self, at: Position) -> Option<Cause> {
-        self.0.get(&at).map(|(_, cause)| *cause)
+        self.entries.get(&at).map(|(_, cause)| *cause)
     }
 }
 
@@ -164,10 +209,14 @@ fn stores_for(entry: &[u8], event: &Event, name: &str) -> bool {
     stores(entry, event) && backfilled_for(entry).is_none_or(|owner| owner == name.as_bytes())
 }
 
-/// Whether an entry records a gap in the events of a broker. The first byte of an entry is its kind.
-fn records_gap_of(entry: &[u8], source: BrokerId) -> bool {
+/// Whether an entry records a gap. The first byte of an entry is its kind.
+fn records_gap(entry: &[u8]) -> bool {
     const GAP_TAGS: [u8; 3] = [3, 13, 14];
-    entry.first().is_some_and(|tag| GAP_TAGS.contains(tag)) && entry.windows(8).any(|id| id == source.0.to_le_bytes())
+    entry.first().is_some_and(|tag| GAP_TAGS.contains(tag))
+}
+
+fn names(entry: &[u8], broker: BrokerId) -> bool {
+    entry.windows(8).any(|id| id == broker.0.to_le_bytes())
 }
 
 /// Whether a gap includes a position in the log of a broker.
@@ -264,11 +313,11 @@ impl Log<'_> {
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
     /// a lost entry with the event or, if other brokers have lost the event, with the record of their gap.
     pub(crate) fn reports(&self, event: &ReliableEvent, lost_at: &[BrokerId], gaps: &[Gap]) -> bool {
-        self.losses.0.values().any(|(entry, cause)| {
-            let is_record = lost_at.iter().any(|broker| records_gap_of(&entry.bytes, *broker));
-            let is_relevant = is_record || *cause != Cause::Released && stores(&entry.bytes, &event.event);
-            is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))
-        })
+        let is_covered = |entry: &&LogEntry| gaps.iter().any(|gap| covers(gap, self.broker, entry.at));
+        let mut copies = self.losses.with_event(&event.event).filter(is_covered);
+        let mut records = self.losses.about(Subject::Gap).filter(is_covered);
+        copies.any(|entry| self.losses.cause(entry.at) != Some(Cause::Released) && stores(&entry.bytes, &event.event))
+            || !lost_at.is_empty() && records.any(|entry| lost_at.iter().any(|broker| names(&entry.bytes, *broker)))
     }
 
     /// Whether the log has a readable entry from which a durable subscription can get an event.
