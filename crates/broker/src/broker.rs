@@ -282,7 +282,7 @@ impl Broker {
     /// may also show that `now` has missed a pause of the machine, so older subscriptions then accept events that seem
     /// to precede them by that much. Call this before the first input, and again when the clock may have been set.
     pub fn set_wall_clock(&mut self, unix_time: Duration, now: Time) {
-        self.net.cx.wall_clock.set(unix_time, now);
+        self.net.cx.set_wall_clock(unix_time, now);
     }
 
     /// Reports that the broker could not run for some time up to `now`, as in a suspend. Its links may have died at the

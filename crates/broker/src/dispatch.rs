@@ -31,7 +31,7 @@ impl Broker {
         }
         match input {
             Input::LinkUp { link, neighbour } => {
-                self.net.cx.wall_clock.note_link();
+                self.net.cx.note_link();
                 self.on_link_up(link, neighbour)
             }
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),

@@ -272,6 +272,12 @@ impl Log<'_> {
         self.lost(event).and_then(Cause::concealment).is_some() && !self.has_position_of(event)
     }
 
+    /// Whether a restore from a plain copy has taken an entry with an event, and no witness has revealed that.
+    pub(super) fn has_lost_to_plain_copy(&self, event: &Event) -> bool {
+        let mut causes = self.losses.with_event(event).filter_map(|entry| self.losses.cause(entry.at));
+        causes.any(|cause| matches!(cause, Cause::PlainRestore(_))) && !self.records_branch()
+    }
+
     /// Whether an event was published to this copy of the log, even if retention or damage has taken it since.
     pub(crate) fn has_position_of(&self, event: &ReliableEvent) -> bool {
         event.id.is_some_and(|id| self.segments.entries().any(|entry| entry.at == id.into()))

@@ -2,6 +2,7 @@
 
 mod delays;
 mod duplicates;
+mod pauses;
 mod receivers;
 mod round_trips;
 mod timers;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use delays::{Delay, Delays, Waiter};
+pub(crate) use pauses::{LEAD_TOLERANCE, Pauses, Sighting};
 pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Restart, Timer, Timers};
@@ -44,6 +46,7 @@ pub(crate) struct Context {
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
     pub(crate) wall_clock: WallClock,
+    pub(crate) pauses: Pauses,
     /// The journal adds to these, and stores them if it can.
     pub(crate) unknown_ages: UnknownAges,
     /// The last period in which the broker could not run, apart from moments too short to notice a dead link.
@@ -96,6 +99,7 @@ impl Context {
             started_at: now,
             earlier_uptime: Duration::ZERO,
             wall_clock: WallClock::default(),
+            pauses: Pauses::default(),
             unknown_ages: UnknownAges::default(),
             last_suspend: None,
             suspended: Duration::ZERO,
@@ -291,6 +295,19 @@ impl Context {
         Time(0) + self.earlier_uptime + self.now.since(self.started_at)
     }
 
+    /// Notes a link that is about to be added.
+    pub(crate) fn note_link(&mut self) {
+        self.wall_clock.note_link();
+        if !self.round_trips.has_links() {
+            self.pauses.note_isolation();
+        }
+    }
+
+    pub(crate) fn set_wall_clock(&mut self, unix_time: Duration, now: Time) {
+        let offset = self.wall_clock.set(unix_time, now);
+        self.pauses.on_own_clock(offset, now);
+    }
+
     /// The wall clock, in microseconds since 1970.
     pub(crate) fn unix_micros(&self) -> u64 {
         self.wall_clock.read(self.now)
@@ -317,12 +334,12 @@ impl Context {
 
     /// The latest time at which an event of this age can have been published. Transit only adds to the age.
     pub(crate) fn latest_publish_time(&self, age: Duration) -> Time {
-        Time(self.now.0.saturating_sub(self.wall_clock.least_elapsed(age, self.now).as_micros() as u64))
+        Time(self.now.0.saturating_sub(self.pauses.least_elapsed(age, self.now).as_micros() as u64))
     }
 
     /// The longest time that can have passed since a moment, if the machine was paused.
     pub(crate) fn longest_since(&self, time: Time) -> Duration {
-        self.now.since(time) + self.wall_clock.paused_since(time)
+        self.now.since(time) + self.pauses.paused_since(time)
     }
 
     /// Schedules the next cleanup step. The delay of one microsecond ends the current input, which runs all due timers.

@@ -31,6 +31,10 @@ impl RoundTrips {
         self.links.insert(link, (neighbour, Duration::ZERO));
     }
 
+    pub(crate) fn has_links(&self) -> bool {
+        !self.links.is_empty()
+    }
+
     pub(crate) fn remove_link(&mut self, link: LinkId) {
         if let Some((role, estimate)) = self.links.remove(&link) {
             self.sorted(role).remove(&(estimate, link));

@@ -58,7 +58,7 @@ pub use retained::without_retained;
 pub(crate) use retained::{
     ChangeCursor, Forgotten, HorizonSummary, Lacking, MapSummary, Occasion, Offer, RetainedMessage,
 };
-pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
+pub(crate) use roster::{EndedRun, Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Clocks, Inquiry, LagReport, Missed, Request, Signal};
 pub(crate) use statement::Statement;

@@ -32,6 +32,26 @@ impl Goodbye {
     }
 }
 
+/// The last run of a broker that has ended, and may have had reliable events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EndedRun {
+    /// The positions that enclose its events.
+    pub(crate) between: [Position; 2],
+    /// The least time since its end.
+    pub(crate) age: Duration,
+}
+
+impl EndedRun {
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.between[0].incarnation
+    }
+
+    /// The earliest start of a later run.
+    pub(crate) fn next(&self) -> Position {
+        Position::start_of(self.incarnation().saturating_add(1))
+    }
+}
+
 /// The last thing that has happened to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RosterState {
@@ -166,6 +186,9 @@ pub(crate) enum RosterMessage {
         /// They are encoded after the message.
         #[serde(skip)]
         profiles: Vec<(BrokerId, Profile)>,
+        /// They are encoded after the profiles.
+        #[serde(skip)]
+        ended_runs: Vec<(BrokerId, EndedRun)>,
     },
     /// Acknowledges entries. Batch 0 only shows that the sender keeps a roster.
     Ack { batch: u64 },
@@ -175,12 +198,17 @@ pub(crate) enum RosterMessage {
     Backlog(u64),
     /// The bound that applies to the following gaps of a source, for a leaf.
     Bound { source: BrokerId, bound: Option<PublishBound> },
+    /// A leaf has a position in the reliable stream of this incarnation of its hub, and so will notice its end.
+    KnowsStream { incarnation: u64 },
 }
 
 impl RosterMessage {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = content::encode(self);
         match self {
+            RosterMessage::Entries { profiles, ended_runs, .. } if !ended_runs.is_empty() => {
+                bytes.extend(content::encode(&(profiles, ended_runs)))
+            }
             RosterMessage::Entries { profiles, .. } if !profiles.is_empty() => bytes.extend(content::encode(profiles)),
             RosterMessage::Hello { has_declared: true, .. } => bytes.extend(content::encode(&true)),
             _ => {}
@@ -192,7 +220,11 @@ impl RosterMessage {
     pub(super) fn read(bytes: &[u8]) -> Option<RosterMessage> {
         let (mut message, rest) = content::decode_first(bytes)?;
         match &mut message {
-            RosterMessage::Entries { profiles, .. } => *profiles = content::decode(rest).unwrap_or_default(),
+            RosterMessage::Entries { profiles, ended_runs, .. } => {
+                let (read, rest) = content::decode_first(rest).unwrap_or_default();
+                *profiles = read;
+                *ended_runs = content::decode(rest).unwrap_or_default();
+            }
             RosterMessage::Hello { has_declared, .. } => *has_declared = content::decode(rest).unwrap_or_default(),
             _ => {}
         }

@@ -206,8 +206,23 @@ impl Request {
 pub(crate) struct Clocks {
     /// The seconds since 1970. A leaf whose clock is not set states 0.
     pub(crate) wall: u64,
-    /// The seconds since the start of its run, on the monotonic clock. Release 0.1.7 omits them.
-    pub(crate) uptime: Option<u64>,
+    /// The time since the start of its run on the monotonic clock, in whole milliseconds. Release 0.1.7 omits it.
+    pub(crate) uptime: Option<Duration>,
+    /// The pauses that a core broker has measured in that run. It passes on ages that include them.
+    pub(crate) paused: Duration,
+}
+
+impl Clocks {
+    fn numbers(self) -> impl Iterator<Item = u64> {
+        let paused = Some(self.paused).filter(|it| !it.is_zero());
+        [self.wall].into_iter().chain(self.uptime.into_iter().chain(paused).map(|it| it.as_millis() as u64))
+    }
+
+    fn read(numbers: &mut Numbers) -> Option<Clocks> {
+        let wall = numbers.number()?;
+        let uptime = numbers.number().map(Duration::from_millis);
+        Some(Clocks { wall, uptime, paused: Duration::from_millis(numbers.number().unwrap_or(0)) })
+    }
 }
 
 impl Signal {
@@ -217,7 +232,7 @@ impl Signal {
             Signal::Probe(number) => (PROBE, SmallVec::from([*number])),
             Signal::Echo(number) => (ECHO, SmallVec::from([*number])),
             Signal::Statement { hop, stated, clocks } => {
-                let clocks = clocks.iter().flat_map(|it| [it.wall].into_iter().chain(it.uptime));
+                let clocks = clocks.iter().flat_map(|it| it.numbers());
                 (ECHO, [NO_PROBE, hop.0, stated.0].into_iter().chain(clocks).collect())
             }
             Signal::UnknownAges(range) => (UNKNOWN_AGES, range.numbers().into_iter().collect()),
@@ -257,7 +272,7 @@ impl Signal {
                 NO_PROBE => Signal::Statement {
                     hop: BrokerId(numbers.number()?),
                     stated: numbers.statement(),
-                    clocks: numbers.number().map(|wall| Clocks { wall, uptime: numbers.number() }),
+                    clocks: Clocks::read(&mut numbers),
                 },
                 number => Signal::Echo(number),
             },

@@ -16,6 +16,7 @@ mod commit;
 mod contacts;
 mod delays;
 mod directory;
+mod ended_runs;
 mod entry;
 mod failed_names;
 mod fencing;
@@ -72,6 +73,7 @@ pub(crate) use retained::{
     Checked, Dependent, ExpiryKey, Note, ParentMap, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
     hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time, without_payload,
 };
+pub(crate) use roster::RosterRecord;
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, has_lenient_sessions};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
@@ -144,6 +146,7 @@ pub(crate) struct Journal {
     unrecorded_roster: BTreeSet<BrokerId>,
     /// The same for their profiles.
     unrecorded_profiles: BTreeSet<BrokerId>,
+    ended_runs: BTreeMap<BrokerId, ended_runs::Noted>,
     /// At a leaf, the bounds that its parent has stated on the current path. They are not stored.
     bounds_from_parent: BTreeMap<BrokerId, PublishBound>,
     space: Space,
@@ -380,7 +383,7 @@ impl Journal {
 
     /// The age of the oldest event that a local subscription can want.
     pub(crate) fn interested_since(&self, cx: &Context) -> Duration {
-        self.subscribed_since(cx) + cx.wall_clock.paused_since(cx.started_at) + self.longest_history
+        self.subscribed_since(cx) + cx.pauses.paused_since(cx.started_at) + self.longest_history
     }
 
     /// The time since this log's first run began.
@@ -407,7 +410,7 @@ impl Journal {
         match stream {
             _ if self.has_subscriptions_from_earlier_runs(cx) => FOREVER,
             Stream::Durable => self.interested_since(cx),
-            Stream::Reliable => self.subscribed_since(cx) + cx.wall_clock.paused_since(cx.started_at),
+            Stream::Reliable => self.subscribed_since(cx) + cx.pauses.paused_since(cx.started_at),
         }
     }
 

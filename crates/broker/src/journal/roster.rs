@@ -9,7 +9,7 @@ use super::notes::Note;
 use crate::context::{Context, Timer};
 use crate::envelope::{Goodbye, PositionKind, RosterEntry, RosterState, Stream};
 use crate::overlay::interest::Network;
-use crate::{BrokerId, Position, Time};
+use crate::{BrokerId, Time};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -24,12 +24,6 @@ impl RosterRecord {
     /// The time since the last recorded contact.
     pub(crate) fn age(&self, cx: &Context) -> Duration {
         self.entry.age.saturating_add(self.known_for(cx))
-    }
-
-    /// The positions that enclose the last run which has ended and may have had reliable events, and the least age of
-    /// its end. That run has either said goodbye, or has declared its stream and been followed by another.
-    pub(crate) fn ended_reliable_run(&self, cx: &Context) -> Option<([Position; 2], Duration)> {
-        Some((self.entry.ended_run()?, self.age(cx)))
     }
 
     /// The running time since this broker recorded the entry.
@@ -161,6 +155,7 @@ impl Journal {
     pub(crate) fn forget_broker(&mut self, broker: BrokerId) {
         self.unrecorded_roster.remove(&broker);
         self.ledger.roster.remove(&broker);
+        self.ended_runs.remove(&broker);
         self.ledger.notes.profiles.remove(&broker);
         self.ledger.notes.partial_outages.remove(&(broker, Stream::Reliable));
         self.ledger.offsets.remove(&(broker, Stream::Reliable));

@@ -8,6 +8,7 @@ use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::readers::GivenUp;
+use crate::streams::roster::NewEnd;
 use crate::streams::shared::core_of;
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
@@ -17,6 +18,7 @@ impl Streams {
     pub(super) fn declare_if_configured(&mut self, net: &mut Network) {
         if net.cx.config.declares_reliable && !self.journal.is_logging() {
             self.declare(net);
+            self.review_declaration(net);
         }
     }
 
@@ -25,6 +27,7 @@ impl Streams {
     pub(super) fn declare_for(&mut self, event: &Event, net: &mut Network) {
         if self.sources.lacks_evidence(&self.journal, &net.cx) && !net.interest.is_local(event) {
             self.declare(net);
+            self.review_declaration(net);
         }
     }
 
@@ -47,28 +50,47 @@ impl Streams {
         if self.sources.queued_publications() > 0 {
             self.declare(net);
         }
+        let is_lone_hub = net.interest.uplink.is_none() && self.sources.has_no_core_peers(&self.journal, net);
+        if is_lone_hub && self.sources.has_declared(&net.cx) {
+            self.reliable_feeds.mark_own_stream(&mut net.cx);
+        }
         let is_answered = match net.interest.uplink {
             Some(_) => self.pacer.outbox((core_of(net), Stream::Reliable)).is_some_and(|it| it.has_echo()),
-            None => self.roster.is_own_entry_known(),
+            None => self.roster.is_own_entry_known() || is_lone_hub && self.roster.is_stream_known_to_leaf(&net.cx),
         };
         if is_answered && self.sources.has_declared(&net.cx) {
             self.sources.note_evidence(&net.cx);
         }
+        self.sources.note_waiting_leaves(self.reliable_feeds.has_feeds());
     }
 
-    /// Handles a change of a broker's entry. It reports an ended run that this broker has never heard of, and watches a
-    /// declared one.
-    pub(super) fn review_unheard_runs(&mut self, source: BrokerId, local: &Recipients, net: &mut Network) {
+    /// Publishes the events that have waited for a leaf to know this hub's stream, if one does.
+    pub(super) fn publish_if_witnessed(&mut self, local: &mut Recipients, net: &mut Network) {
+        if self.roster.is_stream_known_to_leaf(&net.cx) && self.sources.queued_publications() > 0 {
+            self.publish_queued(local, net);
+        }
+    }
+
+    /// Reports an ended run to the readers that have never heard of it, here and at the leaves.
+    pub(super) fn on_run_ended(
+        &mut self,
+        NewEnd { source, run, is_news }: NewEnd,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        let Some(skipped) = self.readers.unheard_run(source, run, &net.cx) else { return };
+        let is_wanted = run.age < self.journal.first_contact_span(Stream::Reliable, &net.cx);
+        let is_reported = is_news && is_wanted && source != net.cx.identity.id;
+        self.reliable_feeds.report_unheard_run(source, run, is_reported, &base!(owned self), net);
+        if is_reported {
+            self.report_gap((source, Stream::Reliable), skipped, local, net);
+        }
+        self.reliable_feeds.add_replay_source(source, base!(self), net);
+    }
+
+    /// Starts the timeout of a declared run that has not been offered here.
+    pub(super) fn watch_declared_run(&mut self, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Reliable);
-        let has_ended_run = self.journal.roster_record(source).is_some_and(|it| it.entry.ended_run().is_some());
-        if source == net.cx.identity.id && has_ended_run {
-            self.reliable_feeds.add_replay_source(source, base!(self), net);
-        }
-        if self.roster.take_ended_run(source)
-            && let Some(skipped) = self.readers.unheard_run(source, &self.journal, &net.cx)
-        {
-            self.report_gap(origin, skipped, local, net);
-        }
         if let Some(timeout) = self.readers.patience_with_declared_run(source, &self.journal, &net.cx) {
             net.cx.timers.start(Timer::SourceUnreachable(origin), net.cx.now + timeout);
         }

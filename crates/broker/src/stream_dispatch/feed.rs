@@ -10,7 +10,8 @@ use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, OutageSelection, report, review_loss};
 use crate::streams::leaf::FeedOrder;
-use crate::streams::shared::gap_of;
+use crate::streams::roster::confirm_stream_of_hub;
+use crate::streams::shared::{core_of, gap_of};
 use crate::{ClientId, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
@@ -90,6 +91,12 @@ impl Streams {
             }
         }
         let is_stored = self.durables.has_durable_subscriptions();
+        if let (Stream::Reliable, FeedItem::Position(id)) = (stream, &item)
+            && id.origin == core_of(net)
+            && self.readers.enters_run((id.origin, stream), Position::from(*id))
+        {
+            confirm_stream_of_hub(id.incarnation, &mut self.pacer, net);
+        }
         let journal = is_stored.then_some(&mut self.journal);
         let has_moved = self.leaf_streams.apply_feed_item(stream, &item, &mut self.readers, journal, &mut net.cx);
         let moved_to = item.position().filter(|_| has_moved);
@@ -153,7 +160,15 @@ impl Streams {
         let may_be_stored =
             stream == Stream::Reliable && latest <= net.cx.started_at && self.readers.lacks_reliable_positions(&net.cx);
         if self.durables.has_durable_subscriptions() && !may_be_stored {
-            let arrival = Arrival { id, stream: Some(stream), event, latest, least_age: running, age };
+            let arrival = Arrival {
+                id,
+                stream: Some(stream),
+                is_reliable: stream == Stream::Reliable,
+                event,
+                latest,
+                least_age: running,
+                age,
+            };
             reached += self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx);
         }
         reached += match stream {

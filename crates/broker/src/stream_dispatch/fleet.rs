@@ -167,6 +167,9 @@ impl Streams {
         for (leaf, earlier) in self.roster.take_grown_bounds(&self.journal) {
             self.on_bound_grown(leaf, earlier, local, net);
         }
+        for end in self.roster.take_new_ends() {
+            self.on_run_ended(end, local, net);
+        }
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let state = record.entry.state;
@@ -174,7 +177,7 @@ impl Streams {
             let incarnation = record.entry.incarnation;
             let has_restarted = before.as_ref().is_some_and(|it| it.incarnation < incarnation);
             let before = before.map(|it| it.state);
-            self.review_unheard_runs(broker, local, net);
+            self.watch_declared_run(broker, net);
             self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
             if is_leaf && has_restarted {
                 // A leaf that has stopped with a lost goodbye offers no reliable stream that would end the last one.

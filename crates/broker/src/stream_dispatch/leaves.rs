@@ -179,14 +179,21 @@ impl Streams {
         }
     }
 
-    /// Starts the feed of a leaf. Its position may show that this broker's log has gone back in time.
+    /// Starts the feed of a leaf. Its position may show that this broker's log has gone back in time, or a run with
+    /// reliable events that no log has recorded.
     fn on_feed_request(&mut self, leaf: BrokerId, stream: Stream, request: FeedRequest, net: &mut Network) {
-        let own = request.after.iter().filter(|(source, _)| stream == Stream::Durable && *source == net.cx.identity.id);
-        if let Some(at) = own.map(|(_, at)| *at).next_back() {
-            for branch in self.sources.examine_feed(at, &self.journal, &net.cx) {
-                self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
-                self.durables.record_branch(branch, &mut self.journal, &mut net.cx);
+        let own = request.after.iter().rfind(|(source, _)| *source == net.cx.identity.id);
+        match own.map(|(_, at)| *at) {
+            Some(at) if stream == Stream::Durable => {
+                for branch in self.sources.examine_feed(at, &self.journal, &net.cx) {
+                    self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
+                    self.durables.record_branch(branch, &mut self.journal, &mut net.cx);
+                }
             }
+            Some(at) if !self.sources.has_reported_run(at.incarnation) => {
+                self.roster.on_witness_of_own_run(at, &mut self.journal, net)
+            }
+            Some(_) | None => {}
         }
         replays_in!(self, stream).feed_leaf(leaf, request, base!(self), net);
     }
@@ -239,6 +246,10 @@ impl Streams {
             }
         }
         if let StreamMessage::Signal(Signal::Statement { stated, clocks, .. }) = message {
+            if let Some(clocks) = clocks.filter(|_| net.interest.uplink.is_none()) {
+                self.compare_clocks(frame.id, clocks, net);
+                self.statements.note_answered(leaf);
+            }
             on_statement_from_leaf(link, &frame, stated, clocks, net);
             if net.interest.uplink.is_none() && !stated.has_plain_feeds() {
                 OldLeaves::on_statement(leaf, &mut self.pacer, net);
@@ -292,7 +303,10 @@ impl Streams {
                 self.roster.send_urgent_profiles(&mut self.pacer, &self.journal, net);
                 self.sources.on_leaf_response(origin, frame.id.incarnation, part, outlets!(self), net)
             }
-            StreamMessage::Feed(request) => self.on_feed_request(leaf, stream, request, net),
+            StreamMessage::Feed(request) => {
+                self.on_feed_request(leaf, stream, request, net);
+                self.publish_if_witnessed(local, net)
+            }
             StreamMessage::Relay(request) => self.replays.relay_to_leaf(leaf, request, base!(self), net),
             StreamMessage::RelayAck { feed, number } => self.replays.on_relay_ack(leaf, feed, number, base!(self), net),
             StreamMessage::Ack { upto } => replays_in!(self, stream).on_feed_ack(leaf, upto, base!(self), net),

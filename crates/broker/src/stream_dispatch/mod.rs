@@ -397,7 +397,8 @@ impl Streams {
                 self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)
             }
             Signal::Roster(message) if is_from_leaf => {
-                self.roster.on_message_from_leaf(from, *message, &mut self.journal, net)
+                self.roster.on_message_from_leaf(from, *message, &mut self.journal, net);
+                self.publish_if_witnessed(local, net)
             }
             Signal::Roster(message) => {
                 self.roster.on_message_from_core(from, *message, &mut self.pacer, &mut self.journal, net);

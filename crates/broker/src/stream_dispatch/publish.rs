@@ -67,7 +67,7 @@ impl Streams {
     /// Delivers and sends a reliable event of this broker. Returns the number of other brokers that get it.
     fn send_reliable(&mut self, id: EventId, event: &Event, local: &mut Recipients, net: &mut Network) -> usize {
         let (stream, age) = (Stream::Reliable, Age::default());
-        self.offer(id, event, net);
+        self.offer_as(id, event, true, net);
         let feeds = self.reliable_feeds.takers(id, Some(stream), event, age, net);
         let here =
             local.clients.deliver_published_by(id, event, own_passage(stream, event, &feeds.fed, net), ANY_TIME, net);
@@ -86,12 +86,24 @@ impl Streams {
     /// number of those that match it.
     #[inline]
     pub(crate) fn offer(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
+        self.offer_as(id, event, false, net)
+    }
+
+    #[inline]
+    fn offer_as(&mut self, id: EventId, event: &Event, is_reliable: bool, net: &mut Network) -> usize {
         self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
         if !self.durables.has_durable_subscriptions() && !self.replays.has_replays() {
             return 0;
         }
-        let arrival =
-            Arrival { id, stream: None, event, latest: ANY_TIME, least_age: Duration::ZERO, age: Duration::ZERO };
+        let arrival = Arrival {
+            id,
+            stream: None,
+            is_reliable,
+            event,
+            latest: ANY_TIME,
+            least_age: Duration::ZERO,
+            age: Duration::ZERO,
+        };
         self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx)
             + self.replays.deliver_to_replays(id, None, event, Age::default(), base!(self), net)
     }

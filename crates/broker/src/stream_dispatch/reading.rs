@@ -439,6 +439,7 @@ impl Streams {
                 let arrival = Arrival {
                     id,
                     stream: Some(stream),
+                    is_reliable: stream == Stream::Reliable,
                     event: &event,
                     latest,
                     least_age: age.running,

@@ -6,7 +6,7 @@
 use super::{Streams, replays_in};
 use crate::context::{Context, Delay, Timer, Waiter};
 use crate::envelope::event_id;
-use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
+use crate::envelope::{Inquiry, Origin, PositionKind, Signal, Stream, StreamMessage};
 use crate::journal::{DelayChange, is_table};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
@@ -51,7 +51,11 @@ impl Streams {
         self.replays.end_roll_calls(|only| awaited.contains(&only.unwrap_or(Inquiry::NETWORK.0)), base!(self), net);
         let cx = &mut net.cx;
         cx.delays.end_outages(|origin| self.readers.cursors().get(origin).is_some_and(|it| it.is_given_up()));
-        cx.timers.set(Timer::CheckIdleDelays, (!cx.delays.open.is_empty()).then_some(cx.now + IDLE_INTERVAL));
+        // A leaf that has just connected gets some time for its prompt.
+        let ages = awaited.iter().filter_map(|source| Some(self.journal.roster_record(*source)?.known_for(cx)));
+        let waits = ages.map(|age| cx.config.subscribe_wait.saturating_sub(age)).filter(|it| !it.is_zero());
+        let interval = waits.fold(IDLE_INTERVAL, Duration::min);
+        cx.timers.set(Timer::CheckIdleDelays, (!cx.delays.open.is_empty()).then_some(cx.now + interval));
     }
 
     /// Whether the source is a leaf that has returned, and has yet to confirm that it has uploaded its backlog.
@@ -292,8 +296,13 @@ impl Streams {
             for Gap { after, .. } in subscription.details.pending_gaps.iter().filter(|gap| gap.is_unreachable()) {
                 let waiter = Waiter::Subscription(name.clone());
                 // A stored gap without an end can also be a loss.
-                let is_delay =
-                    subscription.details.backfill.is_some() || net.cx.delays.has(&Waiter::Selected, after.origin);
+                let may_return = match net.cx.config.leaf {
+                    true => Position::from(*after).is_unset(),
+                    false => !self.journal.is_retired(after.origin),
+                };
+                let is_delay = subscription.details.backfill.is_some()
+                    || may_return
+                    || net.cx.delays.has(&Waiter::Selected, after.origin);
                 if is_delay && !net.cx.delays.has(&waiter, after.origin) {
                     net.cx.begin_delay(waiter, (after.origin, Stream::Durable), (*after).into());
                 }

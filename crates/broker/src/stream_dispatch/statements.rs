@@ -1,13 +1,14 @@
 //! The consequences of [statements](crate::streams::statements).
 
 use super::Streams;
+use crate::context::{Context, Sighting};
 use crate::envelope::{Clocks, Signal, Statement, StreamEnvelope, StreamMessage};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::roster::say_hello;
 use crate::streams::shared::core_of;
 use crate::streams::statements::state_to_peer;
-use crate::{BrokerId, CloseReason, EventId, LinkId};
+use crate::{BrokerId, CloseReason, EventId, LinkId, Time};
 
 impl Streams {
     /// Refuses a message on the link to a leaf if it shows an unsupported broker.
@@ -73,14 +74,32 @@ impl Streams {
 
     /// Returns whether the clocks of this leaf's core broker have shown a pause, or have refuted the time of the start.
     fn compare_with_hub(&mut self, id: EventId, clocks: Clocks, net: &mut Network) -> bool {
-        let (transit, cx) = (net.round_trip(core_of(net)), &mut net.cx);
+        let cx = &mut net.cx;
         let was_refuted = cx.wall_clock.is_start_refuted();
         cx.wall_clock.compare_with_core(clocks.wall, cx.now);
         self.journal.review_downtime(cx);
-        let has_waited = self.leaf_streams.has_outage();
-        let mut was_paused = cx.wall_clock.compare_with_peer(clocks.wall, transit, has_waited, cx.now);
-        was_paused |= cx.wall_clock.compare_with_earlier(id, clocks, transit, cx.now);
-        was_paused || cx.wall_clock.is_start_refuted() != was_refuted
+        self.compare_clocks(id, clocks, net) || net.cx.wall_clock.is_start_refuted() != was_refuted
+    }
+
+    /// Returns whether the clocks in a statement have shown a pause of this broker.
+    pub(super) fn compare_clocks(&mut self, id: EventId, clocks: Clocks, net: &mut Network) -> bool {
+        let is_from_leaf = net.interest.leaves.link_to_source(id.origin).is_some();
+        let peer = Sighting { id, clocks, transit: net.round_trip(id.origin), is_from_leaf };
+        let doubts_start = !net.cx.pauses.has_met_peer() && self.has_stored_readers_without_positions(&net.cx);
+        let was_paused = net.cx.pauses.compare(peer, doubts_start, net.cx.now);
+        if !net.cx.config.leaf {
+            self.statements.restate_after_pause(net);
+        }
+        was_paused
+    }
+
+    /// Whether only the clock decides where a durable subscription, a set or a stored session begins. It is the case
+    /// once in the life of each, so it is worth the early events that a wrong clock then causes.
+    fn has_stored_readers_without_positions(&self, cx: &Context) -> bool {
+        let wanted = self.durables.wanted(&self.journal, cx).0;
+        let has_old_ones = self.journal.has_subscriptions_from_earlier_runs(cx);
+        let has_new_ones = wanted.iter().any(|(start, _)| !has_old_ones || *start > Time(0));
+        has_new_ones && cx.pauses.is_counting() || has_old_ones && cx.config.leaf && !self.readers.has_caught_up(cx)
     }
 
     /// Handles the signal with another core broker's statement, and answers its first.
@@ -93,11 +112,7 @@ impl Streams {
     ) {
         let from = id.origin;
         if let Some(clocks) = clocks {
-            let transit = net.round_trip(from);
-            let cx = &mut net.cx;
-            let has_waited = cx.now >= cx.started_at + cx.config.subscribe_wait;
-            cx.wall_clock.compare_with_peer(clocks.wall, transit, has_waited, cx.now);
-            cx.wall_clock.compare_with_earlier(id, clocks, transit, cx.now);
+            self.compare_clocks(id, clocks, net);
         }
         if net.router.topology().route(from).is_some() {
             self.statements.note_peer(from, stated, net);

@@ -12,13 +12,13 @@
 
 use super::pacing::Pacer;
 use super::shared::core_of;
-use crate::context::{Context, Timer};
+use crate::context::{Context, LEAD_TOLERANCE, Timer};
 use crate::envelope::{Clocks, Signal, Statement, Stream, StreamMessage};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::{BrokerId, CloseReason, EventFrame, LinkId, Problem, Time};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The least delay before a leaf repeats its statement. It doubles with each repetition, up to [`MAX_DOUBLINGS`] times.
@@ -31,6 +31,9 @@ const REPORT_TIME: Duration = Duration::from_secs(600);
 /// The most unsupported brokers that are remembered.
 const MAX_REPORTED: usize = 64;
 
+/// The most paths that a pause renews. The first leaf that was not paused too reveals it, so few precede that one.
+const MAX_RENEWED: usize = 64;
+
 const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later";
 
 /// See the [module documentation](self).
@@ -42,6 +45,10 @@ pub(crate) struct Statements {
     awaited: BTreeMap<BrokerId, u32>,
     /// The latest sign of each unsupported broker.
     unsupported: BTreeMap<BrokerId, (Time, Sign)>,
+    /// The pauses of this core broker that all its current answers state.
+    stated_pauses: Duration,
+    /// The last leaves that have been answered since that changed.
+    answered: VecDeque<BrokerId>,
 }
 
 /// The evidence that a broker is unsupported.
@@ -67,6 +74,7 @@ impl Statements {
     /// States this leaf's protocols on a new or renewed path.
     pub(crate) fn begin_path(&mut self, net: &mut Network) {
         net.cx.confirmed.clear();
+        net.cx.pauses.note_isolation();
         self.repetitions = 0;
         self.state_upwards(net);
     }
@@ -80,8 +88,7 @@ impl Statements {
 
     fn state_upwards(&self, net: &mut Network) {
         // A hub without other hubs has no further witness of its own pause.
-        let clocks = own_clocks(net.cx.wall_clock.own_seconds(net.cx.now).unwrap_or(0), &net.cx);
-        let own = message(net.cx.statement(), Some(clocks), net);
+        let own = message(net.cx.statement(), Some(leaf_clocks(&net.cx)), net);
         net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
         let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(MAX_DOUBLINGS));
         net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
@@ -153,6 +160,27 @@ impl Statements {
         None
     }
 
+    /// Renews the paths of the leaves if this core broker has learnt of a pause since their statements. They may have
+    /// been paused too, and would then take the events of that time for older ones.
+    pub(crate) fn restate_after_pause(&mut self, net: &mut Network) {
+        let total = net.cx.pauses.stated();
+        if total <= std::mem::replace(&mut self.stated_pauses, total) + LEAD_TOLERANCE {
+            return;
+        }
+        for leaf in BTreeSet::from_iter(std::mem::take(&mut self.answered)) {
+            if let Some(link) = net.interest.leaves.link_to_source(leaf).filter(|_| net.has_plain_feeds(leaf)) {
+                renew_path(leaf, link, net);
+            }
+        }
+    }
+
+    pub(crate) fn note_answered(&mut self, leaf: BrokerId) {
+        if self.answered.len() == MAX_RENEWED {
+            self.answered.pop_front();
+        }
+        self.answered.push_back(leaf);
+    }
+
     /// Records the statement of another core broker. One that is unsupported stays unconfirmed.
     pub(crate) fn note_peer(&mut self, peer: BrokerId, stated: Statement, net: &mut Network) {
         if stated.is_supported() {
@@ -190,8 +218,14 @@ fn is_current(broker: BrokerId, at: Time, net: &Network) -> bool {
     net.cx.now.since(at) < REPORT_TIME || net.router.topology().route(broker).is_some()
 }
 
-fn own_clocks(wall: u64, cx: &Context) -> Clocks {
-    Clocks { wall, uptime: Some(cx.now.since(cx.started_at).as_secs()) }
+fn leaf_clocks(cx: &Context) -> Clocks {
+    let wall = cx.wall_clock.own_seconds(cx.now).unwrap_or(0);
+    Clocks { wall, uptime: Some(cx.now.since(cx.started_at)), paused: Duration::ZERO }
+}
+
+fn core_clocks(cx: &Context) -> Option<Clocks> {
+    let wall = cx.wall_clock.seconds(cx.now)?;
+    Some(Clocks { wall, uptime: Some(cx.now.since(cx.started_at)), paused: cx.pauses.stated() })
 }
 
 /// The message in which this broker passes on the statement of a path.
@@ -212,16 +246,8 @@ pub(crate) fn on_statement_from_leaf(
     net.interest.leaves.note_statement(link, leaf);
     if net.interest.uplink.is_none() {
         net.cx.confirmed.insert(leaf, path);
-        if let Some(clocks) = clocks {
-            let (transit, cx) = (net.round_trip(leaf), &mut net.cx);
-            // A hub waits for no leaf, so it confirms subscriptions as soon as its start phase has ended.
-            let has_waited = !net.router.is_starting() || cx.now >= cx.started_at + cx.config.subscribe_wait;
-            cx.wall_clock.compare_with_leaf(clocks.wall, transit, has_waited, cx.now);
-            cx.wall_clock.compare_with_earlier(frame.id, clocks, transit, cx.now);
-        }
         // The answer precedes the first fetch, so a leaf with a stale clock learns of that before it states an age.
-        let own = net.cx.wall_clock.seconds(net.cx.now).map(|wall| own_clocks(wall, &net.cx));
-        let body = message(path, own, net).to_bytes(Stream::Durable, Some(leaf));
+        let body = message(path, core_clocks(&net.cx), net).to_bytes(Stream::Durable, Some(leaf));
         let id = net.cx.next_control_id();
         net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
     } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
@@ -239,16 +265,21 @@ pub(crate) fn renew_path(leaf: BrokerId, link: LinkId, net: &mut Network) {
 }
 
 pub(crate) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
-    if to != net.cx.identity.id && net.router.knows(to) {
-        let own = message(net.cx.statement(), None, net);
-        pacer.send_message(to, net.cx.own_stream(Stream::Durable), &own, net);
+    if net.router.knows(to) {
+        send_statement(to, Stream::Durable, pacer, net);
     }
 }
 
-/// Sends a reader this broker's time, ahead of the ages in a response. The reader may have been paused.
+/// Sends a reader this broker's clocks, ahead of the ages in a response. The reader may have been paused.
 pub(crate) fn state_time(to: BrokerId, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
-    if let Some(time) = net.cx.wall_clock.seconds(net.cx.now).filter(|_| to != net.cx.identity.id) {
-        let own = message(net.cx.statement(), Some(own_clocks(time, &net.cx)), net);
+    if core_clocks(&net.cx).is_some() {
+        send_statement(to, stream, pacer, net);
+    }
+}
+
+fn send_statement(to: BrokerId, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+    if to != net.cx.identity.id {
+        let own = message(net.cx.statement(), core_clocks(&net.cx), net);
         pacer.send_message(to, net.cx.own_stream(stream), &own, net);
     }
 }

@@ -54,6 +54,10 @@ impl Subscription {
         if is_covered || logs[home].reports(event, &[source.broker], &self.gaps) {
             return Some(Excuse::Reported);
         }
+        // No cursor would notice that a broker's own event is missing from its log.
+        if event.host == home && source.has_lost_to_plain_copy(&event.event) {
+            return Some(Excuse::Undetectable(Undetectable::PlainCopy));
+        }
         source.lacks_marker(event).then_some(Excuse::Undetectable(Undetectable::MissingMarker))
     }
 }

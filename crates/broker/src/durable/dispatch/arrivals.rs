@@ -24,6 +24,7 @@ pub(crate) struct Arrival<'a> {
     pub(crate) id: EventId,
     /// The stream in which a cursor tracks it, if any.
     pub(crate) stream: Option<Stream>,
+    pub(crate) is_reliable: bool,
     pub(crate) event: &'a Event,
     /// The latest possible time of publication. Subscriptions that were created later do not get it.
     pub(crate) latest: Time,
@@ -43,7 +44,7 @@ impl Durables {
     /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
     pub(crate) fn store_for_durable(
         &mut self,
-        Arrival { id, stream, event, latest, least_age, age }: Arrival,
+        Arrival { id, stream, is_reliable, event, latest, least_age, age }: Arrival,
         journal: &mut Journal,
         cx: &mut Context,
     ) -> usize {
@@ -84,7 +85,10 @@ impl Durables {
         let has_room = journal.check_storage(event.as_bytes().len(), cx).is_ok() && !journal.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
             cx.counters.lost_overflow += 1;
-            self.note_dropped(id, journal, cx);
+            match is_reliable {
+                true => self.note_dropped_reliable(id, journal, cx),
+                false => self.note_dropped(id, journal, cx),
+            }
             if let Some(name) = sessions.queued.first() {
                 self.sessions.losses.note_drop(name, sessions.queued.len() as u64, "the log has no room", cx);
             }
@@ -122,8 +126,19 @@ impl Durables {
         self.schedule.add(cx.now + DISK_RETRY_DELAY, Task::Dropped, cx);
     }
 
+    /// The same for a reliable event. Its gap covers the rest of its run, because a crash would lose a later report.
+    fn note_dropped_reliable(&mut self, id: EventId, journal: &mut Journal, cx: &mut Context) {
+        if self.dropped_runs.insert(id.origin, id.incarnation) != Some(id.incarnation) {
+            let after = EventId { sequence: id.sequence.saturating_sub(1), ..id };
+            let until = EventId { incarnation: id.incarnation.saturating_add(1), sequence: 0, ..id };
+            self.record_gap_for_all(Gap { after, until }, journal, cx);
+            self.schedule.add(cx.now + DISK_RETRY_DELAY, Task::Dropped, cx);
+        }
+    }
+
     /// Stores a gap for the events that were dropped after the first one.
     pub(crate) fn report_dropped(&mut self, journal: &mut Journal, cx: &mut Context) {
+        self.dropped_runs.clear();
         for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
             self.record_gap_for_all(gap, journal, cx);
         }

@@ -68,6 +68,8 @@ pub(crate) struct Durables {
     clients: BTreeSet<ClientId>,
     /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
     dropped: BTreeMap<BrokerId, Gap>,
+    /// The run of each source whose reliable events are being dropped, and have their gap.
+    dropped_runs: BTreeMap<BrokerId, u64>,
 }
 
 impl Durables {

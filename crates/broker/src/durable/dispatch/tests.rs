@@ -21,8 +21,15 @@ fn with_unstored_event(test: impl FnOnce(&mut Durables, &mut Lower, &mut Network
     net.cx.out.clear();
     for n in [1, 2] {
         let (id, event) = (event_id(PEER, at(n)), &event(n as i64));
-        let arrival =
-            Arrival { id, stream: None, event, latest: net.cx.now, least_age: Duration::ZERO, age: Duration::ZERO };
+        let arrival = Arrival {
+            id,
+            stream: None,
+            is_reliable: false,
+            event,
+            latest: net.cx.now,
+            least_age: Duration::ZERO,
+            age: Duration::ZERO,
+        };
         durables.store_for_durable(arrival, lower.journal, &mut net.cx);
     }
     assert!(matches!(std::mem::take(&mut net.cx.out)[..], [Output::Append { .. }]));

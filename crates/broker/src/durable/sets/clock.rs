@@ -3,6 +3,9 @@
 //! It is the machine's boot clock, which continues across a restart of the broker. After a reboot or a failover,
 //! only the wall clock could measure the downtime. If that had lost time, filters would silently miss events that are
 //! newer than they are. A filter with a time of another clock therefore wants all events that arrive.
+//!
+//! The boot clock misses a pause of the machine, which a later run does not remember. It therefore counts as another
+//! clock once the wall clock has been set, or if the first peer of a run has another time.
 
 use crate::Time;
 use crate::context::Context;
@@ -21,12 +24,15 @@ pub(crate) struct SetClock {
 impl SetClock {
     pub(crate) fn read(cx: &Context) -> SetClock {
         let (id, start) = cx.config.boot_clock.unwrap_or((TRANSIENT, Duration::ZERO));
-        SetClock { id, now: cx.now + start }
+        let now = cx.now + start;
+        let boot_time = cx.wall_clock.uncorrected(cx.now).checked_sub(now.0).filter(|_| id != TRANSIENT);
+        SetClock { id: id ^ boot_time.map_or(0, |micros| (micros + 500_000) / 1_000_000), now }
     }
 
     /// Converts the `latest` time of a publication to this clock. Only its `age` reaches back before the broker's time.
     pub(crate) fn latest_publish_time(self, latest: Time, age: Duration, cx: &Context) -> Time {
-        let elapsed = if latest > Time(0) { cx.now.since(latest) } else { cx.wall_clock.least_elapsed(age, cx.now) };
+        let elapsed = if latest > Time(0) { cx.now.since(latest) } else { cx.pauses.least_elapsed(age, cx.now) };
+        let elapsed = if cx.pauses.is_start_doubted() { elapsed.min(cx.now.since(cx.started_at)) } else { elapsed };
         Time(self.now.0.saturating_sub(elapsed.as_micros() as u64))
     }
 

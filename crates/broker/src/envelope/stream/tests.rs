@@ -94,8 +94,16 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             awaited: Some(crate::envelope::Awaited { broker: BrokerId(1), name: "köln".into(), is_absent: true }),
         })),
         Signal::Statement { hop: BrokerId(1), stated, clocks: None },
-        Signal::Statement { hop: BrokerId(1), stated, clocks: Some(Clocks { wall: 1_800_000_000, uptime: None }) },
-        Signal::Statement { hop: BrokerId(1), stated, clocks: Some(Clocks { wall: 0, uptime: Some(7) }) },
+        Signal::Statement {
+            hop: BrokerId(1),
+            stated,
+            clocks: Some(Clocks { wall: 1_800_000_000, uptime: None, paused: Duration::ZERO }),
+        },
+        Signal::Statement {
+            hop: BrokerId(1),
+            stated,
+            clocks: Some(Clocks { wall: 0, uptime: Some(Duration::from_millis(7)), paused: Duration::from_secs(9) }),
+        },
         Signal::UnknownAges(crate::envelope::EventRange::up_to(BrokerId(1), c)),
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
         Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),

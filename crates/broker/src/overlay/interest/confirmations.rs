@@ -363,6 +363,9 @@ impl Interests {
             missing.extend(not_yet);
         }
         self.changes.unconfirmed.extend(&missing);
+        if !matches!(wait.requester, Requester::Leaf { .. }) {
+            cx.pauses.note_confirmation();
+        }
         match wait.requester {
             Requester::Client(client, request) => {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };

@@ -38,11 +38,6 @@ impl LeafStreams {
         });
     }
 
-    /// Whether this leaf has been without a path since it last had a confirmed one, or since its start.
-    pub(crate) fn has_outage(&self) -> bool {
-        self.outage.is_some()
-    }
-
     /// Handles the confirmation of a path.
     pub(crate) fn on_path_confirmed(&mut self, has_plain_feeds: bool) {
         self.has_old_path = !has_plain_feeds;

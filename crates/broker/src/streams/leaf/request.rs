@@ -210,10 +210,9 @@ fn reach(stream: Stream, wanted: &Wanted, readers: &Readers, journal: &Journal, 
     }
     // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
     // only the clock keeps out events that are older than the subscriptions, unless it is known to be wrong.
-    let has_positions = readers.cursors().contains_key(&cx.own_stream(Stream::Durable));
     if stream == Stream::Reliable && readers.lacks_reliable_positions(cx) {
         cx.longest_since(cx.started_at)
-    } else if has_positions || journal.has_unmeasured_downtime(cx) {
+    } else if readers.has_caught_up(cx) || journal.has_unmeasured_downtime(cx) {
         journal.first_contact_span(stream, cx)
     } else if journal.has_subscriptions_from_earlier_runs(cx) {
         (journal.interested_since(cx) + CLOCK_MARGIN).min(FOREVER)

@@ -10,7 +10,7 @@
 use super::cursor::{Cursor, Discovery, Ending, Presence};
 use super::{Readers, Skipped};
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, PositionKind, Stream};
+use crate::envelope::{EndedRun, Origin, PositionKind, Stream};
 use crate::journal::{Journal, RETIREMENT_TIME};
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
@@ -63,15 +63,14 @@ impl Readers {
             && journal.roster_record(source).is_none_or(|it| !it.entry.is_leaf() && it.entry.incarnation < incarnation)
     }
 
-    /// The reliable events of a source's last ended run, if this broker has never been prompted for it.
-    pub(crate) fn unheard_run(&self, source: BrokerId, journal: &Journal, cx: &Context) -> Option<Skipped> {
-        let (between, age) = journal.roster_record(source)?.ended_reliable_run(cx)?;
-        let is_wanted = age < journal.first_contact_span(Stream::Reliable, cx);
+    /// The reliable events of an ended run, if this broker has never been prompted for it.
+    pub(crate) fn unheard_run(&self, source: BrokerId, run: EndedRun, cx: &Context) -> Option<Skipped> {
+        let [start, end] = run.between;
         let cursor = self.cursors.get(&(source, Stream::Reliable));
-        let has_heard = cursor.is_some_and(|it| it.has_heard_of(between[0]));
         // That run may have begun with the gap of earlier ones, and then has cleared their marker.
-        let between = [between[0].min(cursor.map(|it| it.offset).unwrap_or_default()), between[1]];
-        (is_wanted && !has_heard).then(|| Skipped { between, lost: None, latest: cx.latest_publish_time(age) })
+        let between = [start.min(cursor.map(|it| it.offset).unwrap_or_default()), end];
+        let skipped = Skipped { between, lost: None, latest: cx.latest_publish_time(run.age) };
+        cursor.is_none_or(|it| !it.has_heard_of(start)).then_some(skipped)
     }
 
     /// The time for which a source may be absent, if its last run has declared a stream that has not been offered here.

@@ -259,7 +259,7 @@ impl Readers {
         if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return None;
         }
-        let exceeded = |margin: Margin| margin.exceeded_by(cx.now + cx.wall_clock.paused_since(margin.sent_at));
+        let exceeded = |margin: Margin| margin.exceeded_by(cx.now + cx.pauses.missed_since(margin.sent_at));
         if let Some(waited) = cursor.margin.take().and_then(exceeded) {
             // The fetch may have arrived so late that the response omits the first events of a subscription. Or it has
             // left out a pause that the source's time has shown since.

@@ -69,7 +69,11 @@ impl Readers {
         let own = sources.serves(net.cx.own_stream(Stream::Reliable)).then_some(net.cx.identity.id);
         let entries = journal.ledger().roster.values().map(|it| &it.entry);
         let listed = entries.filter(|it| listed_run(it).is_some() || it.declared_run().is_some()).map(|it| it.id);
-        own.into_iter().chain(self.reliable.iter().copied()).chain(listed).collect()
+        own.into_iter()
+            .chain(self.reliable.iter().copied())
+            .chain(listed)
+            .chain(journal.sources_of_ended_runs())
+            .collect()
     }
 
     /// The run of a source's reliable stream that has been offered to this broker, and has not ended here.
@@ -93,15 +97,17 @@ impl Readers {
     pub(crate) fn last_end(&self, source: BrokerId, journal: &Journal, net: &Network) -> Option<End> {
         let cx = &net.cx;
         let seen = self.ends.latest.get(&source).map(|&(next, at)| End { next, age: cx.now.since(at) });
+        let ended = journal.ended_run(source, cx).map(|run| End { next: run.next(), age: run.age });
+        // A goodbye does not end a run for the roster if a marker reports that.
         let listed = journal.roster_record(source).and_then(|record| {
-            let [start, end] = listed_run(&record.entry)?;
+            let head = last_head(&record.entry)?;
             // An end that this run has not seen precedes it, whenever the source has been heard from since.
-            let is_last_run = record.entry.incarnation == start.incarnation;
+            let is_last_run = record.entry.incarnation == head.incarnation;
             let age = if is_last_run { record.age(cx) } else { cx.now.since(cx.started_at) };
-            Some(End { next: if end.is_entry() { after_run(end) } else { end }, age })
+            Some(End { next: after_run(head), age })
         });
         // Of two equal ones, this takes the last.
-        listed.into_iter().chain(seen).max_by_key(|it| it.next)
+        listed.into_iter().chain(ended).chain(seen).max_by_key(|it| it.next)
     }
 
     /// Whether an absent source has declared a stream, and a reader at this position has not passed that run.
@@ -133,6 +139,10 @@ impl Readers {
 
 /// The positions that enclose the latest run that the roster shows to have ended with reliable events.
 fn listed_run(entry: &RosterEntry) -> Option<[Position; 2]> {
-    let head = entry.goodbye.map(|it| it.heads[Stream::Reliable as usize]).filter(Position::is_entry);
-    head.map(|head| [Position::start_of(head.incarnation), head]).into_iter().chain(entry.ended_run()).max()
+    last_head(entry).map(|head| [Position::start_of(head.incarnation), head]).into_iter().chain(entry.ended_run()).max()
+}
+
+/// The last reliable event before a goodbye.
+fn last_head(entry: &RosterEntry) -> Option<Position> {
+    entry.goodbye.map(|it| it.heads[Stream::Reliable as usize]).filter(Position::is_entry)
 }

@@ -79,6 +79,12 @@ impl Readers {
         self.reliable.iter().map(|source| (*source, Stream::Reliable))
     }
 
+    /// Whether a position is the first entry of its run that a cursor reaches.
+    pub(crate) fn enters_run(&self, origin: Origin, at: Position) -> bool {
+        let offset = self.cursors.get(&origin).map(|it| it.offset).unwrap_or_default();
+        at.is_entry() && offset <= Position::start_of(at.incarnation)
+    }
+
     /// Numbers a fetch of a replay.
     pub(crate) fn next_fetch_number(&mut self) -> u64 {
         self.last_filtered_fetch += 1;

@@ -29,10 +29,14 @@ impl Readers {
         self.store(Stream::ALL.into_iter().filter_map(offset), journal, cx);
     }
 
+    /// Whether a durable feed of this leaf has ever caught up, so that it has had a position in every source.
+    pub(crate) fn has_caught_up(&self, cx: &Context) -> bool {
+        self.cursors.contains_key(&cx.own_stream(Stream::Durable))
+    }
+
     /// Whether release 0.1.7 has written this leaf's log, and has stored the reliable events without their positions.
     pub(crate) fn lacks_reliable_positions(&self, cx: &Context) -> bool {
-        let has_caught_up = |stream| self.cursors.contains_key(&cx.own_stream(stream));
-        has_caught_up(Stream::Durable) && !has_caught_up(Stream::Reliable)
+        self.has_caught_up(cx) && !self.cursors.contains_key(&cx.own_stream(Stream::Reliable))
     }
 
     /// Drops the positions of a leaf's feed, also from the log.

@@ -7,7 +7,7 @@ use super::Readers;
 use super::cursor::Discovery;
 use crate::context::{Context, Timer};
 use crate::envelope::{Absence, Origin, PositionKind, Stream};
-use crate::journal::Journal;
+use crate::journal::{Journal, RosterRecord};
 use crate::overlay::interest::Network;
 use crate::streams::gaps::Cause;
 use crate::streams::sources::Sources;
@@ -147,9 +147,12 @@ impl Readers {
                     && !sources.expects_delayed_events(origin, net.cx.now)
             }
             None => {
-                let is_online = net.router.topology().route(source).is_some()
-                    || journal.roster_record(source).is_some_and(|it| it.is_online(net));
-                is_online
+                let record = journal.roster_record(source).filter(|it| it.is_online(net));
+                // Nothing tells whether the leaf of another hub has no stream, or its prompt is still on the way.
+                let may_prompt = |it: &RosterRecord| {
+                    it.entry.hub != net.cx.identity.id && it.known_for(&net.cx) < net.cx.config.subscribe_wait
+                };
+                (net.router.topology().route(source).is_some() || record.is_some_and(|it| !may_prompt(it)))
                     && !(stream == Stream::Durable && journal.ledger().sources.contains_key(&source))
                     && !net.interest.may_discover_sources(&net.router, &net.cx)
             }

@@ -113,6 +113,8 @@ pub(crate) struct Replays {
     passing: passing::Passing,
     /// Whether this broker has published in its own stream in this run, so that all feeds know that.
     has_own_events: bool,
+    /// The entry that the [reliable] feeds get in place of the start of that stream.
+    own_mark: Option<EventId>,
 }
 
 /// The receiver of a replay.
@@ -256,6 +258,8 @@ impl Replay {
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     offset: Position,
+    /// The position after which it has begun.
+    requested: Position,
     read: SourceRead,
     is_live: bool,
     /// This broker's cursor in the stream at the end of the last response.
@@ -290,7 +294,7 @@ impl Progress {
     }
 
     fn after(offset: Position) -> Progress {
-        Progress { offset, is_before_window: offset.is_unset(), ..Progress::default() }
+        Progress { offset, requested: offset, is_before_window: offset.is_unset(), ..Progress::default() }
     }
 }
 
@@ -331,6 +335,10 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(key) else { return };
         replay.dropped += events;
         self.check_replay_soon(key, cx);
+    }
+
+    pub(crate) fn has_feeds(&self) -> bool {
+        self.feeds > 0
     }
 
     pub(crate) fn has_replays(&self) -> bool {
@@ -428,7 +436,8 @@ impl Replays {
         if self.replays.get(key).is_some_and(|replay| replay.target == Target::Archive) {
             self.to_archive.push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, Age::default()), None));
         } else {
-            self.send_item(key, FeedItem::Position(id));
+            let mark = self.own_mark.filter(|mark| id == EventId { sequence: 0, ..*mark });
+            self.send_item(key, FeedItem::Position(mark.unwrap_or(id)));
         }
     }
 

@@ -349,7 +349,10 @@ impl Replays {
         base: &mut Base,
         net: &mut Network,
     ) {
-        let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
+        // The answer to the statement has the hub's time. If it was lost, the request is repeated after the next one.
+        let Some(key) = self.relays.keys.get(&feed.number).filter(|_| net.has_confirmed_path()).cloned() else {
+            return;
+        };
         let (now, is_own) = (net.cx.now, feed.incarnation == net.cx.identity.incarnation);
         let Some(window) = self.replays.get(&key).map(|replay| replay.window_length(&net.cx)) else {
             return;
@@ -358,7 +361,7 @@ impl Replays {
         if !relay.messages.is_next(number) {
             return self.request_relay(&key, net);
         }
-        let waited = net.cx.longest_since(relay.requested_at);
+        let waited = now.since(relay.requested_at) + net.cx.pauses.missed_since(relay.requested_at);
         if number == 1 && window < FOREVER && waited > relay.margin {
             // The request may have arrived so late that the relay begins after the start of the window. Or it has left
             // out a pause that the core broker's time has shown since.

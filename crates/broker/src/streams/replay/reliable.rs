@@ -7,11 +7,13 @@
 //! 4. Between two runs, a feed that is where the cursor is becomes live without a fetch. It then has the events of the
 //!    next run even if that is too short for a fetch.
 //! 5. A position in a run of which this broker has never heard is a delay, and a loss when the source is forgotten.
+//! 6. The leaves of a hub without a log and without other hubs are the only witnesses of its stream. They get an entry
+//!    in place of its start, which would not show that the run can have had events.
 
 use super::source_read::Fetching;
 use super::{Key, Progress, Replays};
-use crate::context::Timer;
-use crate::envelope::{Absence, FeedGap, FeedItem, PositionKind, Stream, event_id, is_same_run};
+use crate::context::{Context, Timer};
+use crate::envelope::{Absence, EndedRun, FeedGap, FeedItem, PositionKind, Stream, event_id, is_same_run};
 use crate::journal::RETIREMENT_TIME;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
@@ -55,6 +57,44 @@ impl Replays {
             let after = if is_same_run(before, after) { after.max(before) } else { after };
             let gap = FeedGap { after, until: event_id(source, until), age: net.cx.now.since(latest), lost: None };
             self.report_scoped_gap(&key, gap, base, net);
+        }
+    }
+
+    /// Applies rule 3 to the feeds that have begun before a run, and may have passed it before this broker learnt of it.
+    /// `spares_live` leaves out those that get the gap of this broker's cursor.
+    pub(crate) fn report_unheard_run(
+        &mut self,
+        source: BrokerId,
+        run: EndedRun,
+        spares_live: bool,
+        base: &Base,
+        net: &mut Network,
+    ) {
+        for key in self.askers_of(source) {
+            let Some(replay) = self.replays.get_mut(&key) else { continue };
+            let is_in_window = run.age < replay.window_length(&net.cx);
+            let Some(progress) = replay.sources.get_mut(&source) else { continue };
+            let after = progress.requested;
+            if after <= run.between[0] && (after.is_set() || is_in_window) && !(spares_live && progress.is_live) {
+                progress.offset = progress.offset.max(run.next());
+                let gap = FeedGap { after, until: event_id(source, run.next()), age: run.age, lost: None };
+                self.report_scoped_gap(&key, gap, base, net);
+            }
+        }
+    }
+
+    /// Applies rule 6 to the stream that this broker has declared.
+    pub(crate) fn mark_own_stream(&mut self, cx: &mut Context) {
+        let own = cx.identity.id;
+        let start = Position::start_of(cx.identity.incarnation);
+        if self.own_mark.is_some_and(|mark| mark.incarnation == start.incarnation) {
+            return;
+        }
+        self.own_mark = Some(cx.next_event_id());
+        for key in self.askers_of(own) {
+            if self.replays[&key].sources.get(&own).is_some_and(|it| it.offset == start) {
+                self.send_position(&key, event_id(own, start));
+            }
         }
     }
 

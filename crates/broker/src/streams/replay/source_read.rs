@@ -154,7 +154,7 @@ impl SourceRead {
         let Fetching::Open(fetch) = &mut self.fetching else { return Outcome::Nothing };
         let begins_by_time = must_be_on_time && offset.is_unset() && fetch.heard_at().is_none();
         // The fetch has left out a pause that the source's time has shown since.
-        let paused = cx.wall_clock.paused_since(self.margin.sent_at);
+        let paused = cx.pauses.missed_since(self.margin.sent_at);
         if let Some(waited) = self.margin.exceeded_by(now + paused).filter(|_| begins_by_time) {
             self.margin.length = 2 * waited;
             return Outcome::Repeat;

@@ -75,6 +75,16 @@ fn current_entries(brokers: &[BrokerId], journal: &Journal, net: &Network) -> Ve
     aged.map(|(record, age)| RosterEntry { age, ..record.entry.clone() }).collect()
 }
 
+/// The message with the current state of some brokers.
+fn batch_of(batch: u64, brokers: &[BrokerId], to: BrokerId, journal: &Journal, net: &Network) -> RosterMessage {
+    RosterMessage::Entries {
+        batch,
+        entries: current_entries(brokers, journal, net),
+        profiles: profiles_for(to, brokers, journal, net),
+        ended_runs: brokers.iter().filter_map(|id| Some((*id, journal.ended_run(*id, &net.cx)?))).collect(),
+    }
+}
+
 /// The profiles for a neighbour. A restricted one does not learn the rights of others.
 fn profiles_for(to: BrokerId, brokers: &[BrokerId], journal: &Journal, net: &Network) -> Vec<(BrokerId, Profile)> {
     let brokers = brokers.iter().filter(|_| !net.interest.is_restricted(to));
@@ -163,9 +173,8 @@ impl Exchange {
                 let next = std::iter::from_fn(|| neighbour.unsent.pop_first()).take(BATCH_SIZE);
                 neighbour.in_flight = Batch { number: self.last_batch, brokers: next.collect() };
             }
-            let entries = current_entries(&neighbour.in_flight.brokers, journal, net);
-            let profiles = profiles_for(to, &neighbour.in_flight.brokers, journal, net);
-            send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries, profiles }, pacer, net);
+            let batch = batch_of(neighbour.in_flight.number, &neighbour.in_flight.brokers, to, journal, net);
+            send(to, batch, pacer, net);
         } else {
             state_to_peer(to, pacer, net);
         }
@@ -181,11 +190,14 @@ impl Exchange {
         for to in net.router.topology().reachable().filter(has_answered).collect::<Vec<_>>() {
             let unsent: Vec<_> = self.neighbours.get(&to).into_iter().flat_map(|it| &it.unsent).copied().collect();
             for brokers in unsent.chunks(BATCH_SIZE) {
-                let (entries, profiles) =
-                    (current_entries(brokers, journal, net), profiles_for(to, brokers, journal, net));
-                send(to, RosterMessage::Entries { batch: UNNUMBERED, entries, profiles }, pacer, net);
+                send(to, batch_of(UNNUMBERED, brokers, to, journal, net), pacer, net);
             }
-            let last = RosterMessage::Entries { batch: UNNUMBERED, entries: vec![own.clone()], profiles: Vec::new() };
+            let last = RosterMessage::Entries {
+                batch: UNNUMBERED,
+                entries: vec![own.clone()],
+                profiles: Vec::new(),
+                ended_runs: Vec::new(),
+            };
             if own.goodbye.is_some_and(|it| it.heads[Stream::Reliable as usize].is_entry()) {
                 // The prompt of the next run follows the reliable events, and must not overtake their goodbye.
                 pacer.send_message(to, net.cx.own_stream(Stream::Reliable), &signal(last.clone()), net);
@@ -198,7 +210,12 @@ impl Exchange {
     pub(super) fn send_profile(&self, leaf: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         for (&to, _) in self.neighbours.iter().filter(|(_, it)| it.has_answered) {
             let profiles = profiles_for(to, &[leaf], journal, net);
-            send(to, RosterMessage::Entries { batch: UNNUMBERED, entries: Vec::new(), profiles }, pacer, net);
+            send(
+                to,
+                RosterMessage::Entries { batch: UNNUMBERED, entries: Vec::new(), profiles, ended_runs: Vec::new() },
+                pacer,
+                net,
+            );
         }
     }
 }

@@ -25,7 +25,7 @@ mod standing;
 
 pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
-pub(crate) use reliable_runs::say_hello;
+pub(crate) use reliable_runs::{NewEnd, confirm_stream_of_hub, say_hello};
 
 use super::archive::is_archiving;
 use super::pacing::Pacer;
@@ -152,7 +152,7 @@ impl Roster {
     fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
         let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.clone()));
         self.remember_bound(id, journal);
-        self.note_reliable_run(&entry, journal, &net.cx);
+        self.note_reliable_run(&entry, journal, net);
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
             self.exchange.queue(id, from, journal, net);
@@ -162,6 +162,7 @@ impl Roster {
     #[inline]
     pub(crate) fn has_changes(&self) -> bool {
         !(self.changes.is_empty() && self.earlier_bounds.is_empty() && self.urgent.is_empty())
+            || self.reliable_runs.has_ends()
     }
 
     pub(crate) fn send_urgent_profiles(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
@@ -330,6 +331,9 @@ impl Roster {
                 self.put(RosterEntry { hub, ..entry }, None, journal, net);
             }
             RosterMessage::Goodbye(goodbye) => self.on_repeated_goodbye(leaf, goodbye, journal, net),
+            RosterMessage::KnowsStream { incarnation } if incarnation == net.cx.identity.incarnation => {
+                self.reliable_runs.known_to_leaf = Some(incarnation);
+            }
             RosterMessage::DuplicateKey => {
                 self.note_duplicate(leaf, &mut net.cx);
                 if !journal.roster_record(leaf).is_some_and(|it| it.is_online(net)) {
@@ -350,7 +354,7 @@ impl Roster {
         net: &mut Network,
     ) {
         match message {
-            RosterMessage::Entries { batch, entries, mut profiles } if is_kept(&net.cx) => {
+            RosterMessage::Entries { batch, entries, mut profiles, mut ended_runs } if is_kept(&net.cx) => {
                 if batch != exchange::UNNUMBERED {
                     send(from, RosterMessage::Ack { batch }, pacer, net);
                 }
@@ -360,9 +364,19 @@ impl Roster {
                     profiles::sanitise(&mut profile.1);
                     self.merge_profile(from, profile, journal, net);
                 }
+                ended_runs.retain(|(id, run)| {
+                    let entry = entries.iter().find(|it| it.id == *id && may_state(from, it, net));
+                    entry.is_some_and(|it| run.incarnation() <= it.revision.incarnation)
+                });
+                for &ended in &ended_runs {
+                    self.merge_ended_run(from, ended, journal, net);
+                }
                 for entry in entries {
                     let profile = profiles.iter().find(|(id, _)| *id == entry.id).map(|(_, profile)| profile);
-                    self.note_if_known(from, &entry, profile, journal);
+                    let ended = ended_runs.iter().find(|(id, _)| *id == entry.id).map(|(_, run)| run.incarnation());
+                    if ended == journal.ended_run(entry.id, &net.cx).map(|it| it.incarnation()) {
+                        self.note_if_known(from, &entry, profile, journal);
+                    }
                     self.merge(from, RosterEntry { name: printable(&entry.name), ..entry }, journal, net);
                 }
             }
@@ -380,13 +394,10 @@ impl Roster {
     }
 
     fn merge(&mut self, from: BrokerId, mut entry: RosterEntry, journal: &mut Journal, net: &mut Network) {
-        let RosterEntry { id, state, incarnation, hub, revision, is_archiving: has_archive, .. } = entry;
+        let RosterEntry { id, state, incarnation, revision, is_archiving: has_archive, .. } = entry;
         let (own, topology) = (net.cx.identity.id, net.router.topology());
-        // A restricted broker speaks only for itself and its leaves.
-        let is_senders =
-            hub == from && state != RosterState::Retired && (id == from || topology.link_state(id).is_none());
         let known = journal.roster_record(id).map(|it| it.entry.revision);
-        if known >= Some(revision) || net.interest.is_restricted(from) && !is_senders {
+        if known >= Some(revision) || !may_state(from, &entry, net) {
             return;
         }
         // The entry must not release the names of a core broker that has returned.
@@ -399,12 +410,7 @@ impl Roster {
             entry.revision.number = revision.number.saturating_add(1);
         }
         if let Some(earlier) = journal.roster_record(id) {
-            let stated = entry.reliable_end;
             entry.inherit_reliable_end(&earlier.entry);
-            // A hub without a log has to learn of its last run, of which its leaves may never have heard.
-            if id == from && stated.is_unset() && entry.ended_run().is_some() {
-                entry.revision.number = revision.number.saturating_add(1);
-            }
         }
         let is_corrected = entry.revision != revision;
         self.put(entry, (!is_corrected).then_some(from), journal, net);
@@ -448,6 +454,12 @@ impl Roster {
             "stop the copy, and start it with an empty data directory and a key of its own",
         ))
     }
+}
+
+/// Whether a neighbour may send an entry. A restricted broker speaks only for itself and its leaves.
+fn may_state(from: BrokerId, entry: &RosterEntry, net: &Network) -> bool {
+    let is_own_or_leaf = entry.id == from || net.router.topology().link_state(entry.id).is_none();
+    !net.interest.is_restricted(from) || entry.hub == from && entry.state != RosterState::Retired && is_own_or_leaf
 }
 
 fn link_towards(leaf: BrokerId, net: &Network) -> Option<LinkId> {

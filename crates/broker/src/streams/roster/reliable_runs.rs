@@ -3,25 +3,37 @@
 //! 1. An entry has the end of that run, or its start while the run has only declared its stream.
 //! 2. A broker with a log stores its goodbye. The later entries of a core broker have it, and a leaf repeats it on each
 //!    path. Its hub accepts that only for the run that was the last in its roster or a later one, whose end is news.
-//! 3. An entry does not tell how long ago a broker that runs again has ended that run. The end is **news** only if this
-//!    broker has had an entry without it.
+//! 3. The journal keeps the time of that end, and neighbours exchange it with the entry. An end is **news** if this
+//!    broker has had an entry without it, or if a subscription here can be older.
 
 use super::{Roster, is_kept, own_entry, revise, send_to_hub};
 use crate::context::Context;
-use crate::envelope::{Goodbye, PositionKind, RosterEntry, RosterMessage, RosterState, Stream, printable};
+use crate::envelope::{EndedRun, Goodbye, PositionKind, RosterEntry, RosterMessage, RosterState, Stream, printable};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct ReliableRuns {
     /// For each leaf that has returned here, the first of its earlier runs whose goodbye may be missing.
     unended: BTreeMap<BrokerId, u64>,
-    /// The brokers whose ended runs have become news during the current input.
-    news: BTreeSet<BrokerId>,
+    /// The run of this broker in whose reliable stream a leaf has a position.
+    pub(super) known_to_leaf: Option<u64>,
+    /// The ended runs that have become known during the current input.
+    ends: Vec<NewEnd>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewEnd {
+    pub(crate) source: BrokerId,
+    pub(crate) run: EndedRun,
+    /// Whether it is news for the subscriptions of this broker. Those of its leaves can be older.
+    pub(crate) is_news: bool,
 }
 
 /// Introduces this leaf to its hub.
@@ -37,6 +49,12 @@ pub(crate) fn say_hello(sources: &Sources, pacer: &mut Pacer, journal: &Journal,
     send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log(), has_declared }, pacer, net);
 }
 
+impl ReliableRuns {
+    pub(super) fn has_ends(&self) -> bool {
+        !self.ends.is_empty()
+    }
+}
+
 impl Roster {
     /// Enters the declaration of this run's reliable stream, or lets the hub do that.
     pub(crate) fn declare(&mut self, sources: &Sources, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
@@ -48,6 +66,11 @@ impl Roster {
             say_hello(sources, pacer, journal, net);
             self.backlog.on_hello(sources, pacer, net);
         }
+    }
+
+    /// Whether a leaf has a position in the reliable stream of this run.
+    pub(crate) fn is_stream_known_to_leaf(&self, cx: &Context) -> bool {
+        self.reliable_runs.known_to_leaf == Some(cx.identity.incarnation)
     }
 
     /// Whether a neighbour has acknowledged the current entry of this core broker.
@@ -82,26 +105,97 @@ impl Roster {
         }
     }
 
-    /// Applies rule 3 to an entry that is about to be stored.
-    pub(super) fn note_reliable_run(&mut self, entry: &RosterEntry, journal: &Journal, cx: &Context) {
-        if entry.id == cx.identity.id {
-            return;
-        }
-        let is_absent = entry.state == RosterState::Stopped;
-        let span = journal.first_contact_span(Stream::Reliable, cx);
-        let is_news = match journal.roster_record(entry.id) {
-            None => is_absent && entry.age < journal.subscribed_since(cx),
-            Some(before) if before.entry.ended_run() == entry.ended_run() => false,
-            // A core broker keeps its marker for a reader that was down, so only a later end can be unreported.
-            Some(before) => is_absent || entry.is_leaf() || before.known_for(cx) < span,
-        };
-        if is_news {
-            self.reliable_runs.news.insert(entry.id);
+    /// Applies rule 3 to the ended run that a neighbour has sent.
+    pub(super) fn merge_ended_run(
+        &mut self,
+        from: BrokerId,
+        (source, run): (BrokerId, EndedRun),
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let cx = &net.cx;
+        match journal.ended_run(source, cx).map(|it| it.incarnation().cmp(&run.incarnation())) {
+            Some(Ordering::Greater) => {}
+            Some(Ordering::Equal) => journal.note_ended_run(source, run, cx),
+            Some(Ordering::Less) | None => {
+                let was_unended =
+                    journal.roster_record(source).is_some_and(|it| it.entry.incarnation <= run.incarnation());
+                let is_news = was_unended || may_precede(run, journal, cx);
+                journal.note_ended_run(source, run, cx);
+                self.reliable_runs.ends.push(NewEnd { source, run, is_news });
+                self.exchange.queue(source, Some(from), journal, net);
+            }
         }
     }
 
-    /// Whether the end of a broker's run has become news since the last call.
-    pub(crate) fn take_ended_run(&mut self, broker: BrokerId) -> bool {
-        self.reliable_runs.news.remove(&broker)
+    /// Applies rule 3 to an entry that is about to be stored, if it shows an end of which no neighbour has sent the time.
+    pub(super) fn note_reliable_run(&mut self, entry: &RosterEntry, journal: &mut Journal, net: &mut Network) {
+        let (source, cx) = (entry.id, &net.cx);
+        let known = journal.ended_run(source, cx);
+        if let Some(known) = known {
+            // The next entry may no longer show it.
+            journal.note_ended_run(source, known, cx);
+        }
+        let before = journal.roster_record(source);
+        let continued = before.map(|it| RosterEntry { incarnation: entry.incarnation, ..it.entry.clone() });
+        let shown = match entry.declared_run() == Some(entry.incarnation) {
+            true => continued.and_then(|it| it.ended_run()),
+            false => entry.ended_run(),
+        };
+        let is_new = |between: &[Position; 2]| {
+            // A source that was reset can have gone back to lower incarnations.
+            known.is_none_or(|it| {
+                it.between[0] < between[0] || entry.incarnation < it.incarnation() && it.between != *between
+            }) && before.is_none_or(|it| it.entry.ended_run() != Some(*between))
+        };
+        let Some(between) = shown.filter(is_new) else { return };
+        let is_absent = entry.state == RosterState::Stopped;
+        // Without an earlier entry, nothing limits the age of a run that a later one has followed.
+        let age = match before {
+            _ if is_absent && entry.incarnation == between[0].incarnation => entry.age,
+            None => cx.now.since(cx.started_at),
+            Some(_) => Duration::ZERO,
+        };
+        let run = EndedRun { between, age };
+        let is_news = match before {
+            None => is_absent && may_precede(run, journal, cx),
+            // A core broker keeps its marker for a reader that was down, so only a later end can be unreported.
+            Some(before) => {
+                is_absent || entry.is_leaf() || before.known_for(cx) < journal.first_contact_span(Stream::Reliable, cx)
+            }
+        };
+        journal.note_ended_run(source, run, cx);
+        self.reliable_runs.ends.push(NewEnd { source, run, is_news });
+        self.exchange.queue(source, None, journal, net);
     }
+
+    /// Handles a leaf's position in the reliable stream of this hub. It may be the only evidence of its run.
+    pub(crate) fn on_witness_of_own_run(&mut self, at: Position, journal: &mut Journal, net: &mut Network) {
+        let (source, cx) = (net.cx.identity.id, &net.cx);
+        let is_unknown = journal.ended_run(source, cx).is_none_or(|it| it.incarnation() < at.incarnation);
+        if at.is_entry() && at.incarnation == cx.identity.incarnation {
+            self.reliable_runs.known_to_leaf = Some(at.incarnation);
+        } else if at.is_entry() && at.incarnation < cx.first_incarnation && is_unknown {
+            let between = [at.incarnation, at.incarnation + 1].map(Position::start_of);
+            let run = EndedRun { between, age: cx.now.since(cx.started_at) };
+            journal.note_ended_run(source, run, cx);
+            self.reliable_runs.ends.push(NewEnd { source, run, is_news: false });
+            self.exchange.queue(source, None, journal, net);
+        }
+    }
+
+    pub(crate) fn take_new_ends(&mut self) -> Vec<NewEnd> {
+        std::mem::take(&mut self.reliable_runs.ends)
+    }
+}
+
+/// Whether a subscription of this broker may be older than the end of a run.
+fn may_precede(run: EndedRun, journal: &Journal, cx: &Context) -> bool {
+    run.age < journal.subscribed_since(cx) + cx.pauses.paused_since(cx.started_at)
+        || journal.has_subscriptions_from_earlier_runs(cx) && journal.has_unmeasured_downtime(cx)
+}
+
+/// Tells the hub that this leaf has a position in its reliable stream.
+pub(crate) fn confirm_stream_of_hub(incarnation: u64, pacer: &mut Pacer, net: &mut Network) {
+    send_to_hub(RosterMessage::KnowsStream { incarnation }, pacer, net);
 }

@@ -33,7 +33,7 @@ impl Sources {
         }
         let mut wait = net.cx.config.publish_wait;
         if self.lacks_evidence(journal, &net.cx) {
-            wait = stretch(wait, net.cx.round_trips.across_core().max(net.uplink_round_trip()));
+            wait = stretch(wait, net.cx.round_trips.longest().max(net.uplink_round_trip()));
         }
         self.publications.push_until(publisher, event, net.cx.now + wait, &net.cx.config)?;
         net.cx.timers.start(Timer::StreamBufferDeadline, net.cx.now + wait);

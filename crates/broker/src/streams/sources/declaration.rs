@@ -3,8 +3,10 @@
 //! 1. Before its first reliable event, a run **declares** its stream. It begins the stream, and says so in the roster.
 //! 2. That event waits until a neighbour has acknowledged the entry, or the hub has echoed the offer. The end of the run
 //!    is then a gap unless it says goodbye, so a broker that never publishes reliable events must not declare.
-//! 3. A broker that is **alone** does not wait: it has never had a hub, or all core brokers that it has met have said
-//!    goodbye. Leaves keep no roster, so they do not count.
+//! 3. A hub has no such neighbour if all core brokers that it has met have said goodbye, without durable subscriptions.
+//!    It then waits until a leaf has a position in the stream.
+//! 4. A broker that is **alone** does not wait. That is a leaf that has never had a link, or such a hub if no leaf has
+//!    a reliable feed and it is not cut off from its leaves. One that declares at its start is alone until it has a hub.
 
 use super::Sources;
 use crate::BrokerId;
@@ -23,6 +25,8 @@ pub(super) struct Declaration {
     settled_in: Option<u64>,
     /// The core brokers without a goodbye that the routing has forgotten.
     vanished: BTreeSet<BrokerId>,
+    /// Whether a leaf has a reliable feed.
+    has_waiting_leaves: bool,
 }
 
 impl Declaration {
@@ -32,17 +36,32 @@ impl Declaration {
         }
     }
 
-    /// See rule 3.
+    /// See rule 4.
     pub(super) fn is_alone(&self, journal: &Journal, net: &Network) -> bool {
+        let cx = &net.cx;
         if let Some(uplink) = &net.interest.uplink {
-            return !net.interest.has_path_to_core() && uplink.last_path().is_empty();
+            let has_had_hub = net.interest.has_path_to_core() || !uplink.last_path().is_empty();
+            return !cx.wall_clock.has_had_link() || cx.config.declares_reliable && !has_had_hub;
         }
+        let leaves = journal.ledger().roster.values().filter(|it| it.entry.is_leaf() && !it.is_online(net));
+        let mut absent = leaves.filter(|it| !has_left(it.entry.id, journal) && !it.expected_for(cx).is_zero());
+        // A hub that never had a log must not refuse events for as long as any one of its leaves is away.
+        let may_refuse = journal.has_log() || net.interest.leaves.is_empty() && !cx.config.declares_reliable;
+        let mut is_cut_off = || may_refuse && absent.next().is_some();
+        !self.has_waiting_leaves && !is_cut_off() && self.has_no_core_peers(journal, net)
+    }
+
+    fn has_no_core_peers(&self, journal: &Journal, net: &Network) -> bool {
         let routed = net.router.topology().link_states().map(|(it, _)| it.origin);
         let listed = journal.ledger().roster.values().filter(|it| !it.entry.is_leaf()).map(|it| it.entry.id);
         let mut met = routed.chain(listed).chain(self.vanished.iter().copied());
-        let has_left = |broker| journal.goodbye_of(broker).is_some() || journal.is_retired(broker);
-        net.router.neighbours().next().is_none() && met.all(|it| it == net.cx.identity.id || has_left(it))
+        net.router.neighbours().next().is_none() && met.all(|it| it == net.cx.identity.id || has_left(it, journal))
     }
+}
+
+/// Whether a broker has gone, and is owed no events meanwhile.
+fn has_left(broker: BrokerId, journal: &Journal) -> bool {
+    journal.goodbye_of(broker).is_some_and(|it| it.durable_subscriptions == 0) || journal.is_retired(broker)
 }
 
 impl Sources {
@@ -50,6 +69,15 @@ impl Sources {
     #[inline]
     pub(crate) fn lacks_evidence(&self, journal: &Journal, cx: &Context) -> bool {
         self.declaration.settled_in != Some(cx.identity.incarnation) && !journal.records_lineage()
+    }
+
+    /// See rule 3.
+    pub(crate) fn has_no_core_peers(&self, journal: &Journal, net: &Network) -> bool {
+        self.declaration.has_no_core_peers(journal, net)
+    }
+
+    pub(crate) fn note_waiting_leaves(&mut self, has_feeds: bool) {
+        self.declaration.has_waiting_leaves = has_feeds;
     }
 
     pub(crate) fn note_evidence(&mut self, cx: &Context) {

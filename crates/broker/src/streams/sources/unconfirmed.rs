@@ -47,6 +47,11 @@ impl Sources {
         self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some(Moment { at: end, time: net.cx.uptime() });
     }
 
+    /// Whether the gap of the marker includes a run.
+    pub(crate) fn has_reported_run(&self, incarnation: u64) -> bool {
+        self.unconfirmed.found.is_some_and(|it| incarnation < it.end_of_gap.incarnation)
+    }
+
     /// Moves a response to the start of this run's reliable stream, if its reader has accounted for all earlier runs
     /// that had events.
     pub(super) fn skip_runs_without_events(&self, response: &mut Response) {

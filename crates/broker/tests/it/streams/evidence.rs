@@ -239,3 +239,69 @@ fn a_source_that_overlooks_the_crash_of_a_reader_keeps_its_marker() {
     world.advance(HOUR);
     assert_eq!(world.gaps(reader, 1).len(), 1);
 }
+
+/// A hub without a log and without other hubs, and two leaves with subscribers.
+fn lone_hub() -> (World, BrokerId, [BrokerId; 2]) {
+    let mut world = World::new();
+    let hub = world.start("hub");
+    let leaves = ["near", "far"].map(|name| world.start_leaf(name));
+    for leaf in leaves {
+        world.attach(leaf, hub);
+        world.await_subscribe(leaf, 1, "all", "x > 0");
+    }
+    world.advance(SETTLE_TIME);
+    (world, hub, leaves)
+}
+
+#[test]
+fn a_lone_hub_refuses_its_first_event_until_a_leaf_knows_its_stream() {
+    for is_noticed in [false, true] {
+        let (mut world, hub, leaves) = lone_hub();
+        for leaf in leaves {
+            world.mute(leaf, hub);
+            if is_noticed {
+                world.cut(leaf, hub);
+            }
+        }
+        assert_refused(&mut world, hub);
+        if !is_noticed {
+            world.cut(leaves[0], hub);
+        }
+        world.attach(leaves[0], hub);
+        world.advance(SETTLE_TIME);
+        world.publish_in(Mode::Reliable, hub, 2);
+        world.advance(SETTLE_TIME);
+        assert_eq!((world.values(leaves[0], 1), world.gaps(leaves[0], 1).len()), (vec![2], 0), "{is_noticed}");
+    }
+}
+
+#[test]
+fn one_leaf_tells_a_lone_hub_of_the_run_that_another_has_missed() {
+    let (mut world, hub, [near, far]) = lone_hub();
+    world.cut(far, hub);
+    world.publish_in(Mode::Reliable, hub, 1);
+    world.advance(SETTLE_TIME);
+    world.kill(hub);
+    world.start("hub");
+    for leaf in [far, near] {
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+    }
+    assert_eq!([near, far].map(|leaf| world.gaps(leaf, 1).len()), [1, 1]);
+}
+
+#[test]
+fn a_new_broker_reports_the_last_run_of_a_restarted_source_only_to_older_subscriptions() {
+    let mut chain = Chain::new(false, with_log);
+    let late = chain.world.start("late");
+    chain.world.await_subscribe(late, 1, "older", "x > 0");
+    chain.publish(1);
+    chain.world.stop(chain.source);
+    chain.world.advance(HOUR);
+    chain.world.await_subscribe(late, 2, "younger", "x > 0");
+    chain.world.advance(HOUR);
+    chain.start_source();
+    chain.world.link(late, chain.far);
+    assert_eq!(chain.gaps(), [0, 0]);
+    assert_eq!([1, 2].map(|client| chain.world.gaps(late, client).len()), [1, 0]);
+}
