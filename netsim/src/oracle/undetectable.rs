@@ -25,7 +25,7 @@ pub(crate) enum Undetectable {
     /// replay by time.
     ClockSetForward,
     /// A broker that has met no peer since its start has only its own clock to compare theirs with. If that is unset or
-    /// fast, a pause looks like a start that was later by as much.
+    /// fast, or theirs is slow, a pause looks like a start that was later by as much.
     PauseBeforeFirstPeer,
 }
 

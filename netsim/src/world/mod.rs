@@ -131,8 +131,10 @@ pub(crate) struct Host {
     pub(crate) ended_at: Time,
     /// The forward steps of its wall clock since its last start. Only the next start takes them for downtime.
     pub(crate) clock_jumps: Vec<ClockJump>,
-    /// The pauses that preceded the first link of a run, while its clock was unset or fast.
+    /// The pauses that preceded the first link of a run, while its clock was unset or fast, or a core broker's was slow.
     pub(crate) hidden_pauses: Vec<[Time; 2]>,
+    /// The pauses with a useful clock that still wait for that link.
+    pub(crate) first_pauses: Vec<[Time; 2]>,
     pub(crate) is_replicated: bool,
     /// The highest incarnation that it has stored before a jump, which may never have happened.
     pub(crate) reserved_incarnation: u64,
@@ -249,6 +251,7 @@ impl Host {
             ended_at: Time(0),
             clock_jumps: Vec::new(),
             hidden_pauses: Vec::new(),
+            first_pauses: Vec::new(),
             is_replicated: false,
             reserved_incarnation: 0,
             dials: 0,

@@ -70,10 +70,11 @@ impl World {
         match (kind, &mut machine.core) {
             (SuspendKind::Suspend, Some(core)) => core.note_suspend(length, self.now),
             (SuspendKind::Pause, Some(core)) => {
-                let is_clock_useless =
-                    machine.disk.clock_offset_us > 0 || !is_clock_set(machine.disk.wall_us(self.now));
-                if is_clock_useless && !machine.first_links.contains_key(&machine.incarnation) {
-                    machine.hidden_pauses.push([since, self.now]);
+                if !machine.first_links.contains_key(&machine.incarnation) {
+                    let is_clock_useless =
+                        machine.disk.clock_offset_us > 0 || !is_clock_set(machine.disk.wall_us(self.now));
+                    let pauses = if is_clock_useless { &mut machine.hidden_pauses } else { &mut machine.first_pauses };
+                    pauses.push([since, self.now]);
                 }
                 core.pause(length);
                 machine.disk.pause(length);
@@ -86,6 +87,16 @@ impl World {
             order(self);
         }
         self.redial_links_of(host);
+    }
+
+    /// Notes the first link of a run. A slow clock of a core broker hides the earlier pauses, which nothing else shows.
+    pub(crate) fn note_first_link(&mut self, host: usize) {
+        let is_slow = |other: usize| !self.net.is_leaf(other) && self.hosts[other].disk.clock_offset_us < 0;
+        let has_slow_peer = (0..self.hosts.len()).any(|other| other != host && is_slow(other));
+        let machine = &mut self.hosts[host];
+        machine.first_links.insert(machine.incarnation, self.now);
+        let pauses = std::mem::take(&mut machine.first_pauses);
+        machine.hidden_pauses.extend(pauses.into_iter().filter(|_| has_slow_peer));
     }
 
     /// Carries out an order now, or when a suspended machine wakes.

@@ -247,9 +247,7 @@ impl Streams {
                 if requested == net.cx.own_stream(Stream::Reliable) {
                     self.sources.supersede_lost_run(prompt, &mut self.pacer, net);
                 }
-                if self.sources.is_reader_returning(requested, from) {
-                    state_time(from, stream, &mut self.pacer, net);
-                }
+                state_time(from, stream, &mut self.pacer, net);
                 self.sources.on_fetch(
                     Response::new(from, requested, fetch_id, None, after),
                     prompt,

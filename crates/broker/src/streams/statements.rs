@@ -21,9 +21,9 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The least delay before a leaf repeats its statement. It doubles with each repetition, up to [`MAX_DOUBLINGS`] times.
+/// The least delay before a leaf repeats its statement. It doubles only twice, because the feeds wait for the answer.
 const REPETITION_DELAY: Duration = Duration::from_secs(2);
-/// The least delay before a core broker asks for a renewal. It doubles likewise, and the link is closed after the last.
+/// The least delay before a core broker asks for a renewal. It doubles each time, and the link is closed after the last.
 const RENEWAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_DOUBLINGS: u32 = 5;
 /// An unsupported broker that is no longer reachable is reported for this long after its last sign.
@@ -90,7 +90,7 @@ impl Statements {
         // A hub without other hubs has no further witness of its own pause.
         let own = message(net.cx.statement(), Some(leaf_clocks(&net.cx)), net);
         net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
-        let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(MAX_DOUBLINGS));
+        let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(2));
         net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
     }
 

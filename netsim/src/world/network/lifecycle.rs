@@ -257,9 +257,9 @@ impl World {
         connection.ends[side].state = EndState::Up;
         let edge = connection.edge;
         let hosts = self.net.edges[edge].hosts;
-        let machine = &mut self.hosts[hosts[side]];
-        if hosts[0] != hosts[1] {
-            machine.first_links.entry(machine.incarnation).or_insert(self.now);
+        let machine = &self.hosts[hosts[side]];
+        if hosts[0] != hosts[1] && !machine.first_links.contains_key(&machine.incarnation) {
+            self.note_first_link(hosts[side]);
         }
         let neighbour = self.neighbour(&self.net.connections[&number], side);
         if !self.net.edges[edge].uplink {

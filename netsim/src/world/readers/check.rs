@@ -226,8 +226,10 @@ impl World {
                 let kind = first.kind();
                 let source = &self.hosts[first.host].name;
                 let time = first.time.0;
+                let is_silent = missing.iter().any(|(_, event)| !is_reported_lost(reader, event));
+                let note = if is_silent { "" } else { "; a gap reports them, but no fault explains it" };
                 Err(format!(
-                    "missed {kind} publication {number} of {source} at {time} us, event {id}, and {count} in all"
+                    "missed {kind} publication {number} of {source} at {time} us, event {id}, and {count} in all{note}"
                 ))
             }
         };

@@ -11,7 +11,7 @@
 use super::{AsksLeaves, Key, Reach, Replay, Replays};
 use crate::common::Charge;
 use crate::common::FOREVER;
-use crate::context::Context;
+use crate::context::{Context, Waiter};
 use crate::envelope::event_id;
 use crate::envelope::{
     Absence, Age, FeedGap, FeedItem, FeedKind, FeedRequest, Inquiry, PositionKind, Request, Signal, Stream,
@@ -408,7 +408,7 @@ impl Replays {
 
     /// Handles the next item of a relay, whose replay has a time window of this length.
     fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, journal: &Journal, net: &mut Network) {
-        let Some(options) = self.replays.get(key).map(|replay| replay.options) else { return };
+        let Some((options, target)) = self.replays.get(key).map(|it| (it.options, it.target)) else { return };
         let Some(relay) = self.relay(key) else { return };
         relay.messages.note(&item);
         match item {
@@ -427,7 +427,9 @@ impl Replays {
             FeedItem::Unreachable(Absence { source, .. }) => {
                 relay.answered.remove(&source);
                 relay.reported.insert(source);
-                if !relay.absent_at_pause.remove(&source) {
+                // The source may have returned without an event since that pause, which has ended the client's delay.
+                let waits = |client| net.cx.delays.is_open(&Waiter::Client(client), (source, Stream::Durable));
+                if !(relay.absent_at_pause.remove(&source) && target.client().is_none_or(waits)) {
                     let gap = relay.unreachable(source);
                     self.report_absences(key, [gap], &mut net.cx);
                 }

@@ -421,11 +421,6 @@ impl Sources {
         }
     }
 
-    /// Whether a reader has been out of contact since its last fetch, or has sent none.
-    pub(crate) fn is_reader_returning(&self, origin: Origin, reader: BrokerId) -> bool {
-        self.streams[origin].readers.get(&reader).is_some_and(|it| it.was_cut_off || it.state == ReaderState::Prompted)
-    }
-
     /// Handles a reader's acknowledgement. Returns false if there is no such reader.
     pub(crate) fn on_ack(&mut self, from: BrokerId, origin: Origin, upto: Position, pacer: &Pacer) -> bool {
         let Some(reader) = self.streams[origin].readers.get_mut(&from) else { return false };
