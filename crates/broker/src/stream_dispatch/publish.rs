@@ -26,6 +26,12 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
+        // The gap would end with this process, and no cursor would notice the loss after a restart.
+        if let Some(refusal) = self.journal.log_failure()
+            && !self.durables.matching_durable_names(event).is_empty()
+        {
+            return Err(refusal);
+        }
         self.declare_for(event, net);
         if self.sources.admit(publisher, event, &mut self.journal, net)? {
             self.publish_now(publisher, event, local, net);

@@ -305,3 +305,15 @@ fn a_new_broker_reports_the_last_run_of_a_restarted_source_only_to_older_subscri
     assert_eq!(chain.gaps(), [0, 0]);
     assert_eq!([1, 2].map(|client| chain.world.gaps(late, client).len()), [1, 0]);
 }
+
+#[test]
+fn a_failed_log_refuses_only_the_events_that_its_durable_subscriptions_would_lose() {
+    let Chain { mut world, source, near, .. } = Chain::new(false, with_log);
+    world.await_command(source, 5, durable_subscription("own", "x = 1"));
+    world.input(source, Input::StorageFailed { reason: "no space".into() });
+    let request = world.publish_as(source, 9, Purpose::Event(Mode::Reliable), event("x", 1));
+    assert!(matches!(world.answer(source, 9, request), Reply::Refused(Refusal::StorageFailed { .. })));
+    world.publish_in(Mode::Reliable, source, 2);
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.values(near, 1), [2]);
+}
