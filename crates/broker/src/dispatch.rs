@@ -31,8 +31,8 @@ impl Broker {
         }
         match input {
             Input::LinkUp { link, neighbour } => {
-                self.net.cx.note_link();
-                self.on_link_up(link, neighbour)
+                self.on_link_up(link, neighbour);
+                self.net.cx.note_link()
             }
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
             Input::RoundTrip { link, took } => {

@@ -267,13 +267,15 @@ impl World {
             let is_done = listed.is_some_and(|it| (it.filters, it.waiting) == (Some(set.oracle.filter_count()), 0));
             let checked = require(is_done && set.edits.is_empty(), "lacks an edit or keeps a backlog");
             let events = self.oracle.reliable.acknowledged();
-            let required: Vec<_> = events.map(|(number, event)| (number, set.oracle.required(number, event))).collect();
+            let required: Vec<_> =
+                events.map(|(number, it)| (number, it.id, set.oracle.required(number, it))).collect();
             self.report(&name, checked);
-            for (number, filters) in required {
+            for (number, id, filters) in required {
                 for (filter, is_delivered) in filters {
                     self.oracle.history.count("set_matches_required");
                     if !is_delivered {
-                        self.complain(format!("{name} missed publication {number} for its filter {filter}"));
+                        let event = id.map_or_else(String::new, |id| format!(", event {id}"));
+                        self.complain(format!("{name} missed publication {number}{event} for its filter {filter}"));
                     }
                 }
             }

@@ -295,10 +295,10 @@ impl Context {
         Time(0) + self.earlier_uptime + self.now.since(self.started_at)
     }
 
-    /// Notes a link that is about to be added.
+    /// Notes a link that has been added. It may have replaced the last one before its end was noticed.
     pub(crate) fn note_link(&mut self) {
         self.wall_clock.note_link();
-        if !self.round_trips.has_links() {
+        if self.round_trips.count_links() <= 1 {
             self.pauses.note_isolation();
         }
     }

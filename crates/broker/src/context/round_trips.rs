@@ -31,8 +31,8 @@ impl RoundTrips {
         self.links.insert(link, (neighbour, Duration::ZERO));
     }
 
-    pub(crate) fn has_links(&self) -> bool {
-        !self.links.is_empty()
+    pub(crate) fn count_links(&self) -> usize {
+        self.links.len()
     }
 
     pub(crate) fn remove_link(&mut self, link: LinkId) {
