@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The least delay before a leaf repeats its statement. It doubles only twice, because the feeds wait for the answer.
+/// The least delay before a leaf repeats its statement. It does not grow, because the feeds wait for the answer.
 const REPETITION_DELAY: Duration = Duration::from_secs(2);
 /// The least delay before a core broker asks for a renewal. It doubles each time, and the link is closed after the last.
 const RENEWAL_DELAY: Duration = Duration::from_secs(1);
@@ -39,8 +39,8 @@ const UPGRADE_STEP: &str = "upgrade that broker to 0.1.7 or later";
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
-    /// The number of times that this leaf has repeated its statement since it last sent its offers and requests.
-    repetitions: u32,
+    /// Whether this leaf has repeated its statement since it last sent its offers and requests.
+    is_repeated: bool,
     /// The leaves whose statements this core broker lacks, each with the number of renewals that it has asked for.
     awaited: BTreeMap<BrokerId, u32>,
     /// The latest sign of each unsupported broker.
@@ -75,13 +75,13 @@ impl Statements {
     pub(crate) fn begin_path(&mut self, net: &mut Network) {
         net.cx.confirmed.clear();
         net.cx.pauses.note_isolation();
-        self.repetitions = 0;
+        self.is_repeated = false;
         self.state_upwards(net);
     }
 
     pub(crate) fn on_repetition_due(&mut self, net: &mut Network) {
         if net.interest.has_path_to_core() {
-            self.repetitions += 1;
+            self.is_repeated = true;
             self.state_upwards(net);
         }
     }
@@ -90,7 +90,7 @@ impl Statements {
         // A hub without other hubs has no further witness of its own pause.
         let own = message(net.cx.statement(), Some(leaf_clocks(&net.cx)), net);
         net.interest.send_stream_message_up(own.to_bytes(Stream::Durable, None), &mut net.cx);
-        let delay = net.retry_delay(core_of(net), REPETITION_DELAY) * (1 << self.repetitions.min(2));
+        let delay = net.retry_delay(core_of(net), REPETITION_DELAY);
         net.cx.timers.set(Timer::RepeatStatement, Some(net.cx.now + delay));
     }
 
@@ -98,7 +98,7 @@ impl Statements {
     pub(crate) fn on_answer(&mut self, core: BrokerId, path: Statement, net: &mut Network) -> bool {
         net.cx.confirmed.insert(core, path);
         net.cx.timers.set(Timer::RepeatStatement, None);
-        std::mem::take(&mut self.repetitions) > 0
+        std::mem::take(&mut self.is_repeated)
     }
 
     /// Applies rule 5 to the statement of a leaf, as it has arrived on a link.

@@ -471,7 +471,10 @@ impl Replays {
 
     /// Handles the answer that there is no such relay.
     pub(crate) fn on_relay_ended(&mut self, feed: Position, net: &mut Network) {
-        let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
+        // A core broker drops the requests that precede the statement. The confirmation of the path repeats them.
+        let Some(key) = self.relays.keys.get(&feed.number).filter(|_| net.has_confirmed_path()).cloned() else {
+            return;
+        };
         if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.messages.received() == 0) {
             self.give_up_relay(&key, net);
         } else if self.relay(&key).is_none_or(|it| it.state != RelayState::Paused) {
