@@ -340,10 +340,14 @@ impl World {
         let previous = if is_early { None } else { replay.last.insert(delivery.id.origin, delivery.id) };
         let run_of = |id: EventId| (id.incarnation, id.sequence >> 32);
         replay.run_ends.extend(previous.filter(|it| run_of(*it) != run_of(delivery.id)));
-        // The positions of an abandoned branch have no order among those of the log that replaced it.
+        // The positions of an abandoned branch have no order among those of the log that replaced it, or of another branch.
         let in_log = |id: EventId| self.hosts[event.host].disk.log.entries().any(|entry| entry.at == id.into());
         let is_lower = previous.filter(|previous| Position::from(*previous) > Position::from(delivery.id));
-        let is_disordered = is_lower.is_some_and(|previous| in_log(previous) == in_log(delivery.id));
+        let may_branch = |id: EventId| self.hosts[event.host].was_restored && run_of(id) != run_of(delivery.id);
+        let is_disordered = is_lower.is_some_and(|previous| match in_log(previous) {
+            true => in_log(delivery.id),
+            false => !in_log(delivery.id) && !may_branch(previous),
+        });
         // A restored source does not know where a resume token has left its log, so it may repeat its gap's events.
         let is_announced = |gap: &Gap| !gap.is_unreachable() && event.is_in(gap);
         let is_read_again = replay.received_earlier.remove(&number)

@@ -245,16 +245,15 @@ impl World {
     }
 
     /// Finds the lost events of which another broker can still tell their source. A leaf tells only its own hub, in the
-    /// positions of its subscriptions.
+    /// positions of its subscriptions. Through another hub it gets a gap of its own, which moves those.
     fn find_witnesses(&mut self, joins: impl Fn(usize, usize) -> bool) {
         let reliable = &self.oracle.reliable;
         let subscribed = self.subscribed_brokers();
         let is_witnessed = |(number, event): &(usize, &ReliableEvent)| {
             let can_tell = |host: &usize| match self.net.is_leaf(*host) {
                 true => {
-                    self.net.chain(*host)[1..].last() == Some(&event.host)
-                        && subscribed.contains(host)
-                        && !self.net.is_leaf(event.host)
+                    let restored_at = self.hosts[event.host].restored_at;
+                    self.net.is_only_below(*host, event.host, restored_at) && subscribed.contains(host)
                 }
                 false => *host != event.host && joins(*host, event.host),
             };

@@ -121,6 +121,8 @@ pub(crate) struct Host {
     pub(crate) run: enroute_broker::RunConfig,
     /// The publications that a restore has removed from its log, and that another broker still remembers.
     pub(crate) witnessed: BTreeSet<usize>,
+    /// The time of its last restore.
+    pub(crate) restored_at: Time,
     /// The incarnations that had no log or whose disk has failed.
     pub(crate) runs_without_log: BTreeSet<u64>,
     /// The time of the first link of each incarnation.
@@ -245,6 +247,7 @@ impl Host {
             start_nonce: 0,
             run: Default::default(),
             witnessed: BTreeSet::new(),
+            restored_at: Time(0),
             runs_without_log: BTreeSet::new(),
             first_links: BTreeMap::new(),
             unmarked: BTreeSet::new(),

@@ -29,6 +29,8 @@ pub(crate) struct Network {
     pub(crate) connections: BTreeMap<u64, Connection>,
     pub(crate) next_connection: u64,
     pub(crate) paths: Paths,
+    /// The last time at which each leaf was seen below each core broker.
+    last_below: BTreeMap<[usize; 2], Time>,
     /// The upper end of the default range of delays, in microseconds.
     max_default_delay: u64,
     /// The largest delay of any link beyond the default range, in microseconds.
@@ -165,6 +167,16 @@ impl Network {
         }
         let links = self.edges.iter().filter(|edge| edge.is_trusted).map(|edge| edge.hosts);
         self.paths.record(now, self.brokers, links);
+        for &leaf in &self.leaves {
+            let hub = self.chain(leaf).pop().filter(|it| !self.is_leaf(*it));
+            self.last_below.extend(hub.map(|hub| ([leaf, hub], now)));
+        }
+    }
+
+    /// Whether a leaf is below a core broker, and has been below no other since a time.
+    pub(crate) fn is_only_below(&self, leaf: usize, hub: usize, since: Time) -> bool {
+        let mut hubs = self.last_below.range([leaf, 0]..=[leaf, usize::MAX]);
+        self.chain(leaf).last() == Some(&hub) && !self.is_leaf(hub) && hubs.all(|(it, at)| it[1] == hub || *at < since)
     }
 
     /// Whether the event queue at one side of a connection lacks room for a frame of `bytes`. An empty one has room.

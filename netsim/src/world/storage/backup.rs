@@ -67,7 +67,9 @@ impl World {
         if backup.is_plain {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
-        (machine.incarnation, machine.was_restored) = (backup.incarnation, true);
+        machine.incarnation = backup.incarnation;
+        machine.was_restored = true;
+        machine.restored_at = self.now;
         if machine.used_incarnations.len() >= backup.runs + REMEMBERED_RUNS {
             machine.has_outrun_trails = true;
             self.let_sessions_diverge();
