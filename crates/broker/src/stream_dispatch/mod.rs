@@ -33,7 +33,7 @@ use crate::streams::base::{Base, Fetcher, base};
 use crate::streams::leaf::LeafStreams;
 use crate::streams::old_leaves::OldLeaves;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::{Readers, Supply};
+use crate::streams::readers::{Readers, Supply, request_prompt};
 use crate::streams::replay::Replays;
 use crate::streams::roster::Roster;
 use crate::streams::signals::send_verdict;
@@ -229,8 +229,11 @@ impl Streams {
             StreamMessage::Fetch { .. } | StreamMessage::Ack { .. } | StreamMessage::ReplayFetch { .. }
         );
         if is_request && named.is_some() && !self.sources.serves(requested) {
-            if let StreamMessage::Fetch { prompt, .. } = message {
+            let StreamMessage::Fetch { prompt, .. } = message else { return };
+            if prompt.is_set() {
                 self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt: Some(prompt) }, net);
+            } else if net.interest.leaves.link_to_source(requested.0).is_some() {
+                request_prompt(requested.0, requested.0, &mut self.pacer, net);
             }
             return;
         }

@@ -21,24 +21,30 @@ impl Readers {
             || journal.positions(cx).lineage.trails.contains_key(&source)
     }
 
-    /// Whether a reachable core broker has had a durable stream, but its current run does not serve it here.
-    fn lacks_prompt(&self, source: BrokerId, journal: &Journal, net: &Network) -> bool {
-        let (topology, cursor) = (net.router.topology(), self.cursors.get(&(source, Stream::Durable)));
-        let is_prompted = cursor.map(|it| it.prompt.incarnation) == topology.incarnation(source);
-        !is_prompted && topology.route(source).is_some() && self.knows_stream_of(source, journal, &net.cx)
+    /// The core broker to ask, if a reachable source has had a durable stream, but its current run does not serve it
+    /// here. The hub of a leaf asks that leaf at once, but only if it knows the stream itself.
+    fn unprompting_broker(&self, source: BrokerId, journal: &Journal, net: &Network) -> Option<BrokerId> {
+        let topology = net.router.topology();
+        let (broker, run) = match journal.roster_record(source).filter(|it| it.entry.is_leaf() && it.is_online(net)) {
+            Some(leaf) => (leaf.entry.hub, Some(leaf.entry.incarnation)),
+            None => (source, topology.incarnation(source)),
+        };
+        let is_prompted = self.cursors.get(&(source, Stream::Durable)).map(|it| it.prompt.incarnation) == run;
+        let is_other = broker != net.cx.identity.id && topology.route(broker).is_some();
+        (!is_prompted && is_other && self.knows_stream_of(source, journal, &net.cx)).then_some(broker)
     }
 
     /// Starts to wait for the prompt of a source that has restarted or has become reachable.
     pub(crate) fn expect_prompt(&self, source: BrokerId, journal: &Journal, net: &mut Network) {
-        if self.lacks_prompt(source, journal, net) {
-            let due = net.cx.now + net.retry_delay(source, PROMPT_TIMEOUT);
+        if let Some(broker) = self.unprompting_broker(source, journal, net) {
+            let due = net.cx.now + net.retry_delay(broker, PROMPT_TIMEOUT);
             net.cx.timers.set(Timer::Prompt(source), Some(due));
         }
     }
 
     pub(crate) fn on_prompt_due(&mut self, source: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        if self.lacks_prompt(source, journal, net) {
-            request_prompt(source, pacer, net);
+        if let Some(broker) = self.unprompting_broker(source, journal, net) {
+            request_prompt(source, broker, pacer, net);
         }
     }
 
@@ -174,7 +180,8 @@ impl Readers {
 }
 
 /// Makes a source offer its durable stream, even if it was restored from before the first event. Any fetch does.
-pub(crate) fn request_prompt(source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+/// It is sent `to` the source, or to the hub of a leaf.
+pub(crate) fn request_prompt(source: BrokerId, to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
     let none = Position::default();
     let fetch = StreamMessage::Fetch {
         prompt: none,
@@ -183,5 +190,5 @@ pub(crate) fn request_prompt(source: BrokerId, pacer: &mut Pacer, net: &mut Netw
         since: Duration::ZERO,
         stated: net.cx.statement(),
     };
-    pacer.send_message(source, (source, Stream::Durable), &fetch, net);
+    pacer.send_message(to, (source, Stream::Durable), &fetch, net);
 }

@@ -84,7 +84,7 @@ impl Replays {
                 send_standby(leaf, Some(self.standby.last_question), base.pacer, net);
             }
             if base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
-                request_prompt(leaf, base.pacer, net);
+                request_prompt(leaf, leaf, base.pacer, net);
             }
         } else if let Some((question, answered)) = question.zip(self.standby.answered.get_mut(&leaf)) {
             *answered = question;
