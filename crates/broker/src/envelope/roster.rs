@@ -15,6 +15,9 @@ pub(crate) fn printable(name: &str) -> String {
     name.chars().filter(|it| !it.is_control()).take(MAX_NAME_CHARS).collect()
 }
 
+/// The number of the last reliable event in a run that has crashed.
+const UNKNOWN_HEAD: u64 = u64::MAX;
+
 /// A broker's last message before a clean stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Goodbye {
@@ -127,10 +130,19 @@ impl RosterEntry {
 
     /// The positions that enclose the last run which has ended, and may have had reliable events.
     pub(crate) fn ended_run(&self) -> Option<[Position; 2]> {
-        let end = self.reliable_end;
-        match self.declared_run() {
-            Some(run) => (run < self.incarnation).then(|| [end, Position::start_of(run + 1)]),
-            None => end.is_entry().then(|| [Position::start_of(end.incarnation), end]),
+        let end = self.last_reliable_end(self.incarnation);
+        let last = if end.is_entry() { end } else { Position::start_of(end.incarnation.saturating_add(1)) };
+        end.is_set().then(|| [Position::start_of(end.incarnation), last])
+    }
+
+    /// The value that `reliable_end` has had for the last such run, once an incarnation has begun.
+    fn last_reliable_end(&self, incarnation: u64) -> Position {
+        if self.declared_run().is_none_or(|run| run < incarnation) {
+            return self.reliable_end;
+        }
+        match self.goodbye.map(|it| it.heads[Stream::Reliable as usize]).filter(Position::is_entry) {
+            Some(head) if head.number == UNKNOWN_HEAD => Position::start_of(head.incarnation),
+            head => head.unwrap_or_default(),
         }
     }
 
@@ -145,14 +157,24 @@ impl RosterEntry {
         }
     }
 
-    /// Keeps what an earlier entry says about reliable events, if this one says nothing. A broker without a log does not
-    /// remember its runs.
+    /// Keeps what an earlier entry says about reliable events. A broker without a log does not remember its runs.
+    ///
+    /// While a declaration takes up `reliable_end`, the last ended run is kept as a goodbye. No reader can reach that of
+    /// a crash.
     pub(crate) fn inherit_reliable_end(&mut self, earlier: &RosterEntry) {
         if self.reliable_end.is_unset() {
             self.reliable_end = earlier.reliable_end;
         }
         if let Some(goodbye) = self.goodbye.filter(|it| self.declared_run() == Some(it.incarnation)) {
             self.note_goodbye(goodbye);
+        }
+        let ended = earlier.last_reliable_end(self.incarnation);
+        if self.reliable_end.is_unset() {
+            self.reliable_end = ended;
+        } else if self.declared_run() == Some(self.incarnation) && self.last_reliable_end(self.incarnation) < ended {
+            let head = if ended.is_entry() { ended } else { Position { number: UNKNOWN_HEAD, ..ended } };
+            let heads = [head, Position::default()];
+            self.goodbye = Some(Goodbye { incarnation: ended.incarnation, heads, durable_subscriptions: 0 });
         }
     }
 

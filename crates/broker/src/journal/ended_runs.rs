@@ -1,7 +1,7 @@
 //! The last ended run with reliable events of each broker, and the time of that end.
 //!
-//! A stored entry of the roster names such a run, but not its time once the broker runs again. It also forgets the run
-//! when a later one declares its stream. Both are therefore kept in memory, and travel beside the entries.
+//! A stored entry of the roster names such a run, but not its time once the broker runs again. That time is therefore
+//! kept in memory, and travels beside the entries.
 
 use super::Journal;
 use crate::context::Context;

@@ -78,12 +78,22 @@ impl Streams {
         local: &Recipients,
         net: &mut Network,
     ) {
-        let Some(skipped) = self.readers.unheard_run(source, run, &net.cx) else { return };
+        let Some(skipped) = self.readers.unheard_run(source, run, &net.cx) else {
+            // The cursor may wait for the rest of the run. If this broker stops first, its next start reports that.
+            if self.durables.has_durable_subscriptions() {
+                self.readers.store_cursors_of(source, &mut self.journal, &mut net.cx);
+            }
+            return;
+        };
         let is_wanted = run.age < self.journal.first_contact_span(Stream::Reliable, &net.cx);
         let is_reported = is_news && is_wanted && source != net.cx.identity.id;
         self.reliable_feeds.report_unheard_run(source, run, is_reported, &base!(owned self), net);
         if is_reported {
             self.report_gap((source, Stream::Reliable), skipped, local, net);
+        }
+        if self.journal.ledger().offsets.contains_key(&(source, Stream::Reliable)) {
+            self.readers.pass_unheard_run(source, run);
+            self.readers.store_cursors_of(source, &mut self.journal, &mut net.cx);
         }
         self.reliable_feeds.add_replay_source(source, base!(self), net);
     }

@@ -197,6 +197,7 @@ impl Streams {
             match state {
                 RosterState::Connected if is_leaf || before == Some(RosterState::Stopped) => {
                     self.readers.on_source_returned(broker, &self.sources, net);
+                    self.readers.expect_prompt(broker, &self.journal, net);
                 }
                 RosterState::Stopped if self.durables.has_durable_subscriptions() => {
                     self.readers.store_cursors_of(broker, &mut self.journal, &mut net.cx);

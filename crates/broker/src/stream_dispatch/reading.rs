@@ -291,8 +291,8 @@ impl Streams {
             }
             if part.status == FetchStatus::Gap && stream == Stream::Durable {
                 self.replays.resume_live_replays(source, from, base!(self), net);
-            } else if from.is_unset() && stream == Stream::Durable {
-                self.replays.refetch_before(event_id(source, part.at), base!(self), net);
+            } else if from.is_unset() {
+                replays_in!(self, stream).refetch_before(event_id(source, part.at), base!(self), net);
             }
             net.cx.timers.start(Timer::StoreOffsets, net.cx.now + CURSOR_STORE_INTERVAL);
             if has_left_run {

@@ -91,6 +91,14 @@ impl Feed {
         if let State::Requested(requested) = &mut self.state { Some(requested) } else { None }
     }
 
+    pub(super) fn has_caught_up(&self) -> bool {
+        match &self.state {
+            State::Due => false,
+            State::Off => true,
+            State::Requested(requested) => requested.is_caught_up,
+        }
+    }
+
     pub(super) fn id(&self, cx: &Context) -> Position {
         let kind = if self.requested().is_some_and(|it| it.is_brief) { FeedKind::BriefFeed } else { FeedKind::Feed };
         cx.own_position(kind.number(self.number))
@@ -124,11 +132,7 @@ impl LeafStreams {
 
     /// Whether the durable feed has brought its backlog, or is not needed.
     pub(crate) fn has_caught_up(&self) -> bool {
-        match &self.feeds[Stream::Durable as usize].state {
-            State::Due => false,
-            State::Off => true,
-            State::Requested(requested) => requested.is_caught_up,
-        }
+        self.feeds[Stream::Durable as usize].has_caught_up()
     }
 
     /// Whether the durable feed on the current path has yet to bring its backlog.

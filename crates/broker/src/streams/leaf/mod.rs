@@ -95,13 +95,14 @@ impl LeafStreams {
         self.losses.insert(origin, after);
     }
 
-    /// Whether a backlog of durable events is known to be on its way from a reachable broker.
+    /// Whether a backlog is known to be on its way from a reachable broker.
     pub(crate) fn is_catching_up(&self, readers: &Readers, sources: &Sources, net: &Network) -> bool {
         if let Some(uplink) = &net.interest.uplink {
             // A consumer can attach without a path, and must not take an empty backlog for the end.
             let is_first_dial = uplink.last_path().is_empty() && !net.router.has_tried_peers();
             let is_joining = is_first_dial || uplink.waits_for_path();
-            return is_joining || self.is_feed_behind(net);
+            // Durable subscriptions store reliable events too, and a device may sleep as soon as it has caught up.
+            return is_joining || net.interest.has_path_to_core() && !self.feeds.iter().all(Feed::has_caught_up);
         }
         readers.has_backlog(sources, net)
     }

@@ -23,7 +23,7 @@ impl Cursor {
     /// run proves neither, because it can overtake the roster.
     fn has_heard_of(&self, start: Position) -> bool {
         let has_passed =
-            self.restored >= start || self.ending.is_some_and(|it| it.next > start) || self.lost_until > start;
+            self.restored > start || self.ending.is_some_and(|it| it.next > start) || self.lost_until > start;
         self.prompted_in == start.incarnation || self.prompted_in > start.incarnation && has_passed
     }
 }
@@ -61,6 +61,14 @@ impl Readers {
     pub(crate) fn awaits_roster(&self, source: BrokerId, incarnation: u64, journal: &Journal) -> bool {
         self.has_stored_run_before(source, incarnation)
             && journal.roster_record(source).is_none_or(|it| !it.entry.is_leaf() && it.entry.incarnation < incarnation)
+    }
+
+    /// Moves a cursor that waits between two runs past one that has been accounted for without its prompt.
+    pub(crate) fn pass_unheard_run(&mut self, source: BrokerId, run: EndedRun) {
+        let cursor = self.cursors.get_mut(&(source, Stream::Reliable));
+        if let Some(cursor) = cursor.filter(|it| !it.prompt.is_entry() && !it.offset.is_entry()) {
+            cursor.offset = cursor.offset.max(run.next());
+        }
     }
 
     /// The reliable events of an ended run, if this broker has never been prompted for it.

@@ -258,7 +258,8 @@ impl Cursor {
 
     /// Whether the last known run of a reliable stream is over, and its end has been accounted for.
     pub(super) fn has_ended(&self) -> bool {
-        !self.prompt.is_entry() && (self.prompt.is_set() || !self.offset.is_entry())
+        // The link state of a run can close the earlier ones before its prompt arrives, and a stored position lies in it.
+        !self.prompt.is_entry() && (self.offset < self.prompt || !self.offset.is_entry())
     }
 
     pub(crate) fn is_awaited(&self) -> bool {

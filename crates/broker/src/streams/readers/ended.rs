@@ -101,9 +101,9 @@ impl Readers {
         // A goodbye does not end a run for the roster if a marker reports that.
         let listed = journal.roster_record(source).and_then(|record| {
             let head = last_head(&record.entry)?;
-            // An end that this run has not seen precedes it, whenever the source has been heard from since.
+            // A later run may be the first sign of that end.
             let is_last_run = record.entry.incarnation == head.incarnation;
-            let age = if is_last_run { record.age(cx) } else { cx.now.since(cx.started_at) };
+            let age = if is_last_run { record.age(cx) } else { record.known_for(cx) };
             Some(End { next: after_run(head), age })
         });
         // Of two equal ones, this takes the last.
@@ -129,7 +129,12 @@ impl Readers {
         let has_ended = match record {
             _ if source == cx.identity.id => true,
             // A restarted source may be about to offer a stream, with the scope of its gap.
-            Some(it) if it.entry.incarnation != at.incarnation => it.known_for(cx) >= cx.config.grace,
+            Some(it) if at.incarnation < it.entry.incarnation => it.known_for(cx) >= cx.config.grace,
+            // An earlier run shows a reset only while it lasts. Otherwise the entry may be older than the position.
+            Some(it) if it.entry.incarnation < at.incarnation => {
+                let routed = net.router.topology().incarnation(source).unwrap_or(it.entry.incarnation);
+                it.is_online(net) && routed != at.incarnation && it.known_for(cx) >= cx.config.grace
+            }
             Some(it) => it.entry.state == RosterState::Stopped,
             None => false,
         };

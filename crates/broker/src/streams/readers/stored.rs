@@ -3,7 +3,7 @@
 use super::Readers;
 use super::cursor::{Cursor, Presence};
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
 use crate::{BrokerId, Position};
 
@@ -13,7 +13,12 @@ impl Readers {
         for (origin, offset) in &journal.ledger().offsets {
             self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
             let presence = Presence::of_unheard(journal.is_retired(origin.0));
-            self.cursors.insert(*origin, Cursor { presence, ..Cursor::after(*offset) });
+            let mut cursor = Cursor { presence, ..Cursor::after(*offset) };
+            if origin.1 == Stream::Reliable && !offset.is_entry() {
+                // The start of a run accounts only for the earlier ones. A declared stream begins without an event.
+                cursor.prompted_in = offset.incarnation.saturating_sub(1);
+            }
+            self.cursors.insert(*origin, cursor);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::source_read::{Barrier, Fetching, Opened};
 use super::standby::answer_timeout;
-use super::{Key, Progress, Replays};
+use super::{Key, Progress, Replay, Replays};
 use crate::context::{Context, Timer};
 use crate::envelope::event_id;
 use crate::envelope::{FeedGap, Request, Signal, Stream};
@@ -197,7 +197,10 @@ impl Replays {
     /// so it may have skipped old events that a leaf uploaded after their last response.
     pub(crate) fn refetch_before(&mut self, first: EventId, base: &mut Base, net: &mut Network) {
         for key in self.askers_of(first.origin) {
-            let progress = self.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&first.origin));
+            // A reliable run can end before a fetch, so its feeds stay live if they want nothing older.
+            let may_lack = |it: &&mut Replay| self.stream == Stream::Durable || !it.is_within_reach_of_cursor(&net.cx);
+            let replay = self.replays.get_mut(&key).filter(may_lack);
+            let progress = replay.and_then(|replay| replay.sources.get_mut(&first.origin));
             if let Some(progress) = progress.filter(|it| it.is_live && it.offset < first.into()) {
                 progress.is_live = false;
                 self.fetch_for_replay(&key, first.origin, base, net);

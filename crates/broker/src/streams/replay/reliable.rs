@@ -11,7 +11,7 @@
 //!    in place of its start, which would not show that the run can have had events.
 
 use super::source_read::Fetching;
-use super::{Key, Progress, Replays};
+use super::{Key, Progress, Replay, Replays};
 use crate::context::{Context, Timer};
 use crate::envelope::{Absence, EndedRun, FeedGap, FeedItem, PositionKind, Stream, event_id, is_same_run};
 use crate::journal::RETIREMENT_TIME;
@@ -23,6 +23,14 @@ use crate::streams::readers::{Cursor, End, Supply};
 use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{BrokerId, Gap, Position, Time};
 use std::time::Duration;
+
+impl Replay {
+    /// Whether the first fetch of a cursor finds all events of the window. It reaches back to this broker's start, and by
+    /// the implied margin beyond it.
+    pub(super) fn is_within_reach_of_cursor(&self, cx: &Context) -> bool {
+        self.window_length(cx) <= cx.now.since(cx.started_at) + IMPLIED_MARGIN / 2
+    }
+}
 
 impl Replays {
     /// Applies rule 1 to a source that a replay does not know yet.
@@ -113,6 +121,7 @@ impl Replays {
         let is_idle = |it: &&Progress| !it.is_live && matches!(it.read.fetching, Fetching::Idle);
         let Some(before) = replay.sources.get(&source).filter(is_idle).map(|it| it.offset) else { return false };
         let window = replay.window_length(&net.cx);
+        let is_within_reach = replay.is_within_reach_of_cursor(&net.cx);
         let mut at = base.readers.after_goodbye(source, before, base.journal).unwrap_or(before);
         // A source that runs reports the rest of an earlier run itself.
         let end = match at.is_entry() {
@@ -140,38 +149,50 @@ impl Replays {
             _ => {}
         }
         let read = base.readers.cursors().get(&(source, Stream::Reliable)).map(Cursor::offset).unwrap_or_default();
-        // The first fetch of a cursor reaches back to this broker's start, and by the implied margin beyond it.
-        let is_within_reach = window <= net.cx.now.since(net.cx.started_at) + IMPLIED_MARGIN / 2;
         let is_declared = base.readers.lacks_declared_run(source, at, base.journal, net);
         let follows = source != net.cx.identity.id && !is_declared && at == read && (at.is_set() || is_within_reach);
         if let Some(progress) = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source)) {
             progress.offset = at;
             progress.is_reported &= at == before;
             progress.is_live = follows && open_run.is_none();
-            if open_run.is_none() && !follows && (at.is_entry() || is_declared) {
-                net.cx.timers.start(Timer::ReviewUnheardRuns, net.cx.now + net.cx.config.grace);
-            }
+        }
+        if open_run.is_none() && !follows && (at.is_entry() || is_declared) {
+            self.await_unheard_run(key, source, base, net);
         }
         open_run.is_some()
     }
 
-    /// Applies rule 5 to the feeds that have waited for [`Config::grace`](crate::Config).
+    /// Applies rule 5. A source has [`Config::grace`](crate::Config) to appear, from the start of its absence or of this
+    /// broker's run. A leaf that connects only briefly could not outlast a wait that begins with its feed.
+    fn await_unheard_run(&mut self, key: &Key, source: BrokerId, base: &Base, net: &mut Network) {
+        let Some(replay) = self.replays.get(key) else { return };
+        let cx = &net.cx;
+        let record = base.journal.roster_record(source);
+        let running = cx.now.since(cx.started_at);
+        let absent = match record {
+            _ if net.router.topology().route(source).is_some() => Duration::ZERO,
+            Some(record) if record.is_online(net) => Duration::ZERO,
+            Some(record) => record.age(cx).min(running),
+            None => running,
+        };
+        let left = cx.config.grace.saturating_sub(absent.max(cx.now.since(replay.created)));
+        let may_sleep = record.is_some_and(|it| it.entry.is_leaf() && !it.entry.is_transient);
+        let is_awaited = may_sleep && record.is_some_and(|it| !it.expected_for(cx).is_zero());
+        if left.is_zero() && !is_awaited {
+            self.report_unreachable(key, source, Cause::Absence, base, net);
+        }
+        let next = if left.is_zero() { net.cx.config.grace } else { left };
+        net.cx.timers.hasten(Timer::ReviewUnheardRuns, net.cx.now + next);
+    }
+
+    /// Applies rules 3 to 5 again to the feeds that wait for a source.
     pub(crate) fn review_unheard_runs(&mut self, base: &mut Base, net: &mut Network) {
         let waiting = self.replays.iter().flat_map(|(key, replay)| {
             let idle = replay.sources.iter().filter(|(_, it)| !it.is_live);
-            idle.map(|(source, _)| (key.clone(), *source, replay.created))
+            idle.map(|(source, _)| (key.clone(), *source))
         });
-        for (key, source, created) in Vec::from_iter(waiting) {
-            if self.pass_ended_runs(&key, source, base, net) || net.cx.now < created + net.cx.config.grace {
-                continue;
-            }
-            let is_awaited = base
-                .journal
-                .roster_record(source)
-                .is_some_and(|it| it.entry.is_leaf() && !it.entry.is_transient && !it.expected_for(&net.cx).is_zero());
-            if !is_awaited && self.may_lack_run(&key, source, base, net) {
-                self.report_unreachable(&key, source, Cause::Absence, base, net);
-            }
+        for (key, source) in Vec::from_iter(waiting) {
+            self.pass_ended_runs(&key, source, base, net);
         }
     }
 

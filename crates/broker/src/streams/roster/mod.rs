@@ -149,8 +149,11 @@ pub(crate) fn release_sessions(home: BrokerId, journal: &mut Journal, net: &mut 
 
 impl Roster {
     /// Stores an entry, and passes it on to the neighbours but the one that it came from.
-    fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
+    fn put(&mut self, mut entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
         let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.clone()));
+        if let Some(before) = &before {
+            entry.inherit_reliable_end(before);
+        }
         self.remember_bound(id, journal);
         self.note_reliable_run(&entry, journal, net);
         if journal.put_roster_entry(entry, &mut net.cx) {
@@ -182,6 +185,7 @@ impl Roster {
         if !is_kept(&net.cx) {
             return;
         }
+        self.recall_unread_runs(journal, &net.cx);
         if !net.cx.config.name.is_empty() || journal.roster_record(own).is_some() {
             self.put(own_entry(RosterState::Connected, journal, net), None, journal, net);
         }
@@ -409,13 +413,11 @@ impl Roster {
             entry.goodbye.take_if(|it| it.incarnation >= running);
             entry.revision.number = revision.number.saturating_add(1);
         }
-        if let Some(earlier) = journal.roster_record(id) {
-            entry.inherit_reliable_end(&earlier.entry);
-        }
+        let is_running = state == RosterState::Connected && incarnation == net.cx.identity.incarnation;
         let is_corrected = entry.revision != revision;
         self.put(entry, (!is_corrected).then_some(from), journal, net);
         match self.leaves.get(&id).copied() {
-            _ if id == own && state == RosterState::Connected && has_archive == is_archiving(journal, net) => {}
+            _ if id == own && is_running && has_archive == is_archiving(journal, net) => {}
             _ if id == own => self.put(own_entry(RosterState::Connected, journal, net), None, journal, net),
             None => self.disconnect(id, own, journal, net),
             Some(attached) if matches!(state, RosterState::Disconnected | RosterState::Retired) => {

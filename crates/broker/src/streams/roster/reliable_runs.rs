@@ -1,17 +1,20 @@
 //! The last run with reliable events of each broker, for the readers that have never heard of its stream.
 //!
-//! 1. An entry has the end of that run, or its start while the run has only declared its stream.
+//! 1. An entry has the end of that run, or its start while the run has only declared its stream. The run before such
+//!    a declaration stays in the entry as a goodbye.
 //! 2. A broker with a log stores its goodbye. The later entries of a core broker have it, and a leaf repeats it on each
 //!    path. Its hub accepts that only for the run that was the last in its roster or a later one, whose end is news.
 //! 3. The journal keeps the time of that end, and neighbours exchange it with the entry. An end is **news** if this
 //!    broker has had an entry without it, or if a subscription here can be older.
+//! 4. An end is news again after a restart if the stored cursor has not entered that run. The gap may not have been due yet.
 
-use super::{Roster, is_kept, own_entry, revise, send_to_hub};
+use super::{Roster, is_kept, own_entry, revise, send_to_hub, signal};
 use crate::context::Context;
 use crate::envelope::{EndedRun, Goodbye, PositionKind, RosterEntry, RosterMessage, RosterState, Stream, printable};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
+use crate::streams::shared::core_of;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position};
 use std::cmp::Ordering;
@@ -46,7 +49,13 @@ pub(crate) fn say_hello(sources: &Sources, pacer: &mut Pacer, journal: &Journal,
     }
     let name = printable(&net.cx.config.name);
     let has_declared = sources.has_declared(&net.cx);
-    send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log(), has_declared }, pacer, net);
+    let hello = RosterMessage::Hello { name, has_log: journal.has_log(), has_declared };
+    if !has_declared {
+        send_to_hub(hello, pacer, net);
+    } else if net.has_confirmed_path() {
+        // The offer follows in the same lane, so its echo shows that the hub has the declaration.
+        pacer.send_message(core_of(net), net.cx.own_stream(Stream::Reliable), &signal(hello), net);
+    }
 }
 
 impl ReliableRuns {
@@ -137,18 +146,13 @@ impl Roster {
             journal.note_ended_run(source, known, cx);
         }
         let before = journal.roster_record(source);
-        let continued = before.map(|it| RosterEntry { incarnation: entry.incarnation, ..it.entry.clone() });
-        let shown = match entry.declared_run() == Some(entry.incarnation) {
-            true => continued.and_then(|it| it.ended_run()),
-            false => entry.ended_run(),
-        };
         let is_new = |between: &[Position; 2]| {
             // A source that was reset can have gone back to lower incarnations.
             known.is_none_or(|it| {
                 it.between[0] < between[0] || entry.incarnation < it.incarnation() && it.between != *between
             }) && before.is_none_or(|it| it.entry.ended_run() != Some(*between))
         };
-        let Some(between) = shown.filter(is_new) else { return };
+        let Some(between) = entry.ended_run().filter(is_new) else { return };
         let is_absent = entry.state == RosterState::Stopped;
         // Without an earlier entry, nothing limits the age of a run that a later one has followed.
         let age = match before {
@@ -181,6 +185,15 @@ impl Roster {
             journal.note_ended_run(source, run, cx);
             self.reliable_runs.ends.push(NewEnd { source, run, is_news: false });
             self.exchange.queue(source, None, journal, net);
+        }
+    }
+
+    /// Applies rule 4 at the start of a core broker.
+    pub(super) fn recall_unread_runs(&mut self, journal: &Journal, cx: &Context) {
+        let stored = journal.ledger().offsets.iter().filter(|((_, stream), _)| *stream == Stream::Reliable);
+        for (&(source, _), &at) in stored.filter(|(_, at)| !at.is_entry()) {
+            let run = journal.ended_run(source, cx).filter(|run| at <= run.between[0]);
+            self.reliable_runs.ends.extend(run.map(|run| NewEnd { source, run, is_news: true }));
         }
     }
 

@@ -3,8 +3,8 @@
 //! 1. Before its first reliable event, a run **declares** its stream. It begins the stream, and says so in the roster.
 //! 2. That event waits until a neighbour has acknowledged the entry, or the hub has echoed the offer. The end of the run
 //!    is then a gap unless it says goodbye, so a broker that never publishes reliable events must not declare.
-//! 3. A hub has no such neighbour if all core brokers that it has met have said goodbye, without durable subscriptions.
-//!    It then waits until a leaf has a position in the stream.
+//! 3. A hub has no such neighbour if all core brokers that it has met, and their leaves, have said goodbye without
+//!    durable subscriptions. It then waits until a leaf has a position in the stream.
 //! 4. A broker that is **alone** does not wait. That is a leaf that has never had a link, or such a hub if no leaf has
 //!    a reliable feed and it is not cut off from its leaves. One that declares at its start is alone until it has a hub.
 
@@ -53,7 +53,10 @@ impl Declaration {
 
     fn has_no_core_peers(&self, journal: &Journal, net: &Network) -> bool {
         let routed = net.router.topology().link_states().map(|(it, _)| it.origin);
-        let listed = journal.ledger().roster.values().filter(|it| !it.entry.is_leaf()).map(|it| it.entry.id);
+        // The leaves of a hub that has stopped may still be owed events.
+        let others = journal.ledger().roster.values().filter(|it| it.entry.hub != net.cx.identity.id);
+        let listed =
+            others.filter(|it| !it.entry.is_leaf() || !it.expected_for(&net.cx).is_zero()).map(|it| it.entry.id);
         let mut met = routed.chain(listed).chain(self.vanished.iter().copied());
         net.router.neighbours().next().is_none() && met.all(|it| it == net.cx.identity.id || has_left(it, journal))
     }
