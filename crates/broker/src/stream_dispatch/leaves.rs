@@ -11,6 +11,7 @@ use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::old_leaves::{OldLeaves, send_gap_down};
 use crate::streams::replay::{Namespace, Relayed};
+use crate::streams::roster::declare_to_hub;
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, renew_path};
@@ -43,6 +44,7 @@ impl Streams {
 
     /// Offers the streams, and requests the feeds and the relays.
     pub(super) fn send_own_requests(&mut self, local: &Recipients, net: &mut Network) {
+        declare_to_hub(&self.sources, &mut self.pacer, &self.journal, net);
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);
         self.request_due_feeds(local, net);

@@ -1,8 +1,8 @@
 //! The consequences of [statements](crate::streams::statements).
 
-use super::{Streams, outlets};
+use super::Streams;
 use crate::context::{Context, Sighting};
-use crate::envelope::{Clocks, Signal, Statement, Stream, StreamEnvelope, StreamMessage};
+use crate::envelope::{Clocks, Signal, Statement, StreamEnvelope, StreamMessage};
 use crate::overlay::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::roster::say_hello;
@@ -61,18 +61,13 @@ impl Streams {
         self.leaf_streams.on_path_confirmed(path.has_plain_feeds());
         if was_repeated {
             self.forget_own_requests(net);
-        }
-        say_hello(&self.sources, &mut self.pacer, &self.journal, net);
-        if was_repeated {
             self.send_own_requests(local, net);
         } else if is_clock_wrong {
             // The answer precedes all messages of a feed whose request has relied on that clock.
             self.leaf_streams.forget_feeds(&net.cx);
         }
         self.request_due_feeds(local, net);
-        if self.sources.has_declared(&net.cx) {
-            self.sources.send_stream_upstream(Stream::Reliable, outlets!(self), net);
-        }
+        say_hello(&self.sources, &mut self.pacer, &self.journal, net);
         self.sources.on_path_statement(&mut self.pacer, &mut self.journal, net);
         self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
     }

@@ -25,7 +25,7 @@ mod standing;
 
 pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
-pub(crate) use reliable_runs::{NewEnd, confirm_stream_of_hub, say_hello};
+pub(crate) use reliable_runs::{NewEnd, confirm_stream_of_hub, declare_to_hub, say_hello};
 
 use super::archive::is_archiving;
 use super::pacing::Pacer;

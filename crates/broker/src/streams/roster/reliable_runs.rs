@@ -47,15 +47,21 @@ pub(crate) fn say_hello(sources: &Sources, pacer: &mut Pacer, journal: &Journal,
     if let Some(goodbye) = goodbye.filter(|it| it.incarnation < net.cx.identity.incarnation) {
         send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
     }
-    let name = printable(&net.cx.config.name);
-    let has_declared = sources.has_declared(&net.cx);
-    let hello = RosterMessage::Hello { name, has_log: journal.has_log(), has_declared };
-    if !has_declared {
-        send_to_hub(hello, pacer, net);
-    } else if net.has_confirmed_path() {
-        // The offer follows in the same lane, so its echo shows that the hub has the declaration.
-        pacer.send_message(core_of(net), net.cx.own_stream(Stream::Reliable), &signal(hello), net);
+    send_to_hub(hello(sources, journal, &net.cx), pacer, net);
+}
+
+/// Sends the hub the declaration of this leaf, if it has made one. The offer follows in the same lane, so its echo shows
+/// that the hub has both.
+pub(crate) fn declare_to_hub(sources: &Sources, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    if sources.has_declared(&net.cx) && net.interest.has_path_to_core() {
+        let message = signal(hello(sources, journal, &net.cx));
+        pacer.send_message(core_of(net), net.cx.own_stream(Stream::Reliable), &message, net);
     }
+}
+
+fn hello(sources: &Sources, journal: &Journal, cx: &Context) -> RosterMessage {
+    let name = printable(&cx.config.name);
+    RosterMessage::Hello { name, has_log: journal.has_log(), has_declared: sources.has_declared(cx) }
 }
 
 impl ReliableRuns {
@@ -72,7 +78,7 @@ impl Roster {
             let entry = RosterEntry { reliable_end, ..own_entry(RosterState::Connected, journal, net) };
             self.put(entry, None, journal, net);
         } else {
-            say_hello(sources, pacer, journal, net);
+            declare_to_hub(sources, pacer, journal, net);
             self.backlog.on_hello(sources, pacer, net);
         }
     }

@@ -204,10 +204,6 @@ impl Sources {
             return 0;
         }
         if !self.upstreams[stream as usize].is_offered() {
-            // The declaration has to precede the offer, and waits for the confirmation.
-            if stream == Stream::Reliable && self.has_declared(&net.cx) && !net.has_confirmed_path() {
-                return 0;
-            }
             self.offer_stream(stream, outlets.pacer, outlets.journal, net);
         }
         self.release((core_of(net), stream), outlets, net);
