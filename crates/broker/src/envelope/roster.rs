@@ -169,9 +169,11 @@ impl RosterEntry {
             self.note_goodbye(goodbye);
         }
         let ended = earlier.last_reliable_end(self.incarnation);
-        if self.reliable_end.is_unset() {
+        // The hub that has written this entry may have been cut off from a run. A reset ends the order of the runs.
+        let is_later = self.last_reliable_end(self.incarnation) < ended && ended.incarnation <= self.incarnation;
+        if self.reliable_end.is_unset() || is_later && self.declared_run() != Some(self.incarnation) {
             self.reliable_end = ended;
-        } else if self.declared_run() == Some(self.incarnation) && self.last_reliable_end(self.incarnation) < ended {
+        } else if is_later {
             let head = if ended.is_entry() { ended } else { Position { number: UNKNOWN_HEAD, ..ended } };
             let heads = [head, Position::default()];
             self.goodbye = Some(Goodbye { incarnation: ended.incarnation, heads, durable_subscriptions: 0 });

@@ -91,10 +91,7 @@ impl Streams {
         if is_reported {
             self.report_gap((source, Stream::Reliable), skipped, local, net);
         }
-        if self.journal.ledger().offsets.contains_key(&(source, Stream::Reliable)) {
-            self.readers.pass_unheard_run(source, run);
-            self.readers.store_cursors_of(source, &mut self.journal, &mut net.cx);
-        }
+        self.readers.pass_unheard_run(source, run, &mut self.journal, &mut net.cx);
         self.reliable_feeds.add_replay_source(source, base!(self), net);
     }
 
@@ -115,8 +112,10 @@ impl Streams {
         if record.is_online(net) {
             net.cx.timers.start(Timer::SourceUnreachable(origin), net.cx.now + timeout);
         } else if record.age(&net.cx) < self.journal.subscribed_since(&net.cx) {
+            // An earlier run of this broker may have reported it.
+            let is_from_log = record.known_for(&net.cx) > net.cx.now.since(net.cx.started_at);
             self.reliable_feeds.add_replay_source(origin.0, base!(self), net);
-            self.report_given_up(origin, GivenUp { offset: Position::default(), is_from_log: false }, local, net);
+            self.report_given_up(origin, GivenUp { offset: Position::default(), is_from_log }, local, net);
         }
     }
 }

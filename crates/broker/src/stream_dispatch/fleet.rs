@@ -60,6 +60,9 @@ impl Streams {
         self.update_archive(net);
         self.readers.watch_stored_sources(net);
         self.roster.on_started(&mut self.journal, net);
+        for source in Vec::from_iter(self.journal.ledger().roster.keys().copied()) {
+            self.watch_declared_run(source, net);
+        }
         self.declare_if_configured(net);
     }
 

@@ -241,7 +241,7 @@ impl Streams {
             _ => {
                 let earlier = net.interest.leaves.sources.insert(leaf, link);
                 // A restarted leaf can return below the same link before its old path has ended.
-                if earlier != Some(link) || matches!(message, StreamMessage::Signal(Signal::Statement { .. })) {
+                if earlier != Some(link) || begins_path(&message, stream) {
                     let earlier = earlier.filter(|earlier| *earlier != link);
                     self.roster.on_leaf_path((leaf, frame.id.incarnation), earlier, &mut self.journal, net);
                 }
@@ -374,5 +374,14 @@ impl Streams {
         for stream in Stream::ALL {
             self.sources.stop_serving((leaf, stream), outlets!(self), net);
         }
+    }
+}
+
+/// Whether a leaf sends a message first in its lane on a new path: its statement, or its declaration.
+fn begins_path(message: &StreamMessage, stream: Stream) -> bool {
+    match message {
+        StreamMessage::Signal(Signal::Statement { .. }) => true,
+        StreamMessage::Signal(Signal::Roster(_)) => stream == Stream::Reliable,
+        _ => false,
     }
 }

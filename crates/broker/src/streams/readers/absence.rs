@@ -64,10 +64,25 @@ impl Readers {
     }
 
     /// Moves a cursor that waits between two runs past one that has been accounted for without its prompt.
-    pub(crate) fn pass_unheard_run(&mut self, source: BrokerId, run: EndedRun) {
-        let cursor = self.cursors.get_mut(&(source, Stream::Reliable));
-        if let Some(cursor) = cursor.filter(|it| !it.prompt.is_entry() && !it.offset.is_entry()) {
+    pub(crate) fn pass_unheard_run(
+        &mut self,
+        source: BrokerId,
+        run: EndedRun,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let origin = (source, Stream::Reliable);
+        let is_stored = journal.ledger().offsets.contains_key(&origin);
+        if is_stored {
+            self.reliable.insert(source);
+            self.cursors.entry(origin).or_insert_with(Cursor::unread);
+        }
+        if let Some(cursor) = self.cursors.get_mut(&origin).filter(|it| !it.prompt.is_entry() && !it.offset.is_entry())
+        {
             cursor.offset = cursor.offset.max(run.next());
+        }
+        if is_stored {
+            self.store_cursors_of(source, journal, cx);
         }
     }
 

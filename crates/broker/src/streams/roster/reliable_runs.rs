@@ -136,9 +136,7 @@ impl Roster {
                 let was_unended =
                     journal.roster_record(source).is_some_and(|it| it.entry.incarnation <= run.incarnation());
                 let is_news = was_unended || may_precede(run, journal, cx);
-                journal.note_ended_run(source, run, cx);
-                self.reliable_runs.ends.push(NewEnd { source, run, is_news });
-                self.exchange.queue(source, Some(from), journal, net);
+                self.add_end(NewEnd { source, run, is_news }, Some(from), journal, net);
             }
         }
     }
@@ -174,9 +172,19 @@ impl Roster {
                 is_absent || entry.is_leaf() || before.known_for(cx) < journal.first_contact_span(Stream::Reliable, cx)
             }
         };
-        journal.note_ended_run(source, run, cx);
-        self.reliable_runs.ends.push(NewEnd { source, run, is_news });
-        self.exchange.queue(source, None, journal, net);
+        self.add_end(NewEnd { source, run, is_news }, None, journal, net);
+    }
+
+    /// Records an end for the readers, and for the neighbours but the one that it came from.
+    fn add_end(&mut self, end: NewEnd, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
+        let NewEnd { source, run, is_news } = end;
+        if is_news && source != net.cx.identity.id && !journal.ledger().subscriptions.is_empty() {
+            // A crash can keep the entry and lose the gap that follows it. See rule 4.
+            journal.store_new_stream((source, Stream::Reliable), run.between[0], &mut net.cx);
+        }
+        journal.note_ended_run(source, run, &net.cx);
+        self.reliable_runs.ends.push(end);
+        self.exchange.queue(source, from, journal, net);
     }
 
     /// Handles a leaf's position in the reliable stream of this hub. It may be the only evidence of its run.
@@ -188,9 +196,7 @@ impl Roster {
         } else if at.is_entry() && at.incarnation < cx.first_incarnation && is_unknown {
             let between = [at.incarnation, at.incarnation + 1].map(Position::start_of);
             let run = EndedRun { between, age: cx.now.since(cx.started_at) };
-            journal.note_ended_run(source, run, cx);
-            self.reliable_runs.ends.push(NewEnd { source, run, is_news: false });
-            self.exchange.queue(source, None, journal, net);
+            self.add_end(NewEnd { source, run, is_news: false }, None, journal, net);
         }
     }
 

@@ -54,7 +54,11 @@ impl Declaration {
     fn has_no_core_peers(&self, journal: &Journal, net: &Network) -> bool {
         let routed = net.router.topology().link_states().map(|(it, _)| it.origin);
         // The leaves of a hub that has stopped may still be owed events.
-        let others = journal.ledger().roster.values().filter(|it| it.entry.hub != net.cx.identity.id);
+        let others = journal
+            .ledger()
+            .roster
+            .values()
+            .filter(|it| it.entry.hub != net.cx.identity.id && !journal.is_retired(it.entry.hub));
         let listed =
             others.filter(|it| !it.entry.is_leaf() || !it.expected_for(&net.cx).is_zero()).map(|it| it.entry.id);
         let mut met = routed.chain(listed).chain(self.vanished.iter().copied());
