@@ -139,7 +139,8 @@ impl Sources {
     ) -> Option<Response> {
         let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
         let after = match response.probe.take() {
-            Some(probe) if first == Some(probe.first) => {
+            // Retention can delete the first entry of the window between the two reads.
+            Some(probe) if first == Some(probe.first) || found.lost.is_some_and(|(until, _)| probe.first <= until) => {
                 let Loss { until, range, .. } = probe.loss;
                 self.respond_with_loss(&mut response, until, Some(range), age_of_log_gaps(&net.cx), outlets, net);
                 return Some(response);

@@ -625,7 +625,16 @@ impl Sources {
             // No other response passes the last event, so a backfill could never reach a reader that is beyond it.
             let head = self.streams[response.origin].head();
             let until = if is_damage || head <= response.at { until } else { until.min(head) };
-            self.respond_with_loss(&mut response, until, lost, age, outlets, net);
+            // A reader ignores a loss that it knows, so the events that were deleted after its record need their own gap.
+            let recorded = outlets.journal.positions(&net.cx).next_loss(response.at).map(|loss| loss.until);
+            let precedes_events = |at: &Position| *at < until && outlets.journal.may_have_published(*at, until);
+            match recorded.filter(|_| lost.is_some() && !is_damage).filter(precedes_events) {
+                Some(recorded) => {
+                    self.respond_with_loss(&mut response, recorded, lost, age, outlets, net);
+                    self.respond_with_gap(&mut response, until, age, outlets, net);
+                }
+                None => self.respond_with_loss(&mut response, until, lost, age, outlets, net),
+            }
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
         // sent upstream yet.
