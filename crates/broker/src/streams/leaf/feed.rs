@@ -14,7 +14,7 @@ use super::LeafStreams;
 use crate::common::invariants::{Checked, ensure};
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedItem, FeedKind, Stream, StreamMessage, is_bookmark};
-use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit, RETIREMENT_TIME};
 use crate::overlay::interest::Network;
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::readers::Readers;
@@ -267,6 +267,10 @@ impl LeafStreams {
             FeedItem::Event { id, .. } | FeedItem::Position(id) => id,
             // The reliable feed says so of a source that the network has forgotten.
             FeedItem::Dispensable(id) if stream == Stream::Reliable => {
+                // A hub that has long been cut off can be wrong, and would then repeat the events.
+                if readers.moved_at((id.origin, stream)).is_some_and(|at| cx.now.since(at) < RETIREMENT_TIME) {
+                    return false;
+                }
                 readers.forget_broker(id.origin);
                 if let Some(journal) = journal {
                     journal.withdraw_cursor((id.origin, stream), cx);

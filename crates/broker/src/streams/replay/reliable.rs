@@ -206,14 +206,16 @@ impl Replays {
 
     /// Lets a leaf drop its positions in the sources that the network has forgotten.
     pub(super) fn drop_forgotten_sources(&mut self, key: &Key, base: &Base, net: &Network) {
-        let has_had_time = net.cx.uptime().since(Time(0)) >= RETIREMENT_TIME;
-        let Some(replay) = self.replays.get_mut(key).filter(|_| has_had_time) else { return };
+        let Some(replay) = self.replays.get_mut(key) else { return };
         let is_forgotten = |source: &BrokerId, _: &mut Progress| {
             *source != net.cx.identity.id
                 && base.journal.roster_record(*source).is_none()
                 && !base.readers.cursors().contains_key(&(*source, Stream::Reliable))
                 && !net.router.knows(*source)
         };
+        if !replay.sources.iter_mut().any(|(source, it)| is_forgotten(source, it)) || !knows_all_sources(base, net) {
+            return;
+        }
         for (source, progress) in Vec::from_iter(replay.sources.extract_if(.., is_forgotten)) {
             if progress.offset.is_entry() {
                 self.send_item(key, FeedItem::Unreachable(Absence { source, age: Duration::ZERO, is_lost: true }));
@@ -265,4 +267,11 @@ impl Replays {
             base.pacer.flush((leaf, Stream::Reliable), net);
         }
     }
+}
+
+/// Whether a source that this broker does not know has been forgotten. A hub that is cut off may have met a new one.
+fn knows_all_sources(base: &Base, net: &Network) -> bool {
+    let cores = base.journal.ledger().roster.values().filter(|it| !it.entry.is_leaf());
+    let mut cut_off = cores.filter(|it| !it.is_online(net) && it.entry.final_goodbye().is_none());
+    net.cx.uptime().since(Time(0)) >= RETIREMENT_TIME && cut_off.all(|it| it.expected_for(&net.cx).is_zero())
 }
