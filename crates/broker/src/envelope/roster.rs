@@ -255,3 +255,46 @@ impl RosterMessage {
         Some(message)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next(earlier: &RosterEntry, incarnation: u64, change: impl FnOnce(&mut RosterEntry)) -> RosterEntry {
+        let mut entry = RosterEntry { incarnation, ..RosterEntry::new(earlier.id) };
+        change(&mut entry);
+        entry.inherit_reliable_end(earlier);
+        entry
+    }
+
+    fn declare(entry: &mut RosterEntry) {
+        entry.reliable_end = Position::start_of(entry.incarnation);
+    }
+
+    fn stop_after(entry: &mut RosterEntry, number: u64) {
+        let heads = [Position { incarnation: entry.incarnation, number }, Position::default()];
+        entry.note_goodbye(Goodbye { incarnation: entry.incarnation, heads, durable_subscriptions: 0 });
+    }
+
+    #[test]
+    fn an_ended_run_outlasts_a_later_declaration_without_events() {
+        let first = next(&RosterEntry::new(BrokerId(1)), 10, declare);
+        assert_eq!(first.ended_run(), None);
+        let stopped = next(&first, 10, |it| stop_after(it, 7));
+        let crash = [Position::start_of(10), Position::start_of(11)];
+        let stop = [Position::start_of(10), Position { incarnation: 10, number: 7 }];
+        for (earlier, between) in [(first, crash), (stopped, stop)] {
+            let second = next(&earlier, 20, declare);
+            assert_eq!((second.declared_run(), second.ended_run()), (Some(20), Some(between)));
+            assert_eq!(second.final_goodbye(), None);
+            assert_eq!(next(&second, 20, |it| stop_after(it, 0)).ended_run(), Some(between));
+        }
+    }
+
+    #[test]
+    fn an_entry_with_an_earlier_end_keeps_the_later_one() {
+        let declared = next(&RosterEntry::new(BrokerId(1)), 20, declare);
+        let outdated = next(&declared, 30, |it| it.reliable_end = Position { incarnation: 10, number: 7 });
+        assert_eq!(outdated.ended_run(), Some([Position::start_of(20), Position::start_of(21)]));
+    }
+}
