@@ -4,7 +4,7 @@ use super::Readers;
 use super::cursor::{Cursor, Presence};
 use crate::context::Context;
 use crate::envelope::is_bookmark;
-use crate::envelope::{Goodbye, Origin, PositionKind, Stream};
+use crate::envelope::{Goodbye, Origin, PositionKind, Stream, is_same_run};
 use crate::journal::{Journal, is_retired};
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
@@ -48,6 +48,12 @@ impl Readers {
     /// Whether a position lies above the run that its source has offered, as it does after a restore with a slow clock.
     pub(crate) fn is_above_offer(&self, source: BrokerId, at: Position) -> bool {
         self.offer_of(source).is_some_and(|(_, prompt)| prompt.incarnation < at.incarnation)
+    }
+
+    /// Whether a restore has abandoned the run of a position, so that it says nothing about the lower ones that follow.
+    pub(crate) fn is_abandoned(&self, source: BrokerId, at: Position) -> bool {
+        let cursor = self.cursors.get(&(source, Stream::Durable)).filter(|it| it.offset.incarnation < at.incarnation);
+        self.is_above_offer(source, at) || cursor.is_some_and(|it| it.trail.positions().any(|end| is_same_run(end, at)))
     }
 
     /// Keeps a position in a hub's archive among the cursors of a leaf's feed, so that it is stored with them.

@@ -23,6 +23,7 @@ use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::pacing::Pacer;
+use crate::streams::readers::Readers;
 use crate::streams::shared::core_of;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -184,10 +185,10 @@ impl Relay {
     }
 
     /// See [`Replays::reach`].
-    pub(super) fn reach(&self, id: EventId, since: Time, net: &Network) -> Reach {
+    pub(super) fn reach(&self, id: EventId, since: Time, readers: &Readers, net: &Network) -> Reach {
         let (source, at) = (id.origin, self.position(id.origin));
         let is_answered = self.state == RelayState::CaughtUp && since <= self.requested_at;
-        if at >= id.into() {
+        if at >= id.into() && !readers.is_abandoned(source, at) {
             Reach::Reached
         } else if is_bookmark(id.into()) {
             let is_obsolete = is_answered && !self.reads_archive() && self.reported.is_empty();

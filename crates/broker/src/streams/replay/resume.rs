@@ -37,10 +37,10 @@ impl Replays {
         net: &Network,
     ) -> Reach {
         if let Some(relay) = self.relay_of(key) {
-            return relay.reach(id, since, net);
+            return relay.reach(id, since, readers, net);
         }
         let progress = self.replays.get(key).and_then(|it| it.sources.get(&id.origin)).copied().unwrap_or_default();
-        if progress.is_live || progress.offset >= id.into() {
+        if progress.is_live || progress.offset >= id.into() && !readers.is_abandoned(id.origin, progress.offset) {
             Reach::Reached
         } else if readers.can_fetch_from(id.origin, sources, net) {
             Reach::Behind
