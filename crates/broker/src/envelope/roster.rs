@@ -159,8 +159,8 @@ impl RosterEntry {
 
     /// Keeps what an earlier entry says about reliable events. A broker without a log does not remember its runs.
     ///
-    /// While a declaration takes up `reliable_end`, the last ended run is kept as a goodbye. No reader can reach that of
-    /// a crash.
+    /// While a declaration takes up `reliable_end`, the last ended run is kept as a goodbye. If that run has crashed,
+    /// its goodbye has a head that no reader reaches.
     pub(crate) fn inherit_reliable_end(&mut self, earlier: &RosterEntry) {
         if self.reliable_end.is_unset() {
             self.reliable_end = earlier.reliable_end;

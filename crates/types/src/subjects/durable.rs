@@ -172,9 +172,9 @@ pub struct DurableInfo {
     pub stalled_seconds: Option<u64>,
     /// Whether the broker is still fetching older events from other brokers, after a `Create` or `Seek`.
     pub is_backfilling: bool,
-    /// Whether a backlog of durable events is still arriving from other brokers, so that `waiting` may grow. At a
-    /// leaf, that includes reliable events. It is also set there during the first dial, while the leaf attaches, and for
-    /// two seconds without an uplink.
+    /// Whether a backlog is still arriving from other brokers, so that `waiting` may grow. A core broker counts only
+    /// durable events. At a leaf, it is also set during the first dial, while the leaf attaches, and for two seconds
+    /// without an uplink.
     pub is_catching_up: bool,
     /// The number of named filters, if this is a filter set. `filter` then covers all of them.
     #[serde(skip_serializing_if = "Option::is_none")]

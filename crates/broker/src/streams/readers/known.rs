@@ -53,7 +53,7 @@ impl Readers {
     /// Whether a restore has abandoned the run of a position, so that it says nothing about the lower ones that follow.
     pub(crate) fn is_abandoned(&self, source: BrokerId, at: Position) -> bool {
         let cursor = self.cursors.get(&(source, Stream::Durable)).filter(|it| it.offset.incarnation < at.incarnation);
-        self.is_above_offer(source, at) || cursor.is_some_and(|it| it.trail.positions().any(|end| is_same_run(end, at)))
+        cursor.is_some_and(|it| it.trail.positions().any(|end| is_same_run(end, at)))
     }
 
     /// Keeps a position in a hub's archive among the cursors of a leaf's feed, so that it is stored with them.

@@ -13,7 +13,7 @@
 use super::source_read::Fetching;
 use super::{Key, Progress, Replay, Replays};
 use crate::context::{Context, Timer};
-use crate::envelope::{Absence, EndedRun, FeedGap, FeedItem, PositionKind, Stream, event_id, is_same_run};
+use crate::envelope::{Absence, EndedRun, FeedGap, FeedItem, PositionKind, RosterState, Stream, event_id, is_same_run};
 use crate::journal::RETIREMENT_TIME;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
@@ -182,11 +182,13 @@ impl Replays {
             self.report_unreachable(key, source, Cause::Absence, base, net);
         }
         let next = if left.is_zero() { net.cx.config.grace } else { left };
-        net.cx.timers.hasten(Timer::ReviewUnheardRuns, net.cx.now + next);
+        // Each review visits all feeds, so those of one second share it.
+        net.cx.timers.hasten(Timer::ReviewUnheardRuns, Time((net.cx.now + next).0.next_multiple_of(1_000_000)));
     }
 
     /// Applies rules 3 to 5 again to the feeds that wait for a source.
     pub(crate) fn review_unheard_runs(&mut self, base: &mut Base, net: &mut Network) {
+        self.drop_all_forgotten_sources(base, net);
         let waiting = self.replays.iter().flat_map(|(key, replay)| {
             let idle = replay.sources.iter().filter(|(_, it)| !it.is_live);
             idle.map(|(source, _)| (key.clone(), *source))
@@ -207,16 +209,8 @@ impl Replays {
     /// Lets a leaf drop its positions in the sources that the network has forgotten.
     pub(super) fn drop_forgotten_sources(&mut self, key: &Key, base: &Base, net: &Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let is_forgotten = |source: &BrokerId, _: &mut Progress| {
-            *source != net.cx.identity.id
-                && base.journal.roster_record(*source).is_none()
-                && !base.readers.cursors().contains_key(&(*source, Stream::Reliable))
-                && !net.router.knows(*source)
-        };
-        if !replay.sources.iter_mut().any(|(source, it)| is_forgotten(source, it)) || !knows_all_sources(base, net) {
-            return;
-        }
-        for (source, progress) in Vec::from_iter(replay.sources.extract_if(.., is_forgotten)) {
+        let forgotten = replay.sources.extract_if(.., |source, _| is_forgotten(*source, base, net));
+        for (source, progress) in Vec::from_iter(forgotten) {
             if progress.offset.is_entry() {
                 self.send_item(key, FeedItem::Unreachable(Absence { source, age: Duration::ZERO, is_lost: true }));
             }
@@ -244,7 +238,9 @@ impl Replays {
     /// The state of a source for a reliable feed.
     pub(super) fn reliable_supply(&self, key: &Key, source: BrokerId, base: &Base, net: &Network) -> Supply {
         let is_live = self.replays.get(key).and_then(|it| it.sources.get(&source)).is_none_or(|it| it.is_live);
-        if !self.may_lack_run(key, source, base, net) {
+        if is_forgotten(source, base, net) {
+            Supply::Lost
+        } else if !self.may_lack_run(key, source, base, net) {
             Supply::Complete
         } else if is_live {
             base.readers.supply((source, Stream::Reliable), base.sources, base.journal, net)
@@ -269,9 +265,14 @@ impl Replays {
     }
 }
 
-/// Whether a source that this broker does not know has been forgotten. A hub that is cut off may have met a new one.
-fn knows_all_sources(base: &Base, net: &Network) -> bool {
-    let cores = base.journal.ledger().roster.values().filter(|it| !it.entry.is_leaf());
-    let mut cut_off = cores.filter(|it| !it.is_online(net) && it.entry.final_goodbye().is_none());
-    net.cx.uptime().since(Time(0)) >= RETIREMENT_TIME && cut_off.all(|it| it.expected_for(&net.cx).is_zero())
+/// Whether the network has forgotten a source. An unreachable hub may have met one that this broker has not.
+fn is_forgotten(source: BrokerId, base: &Base, net: &Network) -> bool {
+    let is_unknown = source != net.cx.identity.id
+        && base.journal.roster_record(source).is_none()
+        && !base.readers.cursors().contains_key(&(source, Stream::Reliable))
+        && !net.router.knows(source);
+    let mut cores = base.journal.ledger().roster.values().filter(|it| !it.entry.is_leaf());
+    is_unknown
+        && net.cx.uptime().since(Time(0)) >= RETIREMENT_TIME
+        && cores.all(|it| it.is_online(net) || matches!(it.entry.state, RosterState::Stopped | RosterState::Retired))
 }

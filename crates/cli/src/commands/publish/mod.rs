@@ -81,8 +81,8 @@ pub(crate) struct Options {
     /// Stop at the first invalid record, or the first with a value that would be dropped or altered, such as NaN
     #[arg(long)]
     strict: bool,
-    /// Deliver each event once and in order, even if links or brokers on the way fail. Events that are in flight when
-    /// the connection to the broker fails may be duplicated
+    /// Deliver each event in order, even if links or brokers on the way fail. An event is repeated only if it is in
+    /// flight when the connection to the broker fails
     #[arg(long)]
     reliable: bool,
     /// As --reliable, and the broker stores each event on disk before it acknowledges it. Without --producer-id, events
