@@ -5,6 +5,7 @@ use crate::machine::Machine;
 use crate::net::MemoryNetwork;
 use crate::set::report::Report;
 use crate::set::supervisor::Supervisor;
+use crate::set::timers::Timers;
 use crate::set::view::View;
 use crate::set::{SetFile, admin};
 use crate::store::{Directory, TestDisk};
@@ -33,6 +34,8 @@ pub(super) struct Cluster {
     pub(super) opening: [u64; 4],
     /// The address at which each machine listens from its next start on.
     pub(super) addresses: [&'static str; 4],
+    /// The timers that each machine has from its next start on.
+    pub(super) timers: [Timers; 4],
     pub(super) history: Arc<Mutex<History>>,
     pub(super) random: Random,
     seed: u64,
@@ -69,6 +72,7 @@ impl Cluster {
             clocks: [EPOCH; 4],
             opening: [0; 4],
             addresses: ADDRESSES,
+            timers: Default::default(),
             history: Arc::default(),
             random: Random(seed),
             seed,
@@ -91,7 +95,7 @@ impl Cluster {
         let clock = Box::new(move || clock + started.elapsed().as_millis() as u64);
         let endpoint = self.network.endpoint(self.addresses[machine]);
         let (disk, path) = (self.disks[machine].disk(), self.disks[machine].path());
-        let view = Arc::new(View::new(self.set.clone(), clock, Default::default(), disk.monitor.clone()));
+        let view = Arc::new(View::new(self.set.clone(), clock, self.timers[machine], disk.monitor.clone()));
         let (stop, (tenures, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
         let supervisor = tokio::spawn({
             let (view, stop, opening) = (view.clone(), stop.clone(), self.opening[machine]);

@@ -274,7 +274,6 @@ async fn a_leader_that_shuts_down_does_not_lead_again_if_its_successor_has_vanis
 async fn a_leader_whose_handover_has_failed_campaigns_again() {
     let mut cluster = Cluster::formed(1).await;
     let (leader, followers) = (cluster.leader(), cluster.followers());
-    // The leader's log becomes the longest, so neither follower can be elected with its vote.
     cluster.isolate(leader);
     pass(100).await;
     let monitor = cluster.disks[leader].disk().monitor.clone();
@@ -287,6 +286,9 @@ async fn a_leader_whose_handover_has_failed_campaigns_again() {
     monitor.set_space(None);
     pass(3000).await;
     cluster.network.heal();
+    // The old leader may still send this follower its entries, after which either could win. The follower therefore
+    // waits longer before it campaigns.
+    cluster.timers[followers[0]].election = Duration::from_secs(3);
     cluster.start(followers[0]);
     cluster.publish(1).await;
     assert_eq!(cluster.tenures().last().unwrap().machine, leader);
