@@ -4,8 +4,10 @@ use super::stream::Numbers;
 use crate::{BrokerId, EventId, Gap, Position};
 use serde::{Deserialize, Serialize};
 
-/// The most runs in a trail.
-const MAX_TRAIL_RUNS: usize = 16;
+/// The number of the latest runs that a trail keeps, and that a reader presents.
+const RECENT_RUNS: usize = 16;
+/// The number of the first runs that it keeps besides those. A device's image usually stems from one of them.
+const FIRST_RUNS: usize = 16;
 /// The base of a run's sequence numbers is a multiple of two to this power.
 pub(crate) const BASE_SHIFT: u32 = 32;
 /// The numbers below this belong to a run without a base. They last for three years at 10,000 events a second.
@@ -38,14 +40,23 @@ impl Trail {
 
     /// Adds a position that the reader has reached.
     pub(crate) fn push(&mut self, at: Position) {
-        match self.0.iter_mut().rfind(|known| is_same_run(**known, at)) {
-            Some(known) => *known = at.max(*known),
+        match self.0.iter().rposition(|known| is_same_run(*known, at)) {
+            Some(index) if index + RECENT_RUNS >= self.0.len() => self.0[index] = at.max(self.0[index]),
+            Some(index) => {
+                let known = self.0.remove(index);
+                self.0.push(at.max(known));
+            }
             None if at == Position::default() => {}
             None => self.0.push(at),
         }
-        if self.0.len() > MAX_TRAIL_RUNS {
-            self.0.remove(0);
+        if self.0.len() > FIRST_RUNS + RECENT_RUNS {
+            self.0.remove(FIRST_RUNS);
         }
+    }
+
+    /// The part that a reader presents. It uses the rest to recognise the events that an old copy of the log repeats.
+    pub(crate) fn recent(&self) -> Trail {
+        Trail(self.0[self.0.len().saturating_sub(RECENT_RUNS)..].to_vec())
     }
 
     /// Whether the run of a position has been read that far.
@@ -57,9 +68,9 @@ impl Trail {
         self.0.iter().copied()
     }
 
-    /// Whether it may have lost its oldest runs.
+    /// Whether a presented trail may omit earlier runs.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.len() >= MAX_TRAIL_RUNS
+        self.0.len() >= RECENT_RUNS
     }
 
     pub(crate) fn is_empty(&self) -> bool {

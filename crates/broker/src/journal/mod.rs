@@ -147,6 +147,8 @@ pub(crate) struct Journal {
     /// The same for their profiles.
     unrecorded_profiles: BTreeSet<BrokerId>,
     ended_runs: BTreeMap<BrokerId, ended_runs::Noted>,
+    /// Whether a neighbour has sent all its entries in this run.
+    pub(crate) has_current_roster: bool,
     /// At a leaf, the bounds that its parent has stated on the current path. They are not stored.
     bounds_from_parent: BTreeMap<BrokerId, PublishBound>,
     space: Space,

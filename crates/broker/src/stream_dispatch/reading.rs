@@ -298,7 +298,9 @@ impl Streams {
             if has_left_run {
                 self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);
             }
-            if !part.event.is_empty() {
+            // A source that was restored to a run which the presented trail omits begins again with its first event.
+            let is_repeat = stream == Stream::Durable && self.readers.cursors()[&origin].is_rereading();
+            if !part.event.is_empty() && !is_repeat {
                 self.deliver_fetched(event_id(source, part.at), stream, part.event, Some(age), local, net);
             }
         }

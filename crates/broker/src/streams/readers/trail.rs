@@ -57,7 +57,7 @@ impl Readers {
         };
         let retry = net.retry_delay(if proxy == reader { origin.0 } else { proxy }, cursor.retry.advance());
         net.cx.timers.set(timer, Some(net.cx.now + retry));
-        let witness = Witness { reader, prompt: cursor.prompt, at: cursor.offset, trail: cursor.trail.clone() };
+        let witness = Witness { reader, prompt: cursor.prompt, at: cursor.offset, trail: cursor.trail.recent() };
         pacer.send_message(proxy, origin, &StreamMessage::Signal(Signal::Witness(witness)), net);
     }
 

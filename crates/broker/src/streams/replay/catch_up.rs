@@ -30,7 +30,8 @@ impl Replays {
         }
         let target = replay.target;
         let members = absent_members(replay, base, net);
-        if !target.is_feed() && awaits_returning_source(replay, !members.is_empty(), base, net) {
+        let lacks_members = !members.is_empty() || replay.options.expects_members && awaits_roster(base, net);
+        if !target.is_feed() && awaits_returning_source(replay, lacks_members, base, net) {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
@@ -125,6 +126,14 @@ fn absent_members(replay: &Replay, base: &Base, net: &Network) -> Vec<BrokerId> 
         replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member) && is_concerned(replay, *member, base, net)
     });
     members
+}
+
+/// Whether the roster may lack what has happened to the leaves of other hubs while this broker was down.
+fn awaits_roster(base: &Base, net: &Network) -> bool {
+    let mut entries = base.journal.ledger().roster.values().map(|it| &it.entry);
+    !base.journal.has_current_roster
+        && net.router.neighbours().next().is_some()
+        && entries.any(|it| it.is_leaf() && !it.is_transient)
 }
 
 /// Whether a replay could want any event of a member.

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most entries in one message.
-const BATCH_SIZE: usize = 32;
+pub(super) const BATCH_SIZE: usize = 32;
 /// Changes are collected for this long.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The number of a batch that is not repeated.
@@ -41,6 +41,8 @@ pub(crate) struct Exchange {
 struct Neighbour {
     /// Whether it has acknowledged a statement.
     has_answered: bool,
+    /// Whether it waits for the first batch, which shows it that its own roster is current.
+    awaits_first_batch: bool,
     /// The brokers whose entries it may lack, apart from those in flight.
     unsent: BTreeSet<BrokerId>,
     /// Further such brokers, whose entries wait while the link is quiet.
@@ -98,7 +100,7 @@ impl Exchange {
         let unsent: BTreeSet<BrokerId> = ledger.roster.keys().chain(ledger.notes.profiles.keys()).copied().collect();
         if is_kept(cx) && !unsent.is_empty() {
             cx.timers.set(Timer::SendRoster(id), Some(cx.now + BATCH_DELAY));
-            self.neighbours.insert(id, Neighbour { unsent, ..Neighbour::default() });
+            self.neighbours.insert(id, Neighbour { unsent, awaits_first_batch: true, ..Neighbour::default() });
         }
     }
 
@@ -139,7 +141,7 @@ impl Exchange {
 
     /// Notes that a neighbour has a broker's current entry.
     pub(super) fn note_known(&mut self, by: BrokerId, broker: BrokerId) {
-        if let Some(neighbour) = self.neighbours.get_mut(&by) {
+        if let Some(neighbour) = self.neighbours.get_mut(&by).filter(|it| !it.awaits_first_batch) {
             neighbour.unsent.remove(&broker);
             neighbour.held.remove(&broker);
         }
@@ -154,9 +156,9 @@ impl Exchange {
 
     pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
         let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.number == batch) else { return };
-        let Neighbour { unsent, held, in_flight, .. } = std::mem::take(neighbour);
+        let Neighbour { unsent, held, in_flight, awaits_first_batch, .. } = std::mem::take(neighbour);
         self.is_own_entry_known |= in_flight.brokers.contains(&cx.identity.id) && !unsent.contains(&cx.identity.id);
-        *neighbour = Neighbour { has_answered: true, unsent, held, ..Default::default() };
+        *neighbour = Neighbour { has_answered: true, awaits_first_batch, unsent, held, ..Default::default() };
         cx.timers.set(Timer::SendRoster(from), None);
         neighbour.schedule(from, cx);
     }
@@ -170,6 +172,7 @@ impl Exchange {
         if neighbour.has_answered {
             if neighbour.in_flight.brokers.is_empty() {
                 self.last_batch += 1;
+                neighbour.awaits_first_batch = false;
                 let next = std::iter::from_fn(|| neighbour.unsent.pop_first()).take(BATCH_SIZE);
                 neighbour.in_flight = Batch { number: self.last_batch, brokers: next.collect() };
             }

@@ -361,6 +361,7 @@ impl Roster {
             RosterMessage::Entries { batch, entries, mut profiles, mut ended_runs } if is_kept(&net.cx) => {
                 if batch != exchange::UNNUMBERED {
                     send(from, RosterMessage::Ack { batch }, pacer, net);
+                    journal.has_current_roster |= entries.len() < exchange::BATCH_SIZE;
                 }
                 // A restricted broker could narrow the bounds of others.
                 profiles.retain(|_| !net.interest.is_restricted(from));
@@ -401,8 +402,10 @@ impl Roster {
         let RosterEntry { id, state, incarnation, revision, is_archiving: has_archive, .. } = entry;
         let (own, topology) = (net.cx.identity.id, net.router.topology());
         let known = journal.roster_record(id).map(|it| it.entry.revision);
-        if known >= Some(revision) || !may_state(from, &entry, net) {
+        if !may_state(from, &entry, net) {
             return;
+        } else if known >= Some(revision) {
+            return self.keep_ended_run_of(&entry, journal, net);
         }
         // The entry must not release the names of a core broker that has returned.
         let running = topology.route(id).and(topology.incarnation(id));

@@ -141,6 +141,16 @@ impl Roster {
         }
     }
 
+    /// Stores the ended run of an outdated entry, if the author of the current one was cut off from it.
+    pub(super) fn keep_ended_run_of(&mut self, outdated: &RosterEntry, journal: &mut Journal, net: &mut Network) {
+        let Some(record) = journal.roster_record(outdated.id) else { return };
+        let mut entry = RosterEntry { age: record.age(&net.cx), ..record.entry.clone() };
+        entry.inherit_reliable_end(outdated);
+        if entry.ended_run().map(|[start, _]| start) > record.entry.ended_run().map(|[start, _]| start) {
+            self.put(entry, None, journal, net);
+        }
+    }
+
     /// Applies rule 3 to an entry that is about to be stored, if it shows an end of which no neighbour has sent the time.
     pub(super) fn note_reliable_run(&mut self, entry: &RosterEntry, journal: &mut Journal, net: &mut Network) {
         let (source, cx) = (entry.id, &net.cx);
