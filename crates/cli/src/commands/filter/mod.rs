@@ -33,7 +33,8 @@ pub(crate) enum FilterCommand {
     /// Convert an AWS EventBridge event pattern to a filter
     ///
     /// As in EventBridge, a field of the pattern matches a value or any element of an array. If you know which fields
-    /// are arrays, name them with --arrays: the filter is then shorter and faster.
+    /// are arrays, name them with --arrays: the filter is then shorter and faster. A pattern with more than about
+    /// six fields needs that option.
     Convert(ConvertOptions),
 }
 

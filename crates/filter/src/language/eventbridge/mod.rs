@@ -4,9 +4,8 @@
 //! the tree as filter text.
 //!
 //! A pattern does not say which fields are arrays, so each field becomes "the value, or any element". That doubles the
-//! conjunctions with every field, and patterns with seven fields already exceed the limits of a filter. Refusing those
-//! would refuse many real patterns. Instead, the filter allows for as many arrays per match as fit, and a warning says
-//! how many. Such a filter can miss events, but it matches none that the full filter would reject.
+//! conjunctions with every field, and patterns with seven fields already exceed the limits of a filter. Such a pattern
+//! is refused unless the paths of its arrays are named, because any smaller filter would miss events.
 
 mod json;
 mod operators;
@@ -88,39 +87,26 @@ impl EventBridgeFilter {
 
     fn with_arrays(parts: &[Part], arrays: Option<&[&str]>) -> Result<EventBridgeFilter, EventBridgeError> {
         let Some(arrays) = arrays else {
-            return Self::write(parts, None, usize::MAX).or_else(|_| Self::with_fewer_arrays(parts));
+            return Self::write(parts, None).or_else(|_| {
+                Self::write(parts, Some(&[]))?;
+                let message = "allowing for an array in every field would exceed the limits of a filter; name the paths \
+                               that may be arrays with --arrays, or give it an empty value if there are none";
+                Err(EventBridgeError::new("", message))
+            });
         };
         let arrays: Vec<&str> = arrays.iter().map(|path| path.strip_suffix("[]").unwrap_or(path)).collect();
-        let mut converted = Self::write(parts, Some(&arrays), usize::MAX)?;
+        let mut converted = Self::write(parts, Some(&arrays))?;
         for path in arrays.iter().filter(|path| !pattern::has_path(parts, path)) {
             converted.warnings.push(format!("the pattern has no field {path:?}; array paths start at its top level"));
         }
         Ok(converted)
     }
 
-    /// Returns the filter that allows for the most arrays per match within the limits.
-    fn with_fewer_arrays(parts: &[Part]) -> Result<EventBridgeFilter, EventBridgeError> {
-        let (mut converted, mut count) = (Self::write(parts, None, 0)?, 0);
-        // The loop ends, because the filter for any number of arrays does not fit.
-        while let Ok(wider) = Self::write(parts, None, count + 1) {
-            (converted, count) = (wider, count + 1);
-        }
-        let missed = match count {
-            0 => "any of the pattern's fields is an array".to_owned(),
-            _ => format!("more than {count} of the pattern's fields are arrays"),
-        };
-        converted.warnings.push(format!(
-            "allowing for an array in every field would exceed the limits of a filter, so this filter misses events in \
-             which {missed}; name the paths of the arrays to get an exact filter"
-        ));
-        Ok(converted)
-    }
-
-    fn write(parts: &[Part], paths: Option<&[&str]>, max_arrays: usize) -> Result<EventBridgeFilter, EventBridgeError> {
+    fn write(parts: &[Part], paths: Option<&[&str]>) -> Result<EventBridgeFilter, EventBridgeError> {
         // Every release can read a text within these limits, and the result for a pattern depends on them.
         let (max_bytes, limits) = (16 << 10, Limits::default().lowered(Limit::Tokens, 1_000));
         let text = Writer::new(paths, max_bytes)
-            .filter(parts, max_arrays)
+            .filter(parts)
             .ok_or_else(|| EventBridgeError::too_large(&format!("its filter is longer than {max_bytes} bytes")))?;
         let filter = Bindings::new()
             .parse_multiplied(&text, &limits)

@@ -48,15 +48,11 @@ fn object(fields: usize, value: impl Fn(usize) -> Value) -> String {
 }
 
 #[test]
-fn a_wide_pattern_allows_for_fewer_arrays_and_warns() {
+fn a_wide_pattern_needs_the_paths_of_its_arrays() {
     assert!(convert(&object(5, |_| json!(["a"]))).warnings.is_empty());
     let pattern = object(12, |_| json!(["a"]));
-    let converted = convert(&pattern);
-    assert!(converted.warnings[0].contains("misses events in which more than"), "{:?}", converted.warnings);
-    for array in 0..=12 {
-        assert!(matches(&converted, &object(12, |index| if index == array { json!(["b", "a"]) } else { json!("a") })));
-    }
-    assert!(!matches(&converted, &object(12, |_| json!(["a"]))));
+    let error = EventBridgeFilter::convert(&pattern, None).unwrap_err().to_string();
+    assert!(error.contains("--arrays"), "{error}");
     let exact = EventBridgeFilter::convert(&pattern, Some(&["f1", "f2", "f3", "f4"])).unwrap();
     assert!(exact.warnings.is_empty());
     assert!(matches(&exact, &object(12, |index| if (1..5).contains(&index) { json!(["a"]) } else { json!("a") })));
@@ -78,8 +74,8 @@ fn oversized_patterns_are_refused() {
         let error = EventBridgeFilter::convert(&pattern, None).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
-    let deep = convert(&format!(r#"{{"{}a": [1]}}"#, "a.".repeat(60)));
-    assert_eq!(deep.warnings.len(), 1);
+    let deep = format!(r#"{{"{}a": [1]}}"#, "a.".repeat(60));
+    assert!(EventBridgeFilter::convert(&deep, None).is_err() && EventBridgeFilter::convert(&deep, Some(&[])).is_ok());
 }
 
 /// Evaluates a pattern without `{"exists": false}` directly on JSON.

@@ -65,16 +65,6 @@ fn allows(parts: &[Part], mode: Mode) -> bool {
     }
 }
 
-/// Returns the most arrays that one match of a conjunction can involve.
-fn possible_arrays(parts: &[Part]) -> usize {
-    let of_part = |part: &Part| match part {
-        Part::Values(_) => 0,
-        Part::Field(_, parts) => 1 + possible_arrays(parts),
-        Part::Or(alternatives) => alternatives.iter().map(|parts| possible_arrays(parts)).max().unwrap_or(0),
-    };
-    parts.iter().map(of_part).sum()
-}
-
 /// The JSON value that a part applies to.
 #[derive(Default)]
 struct Scope {
@@ -102,8 +92,7 @@ impl Scope {
     }
 }
 
-/// The methods return `None` as soon as the text is too long, since it can grow exponentially with the pattern. Their
-/// parameter `arrays` is the most arrays that a match may involve.
+/// The methods return `None` as soon as the text is too long, since it can grow exponentially with the pattern.
 pub(super) struct Writer<'a> {
     /// The paths that may be arrays, or `None` for all.
     paths: Option<&'a [&'a str]>,
@@ -115,14 +104,14 @@ impl<'a> Writer<'a> {
         Writer { paths, bytes_left: max_bytes }
     }
 
-    pub(super) fn filter(mut self, parts: &[Part], arrays: usize) -> Option<String> {
-        Some(self.conjunction(parts, &Scope::default(), Mode::Either, arrays)?.text)
+    pub(super) fn filter(mut self, parts: &[Part]) -> Option<String> {
+        Some(self.conjunction(parts, &Scope::default(), Mode::Either)?.text)
     }
 
-    /// Splits the parts in halves, and lists the ways to divide the arrays and the required value between them.
-    fn conjunction(&mut self, parts: &[Part], scope: &Scope, mode: Mode, arrays: usize) -> Option<Text> {
+    /// Splits the parts in halves, and lists the ways to divide the required value between them.
+    fn conjunction(&mut self, parts: &[Part], scope: &Scope, mode: Mode) -> Option<Text> {
         if let [part] = parts {
-            return self.part(part, scope, mode, arrays);
+            return self.part(part, scope, mode);
         }
         let (left, right) = parts.split_at(parts.len() / 2);
         let modes = match mode {
@@ -130,25 +119,21 @@ impl<'a> Writer<'a> {
             Mode::Present => vec![(Mode::Either, Mode::Either)],
             Mode::Either | Mode::Absent => vec![(mode, mode)],
         };
-        let (in_left, in_right) = (possible_arrays(left), possible_arrays(right));
-        let arrays = arrays.min(in_left + in_right);
         let mut ways = Vec::new();
         for (left_mode, right_mode) in modes.into_iter().filter(|(l, r)| allows(left, *l) && allows(right, *r)) {
-            for share in arrays.saturating_sub(in_right)..=arrays.min(in_left) {
-                let first = self.conjunction(left, scope, left_mode, share)?;
-                ways.push(Text::all(vec![first, self.conjunction(right, scope, right_mode, arrays - share)?]));
-            }
+            let first = self.conjunction(left, scope, left_mode)?;
+            ways.push(Text::all(vec![first, self.conjunction(right, scope, right_mode)?]));
         }
         Some(Text::any(ways))
     }
 
-    fn part(&mut self, part: &Part, scope: &Scope, mode: Mode, arrays: usize) -> Option<Text> {
+    fn part(&mut self, part: &Part, scope: &Scope, mode: Mode) -> Option<Text> {
         let mut ways = Vec::new();
         match part {
-            Part::Field(key, parts) => return self.field(parts, &scope.member(key), mode, arrays),
+            Part::Field(key, parts) => return self.field(parts, &scope.member(key), mode),
             Part::Or(alternatives) => {
                 for parts in alternatives.iter().filter(|parts| allows(parts, mode)) {
-                    ways.push(self.conjunction(parts, scope, mode, arrays)?);
+                    ways.push(self.conjunction(parts, scope, mode)?);
                 }
             }
             Part::Values(values) => {
@@ -164,8 +149,8 @@ impl<'a> Writer<'a> {
         Some(Text::any(ways))
     }
 
-    fn field(&mut self, parts: &[Part], scope: &Scope, mode: Mode, arrays: usize) -> Option<Text> {
-        let mut direct = self.conjunction(parts, scope, mode, arrays)?;
+    fn field(&mut self, parts: &[Part], scope: &Scope, mode: Mode) -> Option<Text> {
+        let mut direct = self.conjunction(parts, scope, mode)?;
         if !self.may_be_array(scope) {
             return Some(direct);
         }
@@ -176,19 +161,19 @@ impl<'a> Writer<'a> {
             direct = Text::all(vec![direct, Text::atom(format!("{array}[] IS NULL"))]);
         }
         let mut ways = vec![direct];
-        if arrays > 0 && mode != Mode::Absent && allows(parts, Mode::Present) {
+        if mode != Mode::Absent && allows(parts, Mode::Present) {
             ways.push(Text::atom(match parts {
                 [Part::Values(values)] if values.only_literal().is_some() => {
                     format!("{} IN {array}", values.only_literal()?)
                 }
                 _ => {
-                    let body = self.conjunction(parts, &element, Mode::Present, arrays - 1)?;
+                    let body = self.conjunction(parts, &element, Mode::Present)?;
                     format!("ANY({} IN {array} WHERE {})", element.name(), body.text)
                 }
             }));
         }
-        if arrays > 0 && by_absence {
-            let body = self.conjunction(parts, &element, Mode::Absent, arrays - 1)?;
+        if by_absence {
+            let body = self.conjunction(parts, &element, Mode::Absent)?;
             ways.push(Text::atom(format!("ALL({} IN {array} WHERE {})", element.name(), body.text)));
         }
         Some(Text::any(ways))
