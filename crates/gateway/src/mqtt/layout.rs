@@ -2,7 +2,14 @@
 
 const CONNECT: u8 = 1;
 const PUBLISH: u8 = 3;
-const WILL_FLAG: u8 = 4;
+const PUBREL: u8 = 6;
+const SUBSCRIBE: u8 = 8;
+const UNSUBSCRIBE: u8 = 10;
+const RESERVED_FLAG: u8 = 1;
+pub(super) const WILL_FLAG: u8 = 4;
+pub(super) const ABOUT_WILL_FLAGS: u8 = 0b11_1000;
+const PASSWORD_FLAG: u8 = 0x40;
+const USER_FLAG: u8 = 0x80;
 const QOS_FLAGS: u8 = 6;
 const MESSAGE_EXPIRY: u8 = 0x02;
 
@@ -69,6 +76,38 @@ pub(super) fn level_offset(connect: &[u8]) -> Option<usize> {
     Some(cursor.offset)
 }
 
+/// Gives a packet of MQTT 3.1 the flags of 3.1.1. The former ignores most of them, and repeats packets with DUP.
+pub(super) fn correct_3_1_flags(packet: &mut [u8]) {
+    let Some(first) = packet.first_mut().filter(|first| **first >> 4 != PUBLISH) else { return };
+    let kind = *first >> 4;
+    *first = kind << 4 | if matches!(kind, PUBREL | SUBSCRIBE | UNSUBSCRIBE) { 2 } else { 0 };
+    if kind == CONNECT
+        && let Some((offset, flags)) = connect_flags(packet)
+    {
+        packet[offset] = flags;
+    }
+}
+
+/// Returns the offset of the flags in a CONNECT packet of MQTT 3.1, and those whose fields it has.
+fn connect_flags(connect: &[u8]) -> Option<(usize, u8)> {
+    let offset = level_offset(connect)? + 1;
+    let mut flags = connect.get(offset)? & !RESERVED_FLAG;
+    // The keep-alive interval precedes the client id.
+    let mut cursor = Cursor { packet: connect, offset: offset + 3 };
+    cursor.skip_string()?;
+    if flags & WILL_FLAG == 0 {
+        flags &= !ABOUT_WILL_FLAGS;
+    } else {
+        cursor.skip_string().and_then(|()| cursor.skip_string())?;
+    }
+    for field in [USER_FLAG, PASSWORD_FLAG] {
+        if flags & field != 0 && cursor.skip_string().is_none() {
+            flags &= !field;
+        }
+    }
+    Some((offset, flags))
+}
+
 /// Changes a Message Expiry Interval of 0 in an MQTT 5 PUBLISH or will to 1 second, the least that the codec accepts.
 pub(super) fn raise_zero_expiry(packet: &mut [u8]) {
     if let Some([0, 0, 0, last @ 0]) = expiry_offset(packet).and_then(|offset| packet.get_mut(offset..offset + 4)) {
@@ -103,6 +142,24 @@ fn expiry_offset(packet: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_packet_of_3_1_gets_the_flags_of_3_1_1() {
+        let cases: [(&[u8], &[u8]); 7] = [
+            (b"\x6a\x02\0\x07", b"\x62\x02\0\x07"),
+            (b"\x8a\x06\0\x01\0\x01a\0", b"\x82\x06\0\x01\0\x01a\0"),
+            (b"\x42\x02\0\x07", b"\x40\x02\0\x07"),
+            (b"\x3b\x05\0\x01a\0\x07", b"\x3b\x05\0\x01a\0\x07"),
+            (b"\x12\x0f\0\x06MQIsdp\x03\xcb\0\0\0\x01c", b"\x10\x0f\0\x06MQIsdp\x03\x02\0\0\0\x01c"),
+            (b"\x10\x12\0\x06MQIsdp\x03\xc2\0\0\0\x01c\0\x01u", b"\x10\x12\0\x06MQIsdp\x03\x82\0\0\0\x01c\0\x01u"),
+            (b"\x12\x02\0\x06", b"\x10\x02\0\x06"),
+        ];
+        for (sent, expected) in cases {
+            let mut packet = sent.to_vec();
+            correct_3_1_flags(&mut packet);
+            assert_eq!(packet, expected);
+        }
+    }
 
     /// Each case marks the byte that may change with `?`.
     #[test]

@@ -1,7 +1,7 @@
 //! Packet encoding and decoding, the only user of `rmqtt-codec`. The other modules work with MQTT 5 packets, and this
 //! one translates 3.1.1 packets to and from them.
 
-use super::layout::{level_offset, raise_zero_expiry};
+use super::layout::{ABOUT_WILL_FLAGS, WILL_FLAG, correct_3_1_flags, level_offset, raise_zero_expiry};
 use bytes::BytesMut;
 use enroute_filter::Limit;
 use rmqtt_codec::error::DecodeError;
@@ -81,6 +81,15 @@ impl Codec {
             return Ok(None);
         }
         let mut packet = input.split_to(length);
+        let level = match self {
+            Codec::New => {
+                level_offset(&packet).and_then(|offset| packet.get(offset)).map_or(0, |level| level & !BRIDGE)
+            }
+            Codec::V3(..) | Codec::V5(_) => self.level(),
+        };
+        if level == 3 {
+            correct_3_1_flags(&mut packet);
+        }
         let mut is_clean = None;
         if matches!(self, Codec::New) {
             let codec = Codec::of(&mut packet);
@@ -130,10 +139,8 @@ impl Codec {
     /// clients that ask for an assigned id.
     fn clean_start(&self, first: &mut BytesMut) -> Result<Option<bool>, Malformed> {
         const CLEAN_START: u8 = 2;
-        const WILL: u8 = 4;
-        const ABOUT_WILL: u8 = 0b11_1000;
         let Some(flags) = level_offset(first).and_then(|level| first.get_mut(level + 1)) else { return Ok(None) };
-        if *flags & WILL == 0 && *flags & ABOUT_WILL != 0 {
+        if *flags & WILL_FLAG == 0 && *flags & ABOUT_WILL_FLAGS != 0 {
             return Err(Malformed::new(Reason::MalformedPacket, "will flags are set without a will"));
         }
         let is_clean = *flags & CLEAN_START != 0;
