@@ -71,7 +71,10 @@ impl Import<'_> {
 
     fn address(&mut self, options: &Options) -> Result<Option<SocketAddr>, Failure> {
         let (port, host) = match options.get("listener") {
-            Some(listener) => (Some(listener), listener.value.split_whitespace().nth(1)),
+            // Mosquitto ignores a comment after the port.
+            Some(listener) => {
+                (Some(listener), listener.value.split_whitespace().nth(1).filter(|it| !it.starts_with('#')))
+            }
             None => (options.get("port"), options.get("bind_address").map(Directive::word)),
         };
         let Some(origin) = port.or(options.get("bind_address")) else { return Ok(Some(DEFAULT_MQTT_ADDRESS)) };
@@ -81,6 +84,8 @@ impl Import<'_> {
         let ip: IpAddr = match (host, options.get("bind_interface")) {
             _ if port == 0 => return Ok(self.leave_out(origin, "Unix sockets are not supported")),
             (None, Some(interface)) if interface.word() == "lo" => Ipv4Addr::LOCALHOST.into(),
+            // For WebSocket, Mosquitto accepts an interface in place of the host.
+            (Some("lo"), None) => Ipv4Addr::LOCALHOST.into(),
             (_, Some(interface)) => return Ok(self.leave_out(interface, "a listener needs the interface's address")),
             (None, None) if domain == Some("ipv6") => Ipv6Addr::UNSPECIFIED.into(),
             (None, None) => {
