@@ -17,7 +17,7 @@ mod pacing;
 pub(crate) use buffers::Buffers;
 
 use super::batch::{Batch, Published};
-use super::{admission, discard, short, unpack};
+use super::{admission, compression, discard, short, unpack};
 use crate::access::Caller;
 use crate::app::{App, UserSessions};
 use crate::http::header_text;
@@ -26,7 +26,7 @@ use crate::http::parameters::Parameters;
 use crate::parsing::without_blocking_if;
 use crate::problem::Problem;
 use axum::Extension;
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -125,14 +125,20 @@ async fn publish(
     if let Err(problem) = pacing.wait().await {
         return refuse(body, problem).await;
     }
+    let mut reservation = buffers.open(app, caller);
+    let room = reservation.wait_for(body.size_hint().exact(), compression::coding(headers).is_some());
+    if pacing.wait_for_room(room).await.is_none() {
+        return refuse(body, buffers::full()).await;
+    }
     let read = async {
         let (body, room) = admission::admit(unpack(app, headers, body).await?, app);
-        Ok::<_, Problem>((buffers.read(body, app, caller).await?, room))
+        Ok::<_, Problem>((reservation.read(body, app).await?, room))
     };
     let ((body, mut reservation), room) = pacing.while_reading(read).await?;
     let is_long = body.len() > LONG_BODY_BYTES;
     let body = without_blocking_if(is_long, || envelope::with_valid_text(encoding, body, &mut reservation))?;
     let groups = without_blocking_if(is_long, || envelope::split(encoding, &body, &mut reservation))?;
+    reservation.release_unused();
     let publisher = match pacing.has_rate() {
         true => app.prepaid_publisher(&sessions, caller).await?,
         false => &sessions.publisher,

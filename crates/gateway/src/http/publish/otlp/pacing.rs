@@ -54,6 +54,16 @@ impl<'u> Pacing<'u> {
         Ok(())
     }
 
+    /// Awaits room for the body. Returns `None` if the request has waited too long in all, or the gateway stops.
+    pub(super) async fn wait_for_room<T>(&mut self, room: impl Future<Output = T>) -> Option<T> {
+        let start = Instant::now();
+        let stopping = self.stopping.clone();
+        let limited = timeout(MAX_WAIT.saturating_sub(self.waited), room);
+        let result = self.while_reading(stopping.run_until_cancelled(limited)).await;
+        self.waited += start.elapsed();
+        result?.ok()
+    }
+
     /// Awaits the reading of the body, for which the request keeps its turn only briefly.
     pub(super) async fn while_reading<T>(&mut self, read: impl Future<Output = T>) -> T {
         let mut read = pin!(read);
