@@ -76,11 +76,18 @@ def convert(type_name: str, value: str | bool | None, is_key: bool) -> object:
             return rounded
         if abs(exact) < 1 << 63 and exact == int(exact):
             return int(exact)
-        # A filter on numbers would miss a value that is text, but rounding a key could merge two rows.
-        return value if is_key or math.isinf(rounded) else rounded
+        # A filter on numbers would miss a value that is text, but it could not tell two such keys apart.
+        return value if is_key or math.isinf(rounded) else exact
     if type_name == "boolean":
         return value == "t"
     return value.removeprefix("\\x") if type_name == "bytea" else value
+
+
+def to_json(value: object) -> str:
+    """Writes compact JSON in which a decimal is a number with all its digits."""
+    if isinstance(value, dict):
+        return "{" + ",".join(f"{to_json(name)}:{to_json(member)}" for name, member in value.items()) + "}"
+    return str(value) if isinstance(value, Decimal) else json.dumps(value, ensure_ascii=False)
 
 
 class Database:
@@ -477,7 +484,7 @@ class Mirror:
         key = self.table.key_of(row)
         source = {"slot": self.slot, "table": self.table.name, "lsn": lsn, "position": f"{lsn:016X}/{index:012X}"}
         event = {"op": operation, "source": source, **({"before": key} if operation == "d" else {"after": row})}
-        text = json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode()
+        text = to_json(event).encode()
         if len(text) > MAX_EVENT_BYTES:
             raise Diverged(f"the row {key} takes {len(text)} bytes, but an event may have {MAX_EVENT_BYTES}")
         self.gateway.add(text)

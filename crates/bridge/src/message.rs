@@ -7,9 +7,9 @@
 use crate::export::Export;
 use bytes::Bytes;
 use enroute_client::consumer::Message;
-use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits};
+use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits, PayloadFields};
 use enroute_client::{Event, TraceContext, Value, ValueRef};
-use enroute_client_core::conversion::{MAX_LEVELS, MessageOptions, clearing_mark, fields, is_empty_message};
+use enroute_client_core::conversion::{MAX_LEVELS, MessageOptions, clearing_mark, is_empty_message};
 use enroute_types::attribute;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -175,7 +175,7 @@ impl Incoming {
     pub(crate) fn is_opaque(&self) -> bool {
         !self.payload.is_empty()
             && serde_json::from_slice::<&RawValue>(self.document()).is_err()
-            && fields(self.document(), |_| None).values.is_empty()
+            && PayloadFields::read(self.document()).is_none_or(|fields| fields.values().next().is_none())
     }
 
     pub(crate) fn has_crossed(&self, bridge: &str) -> bool {
@@ -187,10 +187,10 @@ impl Incoming {
         if let Some(defect) = &self.defect {
             return Err(defect.clone());
         }
-        let (mut own, fields) = (self.attributes(bridge), fields(self.document(), scalar));
+        let (mut own, fields) = (self.attributes(bridge), PayloadFields::of_message(self.document(), scalar));
         // The payload's own trace context takes precedence over that of the headers.
         let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
-        if let Some(trace) = trace.filter(|_| fields.values.iter().all(|(name, _)| name != TRACEPARENT)) {
+        if let Some(trace) = trace.filter(|_| fields.values().all(|(name, _)| name != TRACEPARENT)) {
             own.insert(TRACEPARENT.into(), trace.traceparent().into());
             own.extend(trace.tracestate().map(|state| (TRACESTATE.into(), state.into())));
         }
@@ -256,5 +256,6 @@ fn scalar(text: &str) -> Option<Value> {
         return Some(text.into());
     }
     let read = JsonEvents::new(JsonReader::default()).read(&format!(r#"{{"value":{text}}}"#)).ok()?;
-    read.event.get("value").map(ValueRef::to_value)
+    let out_of_range = || read.event.has_hidden_values().then(|| text.into());
+    read.event.get("value").map(ValueRef::to_value).or_else(out_of_range)
 }

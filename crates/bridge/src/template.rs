@@ -91,7 +91,7 @@ impl Template {
 
 /// Returns the value of an attribute, without quotes.
 pub(crate) fn attribute_text(event: &Event, name: &str) -> Option<String> {
-    Some(match event.expanded().get(name)? {
+    event.read_key(name, |value| match value {
         ValueRef::String(text) => text.to_owned(),
         value => serde_json::to_string(&value).unwrap_or_default().trim_matches('"').to_owned(),
     })

@@ -27,8 +27,7 @@ pub use request::*;
 pub use topic::*;
 
 use ::enroute_client::{Builder, parse_address};
-use ::enroute_node::filter::JsonReader;
-use ::enroute_node::{Client, Event, Limits, read_keypair};
+use ::enroute_node::{Client, Event, read_keypair};
 use failure::{Failure, ffi_call, last_error};
 use pointers::{bytes, handle, into_handle, optional_text, take_handle, text};
 use poll::Prefetcher;
@@ -215,9 +214,10 @@ pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name
 }
 
 /// Publishes a best-effort event. `json` is an object with its attributes: nested objects become dotted names, and
-/// nulls are dropped. An array is kept if it fits in the 64 KiB of attributes; enroute_publish_document() keeps
-/// everything. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the event. While
-/// the client is disconnected, the call buffers the event and returns immediately; see enroute_unpublished().
+/// nulls are dropped. If attributes cannot hold every value and digit, the text becomes the payload, and the call
+/// fails if it has another. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the
+/// event. While the client is disconnected, the call buffers the event and returns immediately; see
+/// enroute_unpublished().
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
@@ -231,10 +231,7 @@ pub unsafe extern "C" fn enroute_publish(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
-        let (event, dropped) = JsonReader::default().read(json).map_err(Failure::invalid)?;
-        let warning = "an array was dropped because an attribute cannot hold it; use enroute_publish_document()";
-        publish::warn((dropped > 0).then(|| warning.into()), &client.client, &event);
-        let event = event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)?;
+        let event = publish::read_flat(&client.client, json, payload)?;
         runtime.block_on(publish_best_effort(&client.client, event))
     })
 }

@@ -4,6 +4,7 @@ use crate::failure::{Failure, ffi_call, set_warning};
 use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
 use crate::{enroute_client, enroute_code};
 use ::enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
+use ::enroute_client::filter::{JsonEvents, JsonReader, JsonWarning};
 use ::enroute_client::{Client, Event, Limits, Mode, Publisher};
 use std::ffi::c_char;
 use std::sync::Arc;
@@ -44,12 +45,27 @@ pub(crate) unsafe fn read_event(
     let (json, payload) = unsafe { (text(json)?, bytes(payload, length)?) };
     let event = Event::from_document(json).map_err(Failure::invalid)?;
     warn(event.hidden_warning(), client, &event);
+    with_payload(event, payload)
+}
+
+/// The same for an event without a shape.
+pub(crate) fn read_flat(client: &Client, json: &str, payload: &[u8]) -> Result<Event, Failure> {
+    let read = JsonEvents::new(JsonReader::default()).read(json).map_err(Failure::invalid)?;
+    if let Some(warning) = read.warnings.iter().find(|warning| matches!(warning, JsonWarning::NoNumber { .. })) {
+        return Err(Failure::invalid(format_args!("{:?} is not a finite number", warning.attribute())));
+    }
+    warn(read.warnings.first().map(ToString::to_string), client, &read.event);
+    with_payload(read.event, payload)
+}
+
+fn with_payload(event: Event, payload: &[u8]) -> Result<Event, Failure> {
     if payload.is_empty() {
         return Ok(event);
     }
     if !event.payload().is_empty() {
-        let failure = Failure::invalid("the document does not fit in attributes, so it needs the payload itself");
-        return Err(failure.hint("shorten the document, or publish it without a payload"));
+        let failure =
+            Failure::invalid("attributes cannot hold all values and digits, so the JSON needs the payload itself");
+        return Err(failure.hint("shorten the JSON, or publish it without a payload"));
     }
     event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)
 }

@@ -6,7 +6,7 @@ use crate::output::tell;
 use clap::Args;
 use enroute_client::Mode;
 use enroute_client::conversion::topics;
-use enroute_filter::{Class, Event, Filter, JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning, Test, ValueSet};
+use enroute_filter::{Class, Event, Filter, JsonEvents, JsonReader, JsonWarning, Test, ValueSet};
 
 /// The options that control how JSON values become attributes.
 #[derive(Args, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct EventOptions {
     /// Read this attribute as a timestamp (RFC 3339, or seconds or milliseconds since 1970); repeatable
     #[arg(long = "time", value_name = "ATTR")]
     times: Vec<String>,
-    /// Reject an event with a value that `pub` would drop or alter, such as NaN, instead of warning
+    /// Reject an event with a value that no attribute can hold, such as NaN, instead of warning
     #[arg(long)]
     strict: bool,
 }
@@ -33,7 +33,7 @@ impl EventOptions {
     /// Like [`EventOptions::read`], but reads a whole document if `document` is set.
     pub(crate) fn read_as(&self, text: &str, document: bool) -> Result<Event, Failure> {
         let mut reader = self.reader();
-        let read = read_event(&mut reader, text, document).map_err(|error| {
+        let read = reader.read_as(text, document, None).map_err(|error| {
             let example = r#"an event is a JSON object, such as '{"dest":"SFO","dep_delay":75}'"#;
             Failure::usage("invalid event").because(&error).hint(example)
         })?;
@@ -41,11 +41,6 @@ impl EventOptions {
         warn(&reader.unread_times());
         Ok(read.event)
     }
-}
-
-/// Reads one event, as a whole document if `document` is set.
-pub(crate) fn read_event(reader: &mut JsonEvents, text: &str, document: bool) -> Result<JsonEvent, JsonError> {
-    if document { reader.read_document(text) } else { reader.read(text) }
 }
 
 /// Reads a message to a topic. The argument is its payload, unless it is `-` or names a file.

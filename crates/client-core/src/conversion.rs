@@ -5,7 +5,7 @@ pub mod payload;
 pub mod topics;
 
 use crate::TraceContext;
-use enroute_filter::{Event, PayloadFields, Value, ValueRef};
+use enroute_filter::{Event, Value, ValueRef};
 use enroute_types::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, MQTT_RETAIN, TTL, VIA};
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,8 +13,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The most levels of a topic that become attributes.
 pub const MAX_LEVELS: usize = 32;
-/// The longest text payload that becomes the attribute `value`.
-pub const MAX_VALUE_BYTES: usize = 256;
 
 /// The way in which an MQTT message is to be delivered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,18 +70,4 @@ pub fn is_empty_message(event: &Event) -> bool {
     // The further attributes of these are user properties or headers.
     let is_converted = has(MQTT_PROPERTIES) || has(VIA) && (has("topic.l1") || has("subject.l1"));
     !event.has_shape() && (is_converted || event.attributes().all(|(name, _)| is_metadata(name) || is_reserved(name)))
-}
-
-/// Returns a payload's text without the space and the byte order mark around it.
-#[inline]
-pub fn trimmed(payload: &[u8]) -> Option<&str> {
-    Some(std::str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim())
-}
-
-/// Returns the members of a JSON object. A JSON array is the attribute `value`, and so is a short text if `scalar`
-/// gives it a value.
-pub fn fields(payload: &[u8], scalar: fn(&str) -> Option<Value>) -> PayloadFields {
-    let is_scalar = |text: &&str| (1..=MAX_VALUE_BYTES).contains(&text.len()) && !text.starts_with('{');
-    let scalar = || scalar(trimmed(payload).filter(is_scalar)?).map(PayloadFields::of_scalar);
-    PayloadFields::read(payload).or_else(scalar).unwrap_or_default()
 }

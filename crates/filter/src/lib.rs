@@ -35,9 +35,9 @@ pub use codec::DecodeError;
 pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAttributes, RawText, RawValue};
 pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineScratch};
-#[doc(hidden)]
-pub use json::PayloadFields;
 pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
+#[doc(hidden)]
+pub use json::{PayloadFields, Read};
 pub use language::{Bindings, EventBridgeError, EventBridgeFilter, Hint};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use enroute_client_core::conversion::payload;
 use enroute_filter::{Event, Value};
 
-pub(crate) use payload::{Converted, extend, may_have_fields, value};
+pub(crate) use payload::{Converted, extend, may_have_fields};
 
 pub(crate) fn event(attributes: Vec<(String, Value)>, body: Bytes) -> Result<Converted, Problem> {
     Ok(payload::event(attributes, body)?)

@@ -31,7 +31,6 @@ pub(crate) struct MqttRefusals {
 pub(crate) struct HttpRefusals {
     pub(crate) requests: Tally,
     pub(crate) records: Tally,
-    pub(crate) values: Tally,
     /// Deferred requests have log lines of their own, so that they hide no loss.
     deferred: LogLimiter,
     warned: LogLimiter,
@@ -127,16 +126,6 @@ impl HttpRefusals {
             let reason = shortened(problem.detail());
             let total = self.records.count();
             tracing::warn!(user, line, reason, total, "skipped an invalid record of an HTTP request");
-        }
-    }
-
-    /// Adds the dropped values of a record. Only the first such record of a request has warnings.
-    pub(crate) fn add_values(&self, caller: &Caller, count: usize, warnings: &[String]) {
-        if count > 0 && self.values.add(count as u64, caller) {
-            let user = caller.name();
-            let reasons = warnings.join("; ");
-            let total = self.values.count();
-            tracing::warn!(user, reason = shortened(&reasons), total, "dropped values of an HTTP request");
         }
     }
 

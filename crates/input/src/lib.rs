@@ -6,6 +6,7 @@
 
 #![doc(hidden)]
 
+mod decoder;
 mod elements;
 #[cfg(feature = "files")]
 pub mod files;
@@ -13,6 +14,7 @@ mod gunzip;
 mod objects;
 mod window;
 
+pub use decoder::{Decoder, NotText};
 pub use elements::array_name;
 pub use gunzip::Gunzip;
 

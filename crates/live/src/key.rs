@@ -15,7 +15,9 @@ const TOPIC: u8 = 5;
 const MAX_DERIVED_BYTES: usize = 32 << 10;
 
 /// The value of a key attribute, encoded as a type byte and the value's bytes. Values that are equal in a filter, such
-/// as 7 and 7.0, are the same key. It is one shared pointer, since tables and readers hold millions.
+/// as 7 and 7.0, are the same key. A number that filters see rounded is the string of its digits.
+///
+/// It is one shared pointer, since tables and readers hold millions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(pub(crate) ThinArc<(), u8>);
 
@@ -66,17 +68,17 @@ pub(crate) fn encode(value: ValueRef<'_>, out: &mut Vec<u8>) -> Option<()> {
 pub(crate) fn read(event: &Event, attribute: &str, expressions: &[Formula], out: &mut Vec<u8>) -> Option<()> {
     match expressions {
         [] => match event.get(attribute) {
+            Some(ValueRef::Float(_)) | None => event.read_key(attribute, |value| encode(value, out))??,
             Some(value) => return encode(value, out),
-            None => encode(event.expanded().get(attribute)?, out)?,
         },
-        [expression] => encode(expression.evaluate(event)?.as_ref(), out)?,
+        [expression] => encode(expression.evaluate_key(event)?.as_ref(), out)?,
         // Every client can use a string as a key, so several values become the text of a JSON array.
         _ => {
             out.clear();
             out.push(STRING);
             for (index, expression) in expressions.iter().enumerate() {
                 out.push(if index == 0 { b'[' } else { b',' });
-                serde_json::to_writer(&mut *out, &normalise(expression.evaluate(event)?.as_ref())?).ok()?;
+                serde_json::to_writer(&mut *out, &normalise(expression.evaluate_key(event)?.as_ref())?).ok()?;
             }
             out.push(b']');
         }

@@ -4,7 +4,7 @@ use crate::order::compare;
 use crate::retained::{self, FROM_MAP, WatchedTopics, retained_topic};
 use crate::rows::{Rows, StoredRow};
 use crate::{Counters, Key, LeaveReason, TableOptions, key};
-use enroute_filter::{Event, Limits};
+use enroute_filter::{Event, Limits, Read};
 use enroute_types::attribute::MQTT_RETAIN;
 use std::collections::VecDeque;
 
@@ -53,7 +53,8 @@ impl Latest {
             None => {}
         }
         let is_deletion = options.deletes(&new.event);
-        let seen = new.event.expanded();
+        let order_reads = options.order.as_deref().map(Read::Attribute);
+        let seen = new.event.expanded_for(order_reads);
         let order = options.order.as_deref().and_then(|name| Some((name, key::normalise(seen.get(name)?)?)));
         let Some(key) = key.filter(|_| is_deletion || order.is_some() || options.order.is_none()) else {
             self.counters.ignored += 1;
@@ -69,7 +70,7 @@ impl Latest {
             heard = heard.max(old.heard);
             let (is_newer, has_moved) = (new.is_published_after(old), new.id.origin != old.id.origin);
             self.counters.is_unordered |= has_moved && options.order.is_none() && old.id.origin != FROM_MAP;
-            let rank = order.and_then(|(name, order)| Some(compare(order, old.event.expanded().get(name)?)));
+            let rank = order.and_then(|(name, order)| Some(compare(order, old.event.expanded_at(name).get(name)?)));
             // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
             let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
             let is_stale =
@@ -85,18 +86,18 @@ impl Latest {
         }
 
         let old = found.filter(|_| is_deletion && order.is_none()).map(|(_, old)| old.event.clone());
-        let old = old.as_ref().map(Event::expanded);
+        let old = old.as_ref().map(|old| old.expanded_for(order_reads));
         let inherited =
             old.as_ref().zip(options.order.as_deref()).and_then(|(old, name)| old.get(name).or(old.get(ROW_ORDER)));
         let order = order.or(inherited.map(|order| (ROW_ORDER, order)));
         if slot.take_if(|_| is_deletion != was_deleted).is_some() {
             self.remove(key, LeaveReason::Deleted);
         }
-        // The copy also releases the read buffer that the event is a part of. It keeps the payload only if
-        // filters read it.
+        // The copy also releases the read buffer that the event is a part of. It keeps the payload only if that has
+        // further values or digits.
         let event = match is_deletion {
             true => Event::from_attributes(&mut Vec::from_iter(order), &[], &Limits::default()),
-            false if new.event.is_expandable() => Ok(new.event.unshared()),
+            false if new.event.has_values_in_payload() => Ok(new.event.unshared()),
             false => new.event.with_payload(&[], &Limits::default()),
         };
         if let Ok(event) = event {

@@ -24,6 +24,8 @@ pub(crate) struct ValueIndexes {
     search: u64,
     /// The encoding of the current value.
     buffer: Vec<u8>,
+    /// Whether a row has had a payload. Its key may then have more digits than the number that filters see.
+    has_payloads: bool,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,7 @@ impl ValueIndexes {
 
     /// Records that a slot has got, changed or lost its row.
     pub(crate) fn update(&mut self, slot: u32, old: Option<&Event>, new: Option<&Event>) {
+        self.has_payloads |= new.is_some_and(|row| !row.payload().is_empty());
         for (attribute, index) in &mut self.by_attribute {
             let [old, new] = [old, new].map(|row| hash_in(row?, attribute, &mut self.buffer));
             if old != new {
@@ -72,7 +75,7 @@ impl ValueIndexes {
         self.search += 1;
         let mut slots = Vec::new();
         for equalities in &alternatives {
-            match equalities.iter().find(|it| **it.attribute == *key) {
+            match equalities.iter().find(|it| **it.attribute == *key && !self.has_payloads) {
                 Some(keys) => slots.extend(keys.values.iter().filter_map(|key| Some(rows.find(key.as_bytes())?.0))),
                 None => slots.extend(self.search_alternative(equalities, rows)?),
             }
@@ -152,7 +155,7 @@ fn hash(encoded: &[u8]) -> u32 {
 }
 
 fn hash_in(row: &Event, attribute: &str, buffer: &mut Vec<u8>) -> Option<u32> {
-    key::encode(row.expanded().get(attribute)?, buffer)?;
+    key::encode(row.expanded_at(attribute).get(attribute)?, buffer)?;
     Some(hash(buffer))
 }
 

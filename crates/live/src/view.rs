@@ -7,7 +7,7 @@ use crate::options::span;
 use crate::rows::{Stamp, StoredRow};
 use crate::{Ask, Entry, Key, LeaveReason, Page, PageId, Query};
 use enroute_collections::Order;
-use enroute_filter::{Event, Filter, Limits};
+use enroute_filter::{Event, Filter, Limits, PayloadFields, ValueRef};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -324,27 +324,50 @@ impl View {
 
 /// Returns the key and the selected attributes of a row, or all attributes if none is selected.
 fn project(row: &Event, key: &str, select: &[String]) -> Event {
-    if row.is_expandable() {
+    if !row.payload().is_empty() {
         // An expansion may exceed the limits of an event. The reader then gets only the attributes.
-        let whole = if select.is_empty() { None } else { selection(&row.expanded(), key, select) };
-        return whole.unwrap_or_else(|| project(&attributes_with_key(row, key), key, select));
+        let digits = row.rounded_numbers();
+        if select.is_empty()
+            && let Some(document) = small_document(row, key, &digits)
+        {
+            return document;
+        }
+        let whole = if select.is_empty() { None } else { selection(&row.expanded(), key, select, &digits) };
+        return whole.unwrap_or_else(|| project(&attributes_with_key(row, key, &digits), key, select));
     }
     if select.is_empty() {
         // Sharing the buffer would add a reference count to every stored row.
         return row.unshared();
     }
     // A part of a valid event is valid, so the fallback is unreachable.
-    selection(row, key, select).unwrap_or_else(|| row.clone())
+    selection(row, key, select, &Digits::new()).unwrap_or_else(|| row.clone())
 }
 
-/// Returns a large document without its payload. Readers find the key among the attributes, so a key from the payload
+/// Returns a row whose attributes are all those of its payload, which has further digits.
+fn small_document(row: &Event, key: &str, digits: &Digits) -> Option<Event> {
+    let text = Some(row.payload()).filter(|text| !row.is_expandable() && text.len() <= MAX_PAGE_BYTES as usize)?;
+    let document = Event::from_document(str::from_utf8(&text).ok()?).ok()?;
+    let attributes = row.attributes().map(|it| if it.0 == key { exact(it, digits) } else { it });
+    let event = || Event::from_attributes(&mut Vec::from_iter(attributes), &text, &Limits::default()).ok();
+    (document.attribute_count() == row.attribute_count()).then(event)?
+}
+
+/// The digits of rounded numbers, by name. A reader gets these as strings if they are a key, or it gets no payload.
+type Digits = BTreeMap<String, String>;
+
+fn exact<'a>((name, value): (&'a str, ValueRef<'a>), digits: &'a Digits) -> (&'a str, ValueRef<'a>) {
+    (name, digits.get(name).map_or(value, |digits| ValueRef::String(digits)))
+}
+
+/// Returns a row without its payload. Readers find the key among the attributes, so a key from the payload
 /// displaces the longest ones if necessary.
-fn attributes_with_key(row: &Event, key: &str) -> Event {
-    let seen = row.expanded();
-    let mut others: Vec<_> = row.attributes().filter(|(name, _)| *name != key).collect();
+fn attributes_with_key(row: &Event, key: &str, digits: &Digits) -> Event {
+    let seen = row.expanded_at(if row.is_expandable() { key } else { PayloadFields::VALUE });
+    let own = if row.is_expandable() { row } else { &*seen };
+    let mut others: Vec<_> = own.attributes().filter(|(name, _)| *name != key).map(|it| exact(it, digits)).collect();
     others.order_by_key(|&(name, value)| (name.len() + value.as_str().map_or(0, str::len), name));
     let without_longest = |count: usize| {
-        let key = row.get(key).or_else(|| seen.get(key)).map(|value| (key, value));
+        let key = row.get(key).or_else(|| seen.get(key)).map(|value| exact((key, value), digits));
         let kept = others.iter().copied().take(others.len().saturating_sub(count)).chain(key);
         kept.fold(Event::builder(), |all, (name, value)| all.attribute(name, value.to_value())).build().ok()
     };
@@ -353,7 +376,7 @@ fn attributes_with_key(row: &Event, key: &str) -> Event {
 }
 
 /// Returns the key and the selected attributes, or `None` if they exceed the limits of an event.
-fn selection(row: &Event, key: &str, select: &[String]) -> Option<Event> {
+fn selection(row: &Event, key: &str, select: &[String], digits: &Digits) -> Option<Event> {
     let is_part = |part: &str, whole: &str| {
         part.strip_prefix(whole).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
     };
@@ -362,7 +385,7 @@ fn selection(row: &Event, key: &str, select: &[String]) -> Option<Event> {
         is_part(name, selected) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|array| is_part(selected, array))
     };
     let mut projection = Event::builder();
-    for (name, value) in row.attributes() {
+    for (name, value) in row.attributes().map(|it| exact(it, digits)) {
         if name == key || name != Event::SHAPE && select.iter().any(|selected| is_within(name, selected)) {
             projection = projection.attribute(name, value.to_value());
         }

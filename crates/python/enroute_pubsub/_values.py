@@ -21,7 +21,7 @@ _MICROSECOND = timedelta(microseconds=1)
 def register_converter(kind: type[T], converter: Callable[[T], object]) -> None:
     """Lets events and filter parameters contain instances of a class, which the converter turns into supported values.
 
-    It can also replace a default conversion: `register_converter(Decimal, str)` keeps every digit. A converter for
+    It can also replace a default conversion: `register_converter(Decimal, str)` publishes strings. A converter for
     `float` gets only NaN and the infinities, so `register_converter(float, lambda _: None)` publishes them as None.
     """
     convert.register(kind, converter)
@@ -34,11 +34,25 @@ def convert(value: object) -> object:
         return None
     if isinstance(value, Decimal):
         is_integer = value.is_finite() and value.copy_abs() < 2**128 and value == int(value)
-        return int(value) if is_integer else math.nan if value.is_nan() else float(value)
+        return int(value) if is_integer else math.nan if value.is_nan() else _from_decimal(value)
     if isinstance(value, UUID | date) and not isinstance(value, datetime):
         return str(value)
     numpy = sys.modules.get("numpy")
     return _from_numpy(value) if numpy and isinstance(value, numpy.generic | numpy.ndarray) else value
+
+
+class Rounded(float):
+    """The nearest float to a decimal. Filter parameters use it as it is, and events keep the digits."""
+
+    digits: str
+
+
+def _from_decimal(value: Decimal) -> float:
+    if not value.is_finite() or Decimal(repr(float(value))) == value:
+        return float(value)
+    rounded = Rounded(value)
+    rounded.digits = str(value)
+    return rounded
 
 
 def _is_missing(value: object) -> bool:

@@ -223,10 +223,15 @@ impl JsonWriter {
     /// A conversion counts as a level of nesting, which ends a cycle of converters.
     fn converted(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> PyResult<()> {
         static CONVERT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        static ROUNDED: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         self.limits.check(Limit::Nesting, depth).map_err(invalid)?;
         let converted = CONVERT.import(value.py(), "enroute_pubsub._values", "convert")?.call1((value,))?;
         if converted.is(value) {
             return Err(invalid(format_args!("{:?} is {}", self.path, describe(value)?)));
+        }
+        if converted.is_instance(ROUNDED.import(value.py(), "enroute_pubsub._values", "Rounded")?)? {
+            self.text.push_str(converted.getattr("digits")?.cast::<PyString>()?.to_str()?);
+            return Ok(());
         }
         self.value(&converted, depth)
     }

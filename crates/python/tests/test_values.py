@@ -238,6 +238,13 @@ def test_missing_values_arrays_and_buffers_are_converted(local: enroute.Node) ->
         assert round_trip(local, {}, payload=payload).payload == b"ac"
 
 
+def test_a_decimal_keeps_its_digits(local: enroute.Node) -> None:
+    amount = Decimal("12345678901234567.89")
+    message = round_trip(local, {"amount": amount}, enroute.Filter("amount = :amount", {"amount": amount}))
+    assert message.data == {"amount": float(amount)}
+    assert json.loads(message.payload, parse_float=Decimal) == {"amount": amount}
+
+
 def test_a_converter_adds_a_type(local: enroute.Node) -> None:
     enroute.register_converter(Fraction, lambda value: value + 1)
     with pytest.raises(enroute.EventError):

@@ -31,10 +31,10 @@ def test_each_kind_of_loss_is_one_warning(broker, spawn, tmp_path):
     port = broker.process.expect("gateway mqtt://").strip().rpartition(":")[2]
     for query in ["", "?invalid=skip"] * 3:
         spawn(program("curl"), f"http://{broker.http}/v1/events{query}", "-d", '{"a\\nb":NaN}\nbad\n' * 10).finish()
-    assert (broker.metric("http_refused_records_total"), broker.metric("http_dropped_values_total")) == (33, 33)
+    assert broker.metric("http_refused_records_total") == 33
     (tmp_path / "large").write_bytes(bytes(2 << 20))
     spawn(program("mosquitto_pub"), "-h", "127.0.0.1", "-p", port, "-q", "1", "-t", "a", "-f", "large")
     broker.process.expect("refused an MQTT message")
-    for words in ["refused an HTTP request", "skipped an invalid record", "dropped values", "refused an MQTT message"]:
+    for words in ["refused an HTTP request", "skipped an invalid record", "refused an MQTT message"]:
         (line,) = (it for it in broker.process.lines if words in it)
         assert "WARN" in line

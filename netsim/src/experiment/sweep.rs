@@ -112,7 +112,7 @@ impl Sweep {
         if fields.is_empty() {
             return Ok(vec![(Vec::new(), plain)]);
         }
-        let table: toml::Table = read_text(path)?.trim_start_matches('\u{feff}').parse()?;
+        let table: toml::Table = read_text(path)?.parse()?;
         let mut scenarios = Vec::new();
         for number in 0..combinations {
             let set = chosen(&fields, number);

@@ -3,7 +3,7 @@
 use super::columns::Quantity;
 use super::parsed::{Parsed, number, plain};
 use super::rocketfuel;
-use enroute_input::files::declared_delimiter;
+use enroute_input::files::{declared_delimiter, split_table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The column names for the two ends, best first. One of [`NOUNS`] may precede or follow them, as in `Site A`.
@@ -201,30 +201,14 @@ fn rocketfuel(lines: &[&str]) -> Result<Parsed, String> {
 /// The rows that have any content. Without a separator, the cells are words.
 fn rows(lines: &[&str], separator: Option<u8>) -> Result<Vec<Row>, String> {
     let mut rows = match separator {
-        Some(separator) => separated(&(lines.join("\n") + "\n"), separator)?,
+        Some(separator) => {
+            let rows = split_table(&lines.join("\n"), separator).map_err(|error| error.to_string())?;
+            Vec::from_iter(rows.into_iter().map(|(line, cells)| Row { line, cells }))
+        }
         None => lines.iter().zip(1..).map(|(text, line)| Row { line, cells: words(text) }).collect(),
     };
     rows.retain(|row| row.cells.iter().any(|cell| !cell.is_empty()));
     Ok(rows)
-}
-
-fn separated(text: &str, separator: u8) -> Result<Vec<Row>, String> {
-    let mut reader = csv::ReaderBuilder::new();
-    reader.has_headers(false).flexible(true).delimiter(separator).trim(csv::Trim::All);
-    let row = |record: csv::StringRecord| {
-        // A record's position precedes the empty lines above it.
-        let blanks = |at: u64| text.as_bytes()[at as usize..].iter().take_while(|&&byte| byte == b'\n').count();
-        let line = record.position().map_or(1, |start| start.line() as usize + blanks(start.byte()));
-        Row { line, cells: record.iter().map(str::to_owned).collect() }
-    };
-    let rows = reader.from_reader(text.as_bytes()).into_records().map(|record| record.map(row));
-    let rows: Vec<Row> = rows.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    // An open quote swallows all later rows.
-    let has_swallowed = |last: &&Row| last.cells.iter().any(|cell| cell.contains('\n'));
-    match rows.last().filter(has_swallowed).filter(|_| text.matches('"').count() % 2 == 1) {
-        Some(Row { line, .. }) => Err(format!("the quote that opens in line {line} is never closed")),
-        None => Ok(rows),
-    }
 }
 
 /// Splits a line at spaces, and ignores a trailing Python dictionary.

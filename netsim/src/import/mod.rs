@@ -17,7 +17,7 @@ mod status;
 mod write;
 
 use crate::ScenarioError;
-use crate::scenario::parse::decode;
+use enroute_input::{Decoder, NotText};
 use parsed::Parsed;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -52,11 +52,12 @@ impl Import {
         let (mut bytes, is_piped) = (Vec::new(), path == Path::new("-"));
         let read = if is_piped { std::io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { std::fs::read(path) };
         let bytes = read.map_err(ScenarioError::Read)?;
-        let (text, is_latin) = match decode(bytes.clone()) {
-            Ok(text) => (text, false),
-            // Decode the file as Latin-1.
-            Err(_) => (bytes.iter().map(|&byte| char::from(byte)).collect(), true),
+        let (text, is_latin) = match (Decoder::default().decode_all(&bytes), Decoder::of_charset("latin1")) {
+            (Err(NotText::Malformed(_)), Some(latin)) => (latin.decode_all(&bytes), true),
+            (text, _) => (text, false),
         };
+        let text =
+            text.map_err(|error| ScenarioError::value(format!("{error}; unpack the file, and save it as UTF-8")))?;
         let mut parsed = parse(&text).map_err(ScenarioError::value)?;
         if is_latin {
             parsed.note("the file is not UTF-8 and was read as Latin-1");

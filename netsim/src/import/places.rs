@@ -2,6 +2,7 @@
 
 use super::parsed::{Node, Parsed, first, number};
 use crate::{ScenarioError, read_text};
+use enroute_input::files::split_table;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -62,23 +63,21 @@ pub(super) fn places(parsed: &mut Parsed, list: Option<&Path>) -> Result<BTreeMa
 fn read(path: &Path) -> Result<BTreeMap<String, Place>, ScenarioError> {
     let failed = |line, reason| ScenarioError::Events { path: path.to_owned(), line, reason };
     let text = read_text(path).map_err(|error| failed(0, error.to_string()))?;
-    table(text.trim_start_matches('\u{feff}'))
+    table(&text)
         .map_err(|line| failed(line, "expected a name, a latitude and a longitude, such as Oslo,59.9,10.8".into()))
 }
 
 /// Parses coordinates by name, or returns the first invalid line. An invalid first line is a header.
 fn table(text: &str) -> Result<BTreeMap<String, Place>, usize> {
     let separator = if text.lines().next().is_some_and(|line| line.contains(';')) { b';' } else { b',' };
-    let mut reader = csv::ReaderBuilder::new();
-    let rows = reader.has_headers(false).flexible(true).delimiter(separator).trim(csv::Trim::All);
     let mut places = BTreeMap::new();
-    for (line, row) in rows.from_reader(text.as_bytes()).into_records().enumerate() {
-        let row = row.map_err(|_| line + 1)?;
-        let degrees = |column: usize| row.get(column).and_then(number);
+    for (index, (line, row)) in split_table(text, separator).map_err(|_| text.lines().count())?.into_iter().enumerate()
+    {
+        let degrees = |column: usize| row.get(column).and_then(|cell| number(cell));
         match place(degrees(1), degrees(2)) {
-            Some(place) => drop(places.insert(row[0].to_owned(), place)),
-            None if line == 0 => {}
-            None => return Err(line + 1),
+            Some(place) => drop(places.insert(row[0].clone(), place)),
+            None if index == 0 => {}
+            None => return Err(line),
         }
     }
     Ok(places)

@@ -3,6 +3,7 @@
 use crate::scenario::Step;
 use crate::scenario::error::ensure;
 use crate::{Runner, Scenario, ScenarioError};
+use enroute_input::Decoder;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use std::collections::BTreeMap;
@@ -204,21 +205,8 @@ fn culprit<'a, T: DeserializeOwned>(step: &'a Written<'_>, message: &str) -> Opt
 /// # Errors
 /// [`ScenarioError::Read`].
 pub fn read_text(path: &Path) -> Result<String, ScenarioError> {
-    decode(std::fs::read(path).map_err(ScenarioError::Read)?)
-}
-
-/// Decodes a file's bytes as text.
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, ScenarioError> {
-    let text = match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest),
-        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest),
-        _ => return String::from_utf8(bytes).map_err(|_| not_text("UTF-8; save it in that encoding")),
-    };
-    text.map_err(|_| not_text("valid UTF-16, although it has a UTF-16 byte-order mark"))
-}
-
-fn not_text(what: &str) -> ScenarioError {
-    ScenarioError::Read(io::Error::new(io::ErrorKind::InvalidData, format!("the file is not {what}")))
+    let text = Decoder::default().decode_all(&std::fs::read(path).map_err(ScenarioError::Read)?);
+    text.map_err(|error| ScenarioError::Read(io::Error::other(format!("{error}; save the file as UTF-8"))))
 }
 
 #[cfg(test)]
@@ -236,7 +224,7 @@ mod tests {
         };
         let utf16: Vec<u8> = "\u{feff}name = 'Zürich'".encode_utf16().flat_map(u16::to_be_bytes).collect();
         assert_eq!(read(&utf16).as_deref(), Ok("name = 'Zürich'"));
-        assert!(read(b"name = 'Z\xfcrich'").unwrap_err().contains("not UTF-8; save it in that encoding"));
+        assert!(read(b"name = 'Z\xfcrich'").unwrap_err().contains("not valid UTF-8; save the file as UTF-8"));
     }
 
     fn error_of(step: &str) -> String {

@@ -1,13 +1,14 @@
 //! Reads a file of events with the reader of `enroute pub`.
 
-use super::traffic::event_or_document;
 use crate::ScenarioError;
-use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning};
+use enroute_filter::{Event, JsonEvent, JsonEvents, JsonReader};
 use enroute_input::files::{InputError, RecordOptions, Records, Source};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+
+const DELIMITER_HINT: &str = "name the delimiter in a first line such as `sep=;`";
 
 /// The content of a file of events.
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ impl Recording {
     pub(super) fn read(path: &Path) -> Result<Recording, ScenarioError> {
         let failed = |line: usize, reason: String| ScenarioError::Events { path: path.to_owned(), line, reason };
         let mut source = Source::new(File::open(path).map_err(|error| failed(0, error.to_string()))?);
-        let records = Records::begin(&mut source, &RecordOptions::default());
+        let records = Records::begin(&mut source, &RecordOptions::of_file(Some(path)));
         let mut records = records.map_err(|error| failed(1, describe(error)))?;
         let mut reader = JsonEvents::new(JsonReader::default());
         let mut recording = Recording::default();
@@ -37,7 +38,8 @@ impl Recording {
         while let Some(record) = records.next(&mut || ()).map_err(|error| failed(line + 1, error.to_string()))? {
             line = record.line as usize;
             let json = record.json.map_err(|reason| failed(line, without_options(&reason).to_owned()))?;
-            let (event, altered) = event(&mut reader, json).map_err(|error| failed(line, error.to_string()))?;
+            let JsonEvent { event, warnings: altered, .. } =
+                reader.read(json).map_err(|error| failed(line, error.to_string()))?;
             let guessed = record.warnings.iter().map(|(line, text)| format!("line {line}: {}", without_options(text)));
             recording.warnings.extend(guessed.chain(altered.iter().map(|text| format!("line {line}: {text}"))));
             recording.events.push((line, event));
@@ -59,19 +61,10 @@ impl Recording {
     }
 }
 
-/// Converts a record. One that does not fit in attributes becomes a document, like any other event of a scenario.
-fn event(reader: &mut JsonEvents, json: &str) -> Result<(Event, Vec<JsonWarning>), JsonError> {
-    let read = reader.read(json);
-    let is_whole = read.as_ref().is_ok_and(|read| read.arrays + read.left_out == 0);
-    match (!is_whole).then(|| event_or_document(json)) {
-        Some(Ok(document)) => Ok((document, Vec::new())),
-        Some(Err(_)) | None => read.map(|read| (read.event, read.warnings)),
-    }
-}
-
 /// Words an error for a scenario, which has neither the options of `enroute pub` nor its standard input.
 fn describe(InputError { what, cause, hint }: InputError) -> String {
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    let hint = hint.map(|hint| if hint.contains("--delimiter") { DELIMITER_HINT.to_owned() } else { hint });
     let hint = hint.filter(|hint| !hint.contains("--format")).map(|hint| format!("; {hint}")).unwrap_or_default();
     format!("{what}{cause}{}", hint.replace("| enroute pub -", "> NEW_FILE"))
 }

@@ -3,7 +3,7 @@
 
 use super::expressions;
 use crate::{Random, ScenarioError};
-use enroute_filter::{Event, Filter, JsonError, JsonReader, Limit};
+use enroute_filter::{Event, Filter, JsonError, JsonReader};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::num::{NonZeroU8, NonZeroU16};
@@ -182,15 +182,11 @@ pub fn read_event(line: &str) -> Result<Event, ScenarioError> {
     event_or_document(line).map_err(|error| ScenarioError::Event(error.to_string()))
 }
 
-/// A record that exceeds the limits on attributes is read as a document.
+/// A record whose scalars do not fit in attributes is read as a document.
 pub(super) fn event_or_document(line: &str) -> Result<Event, JsonError> {
     match JsonReader::default().read(line) {
-        Ok((event, 0)) => Ok(event),
-        Ok((event, _)) => Event::from_document(line).or(Ok(event)),
-        Err(JsonError::Limit(excess)) if matches!(excess.limit, Limit::Attributes | Limit::AttributeData) => {
-            Event::from_document(line)
-        }
-        Err(error) => Err(error),
+        Err(JsonError::Limit(_) | JsonError::IntegerOutOfRange { .. }) => Event::from_document(line),
+        read => read,
     }
 }
 

@@ -84,7 +84,7 @@ impl CostedTest {
         if self.per_kib == 0 {
             return (0, self.fixed);
         }
-        let event = event.expanded();
+        let event = event.expanded_for(self.test.formula().reads());
         let length = |name: &Arc<str>| match event.get(name) {
             Some(ValueRef::String(text)) => text.len(),
             _ => 0,

@@ -5,18 +5,21 @@
 //! values may share. One Bloom filter holds all pairs of a name and a value. Attributes beyond the limit on columns
 //! are only in the Bloom filter, so the size of a summary is bounded.
 //!
+//! No payload is parsed. The Bloom filter has the markers of the values that filters read from there, and any test of
+//! such a value may pass.
+//!
 //! The test is conservative: it may accept a block without a matching event, and never rejects one that has any.
 //!
 //! | bytes | content, little-endian |
 //! | --- | --- |
-//! | 1 | the flags [`IS_REQUIRED`], [`HAS_OVERFLOW`] and [`HAS_SETS`] |
+//! | 1 | the flags [`IS_REQUIRED`], [`HAS_OVERFLOW`], [`HAS_SETS`] and [`HAS_MARKERS`] |
 //! | 4 | the number of events |
 //! | 4,096 | the Bloom filter |
 //! | the rest | the columns: name length (1), types as bits (1), events (4), name, and two keys (32) for each type |
 
 use super::read_filter::Content;
 use bytes::{BufMut, Bytes};
-use enroute_filter::{Constraint, Number, RawText, RawValue, Test, ValueSet};
+use enroute_filter::{Constraint, Event, Number, PayloadFields, RawText, RawValue, Test, ValueSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 const MAX_COLUMNS: usize = 128;
@@ -32,6 +35,8 @@ const IS_REQUIRED: u8 = 1;
 const HAS_OVERFLOW: u8 = 2;
 /// The block has messages of filter sets, whose names are in the Bloom filter.
 const HAS_SETS: u8 = 4;
+/// The block has events whose payloads supply values.
+const HAS_MARKERS: u8 = 8;
 
 /// The types of values, as indices of a column's ranges.
 const BOOL: usize = 0;
@@ -92,6 +97,11 @@ impl BloomBits {
         BloomBits::of_value(xxh3_64(name.as_bytes()), u128::MAX - 1)
     }
 
+    /// The bits that record one of the [markers](Event::unsettled_markers) of an event.
+    fn of_marker(marker: &str) -> BloomBits {
+        BloomBits::of_value(xxh3_64(marker.as_bytes()), u128::MAX - 2)
+    }
+
     /// The bits that record the presence of an attribute without a column.
     fn of_name(name_hash: u64) -> BloomBits {
         BloomBits::of_value(name_hash, u128::MAX)
@@ -136,7 +146,7 @@ impl Default for SummaryBuilder {
 
 impl SummaryBuilder {
     /// The version of the summaries. A driver must discard stored summaries of any other version.
-    pub const VERSION: u32 = 3;
+    pub const VERSION: u32 = 4;
 
     /// Adds an entry of [`Output::Append`](crate::output::Output::Append) to the current block.
     pub fn add(&mut self, entry: &Bytes) {
@@ -154,8 +164,14 @@ impl SummaryBuilder {
             Content::Other => return,
         };
         self.events += 1;
+        if event.may_have_expansion() {
+            for marker in event.unsettled_markers() {
+                self.flags |= HAS_MARKERS;
+                self.set(BloomBits::of_marker(marker));
+            }
+        }
         let mut next = 0;
-        for (name, value) in event.expanded().raw_attributes() {
+        for (name, value) in event.raw_attributes() {
             let same = |kind, key| Some((kind, key, key));
             let keyed = match value {
                 RawValue::Int(number) => same(NUMBER, number_key(number as f64)),
@@ -286,6 +302,9 @@ impl<'a> Summary<'a> {
     fn may_pass(&self, condition: &Condition) -> bool {
         let found = self.columns.binary_search_by(|column| column.name.cmp(condition.name.as_bytes()));
         let column = found.ok().map(|index| &self.columns[index]);
+        if self.flags & HAS_MARKERS != 0 && self.payload_may_decide(&condition.name, column) {
+            return true;
+        }
         let may_be_present = column.is_some() || self.flags & HAS_OVERFLOW != 0 && self.has(condition.presence);
         match &condition.wanted {
             Wanted::Absent => column.is_none_or(|column| column.events < self.events),
@@ -298,6 +317,14 @@ impl<'a> Summary<'a> {
                 may_be_present && by_kind.iter().enumerate().any(may_have)
             }
         }
+    }
+
+    /// Returns whether filters may see another value than the attributes have.
+    fn payload_may_decide(&self, name: &str, column: Option<&StoredColumn<'_>>) -> bool {
+        let is_settled = Event::is_metadata(name) || column.is_some_and(|column| column.events == self.events);
+        let fields = [name, name.strip_prefix(PayloadFields::RENAMED).unwrap_or(name)];
+        let mut markers = fields.into_iter().map(Event::hidden_marker).chain([Event::HIDDEN.to_owned()]);
+        name.contains(Event::HIDDEN) || !is_settled && markers.any(|marker| self.has(BloomBits::of_marker(&marker)))
     }
 
     fn may_have(&self, [least, greatest]: KeyRange, interval: &KeyInterval) -> bool {

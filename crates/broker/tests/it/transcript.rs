@@ -45,7 +45,7 @@ fn step(world: &mut World, backups: &mut BTreeMap<BrokerId, Disk>, line: &str) {
             world.command(id(1), 1, Command::Unadvertise { name: words[2].into() });
         }
         "publish" => {
-            let (event, _) = enroute_filter::JsonReader::default().read(&rest(2)).expect("an event");
+            let event = enroute_filter::JsonReader::default().read(&rest(2)).expect("an event");
             world.publish(id(1), 1, event);
         }
         "disconnect" => world.input(id(1), Input::ClientDisconnected { client: ClientId(1) }),

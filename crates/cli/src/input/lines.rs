@@ -1,12 +1,9 @@
 //! Reads numbered lines of bounded length.
 
-use enroute_input::files::{BUFFER_BYTES, GZIP_MAGIC, MAX_RECORD_BYTES, Reader};
-use flate2::bufread::MultiGzDecoder;
+use enroute_input::files::{BUFFER_BYTES, MAX_RECORD_BYTES, Reader};
 use std::io::{self, BufRead, BufReader};
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
-/// A line reader for plain or gzip-compressed text.
+/// A line reader for UTF-8.
 pub(crate) struct Lines {
     reader: BufReader<Reader>,
     number: u64,
@@ -21,28 +18,17 @@ pub(crate) struct Line<'a> {
 }
 
 impl Lines {
-    /// Reads nothing yet. Gzip is detected on the first read.
+    /// Reads nothing yet.
     pub(crate) fn of(reader: Reader) -> Lines {
         Lines { reader: BufReader::with_capacity(BUFFER_BYTES, reader), number: 0, buffer: Vec::new() }
-    }
-
-    fn decompress_if_gzip(&mut self) -> io::Result<()> {
-        if self.reader.fill_buf()?.starts_with(&GZIP_MAGIC) {
-            let compressed = std::mem::replace(&mut self.reader, BufReader::new(Box::new(io::empty())));
-            self.reader = BufReader::with_capacity(BUFFER_BYTES, Box::new(MultiGzDecoder::new(compressed)));
-        }
-        Ok(())
     }
 
     /// Returns the next line without its terminator, or `None` at the end. An oversized or non-UTF-8 line is consumed
     /// whole.
     ///
     /// # Errors
-    /// If reading or decompression fails. The reader is unusable afterwards.
+    /// If reading fails. The reader is unusable afterwards.
     pub(crate) fn next(&mut self) -> io::Result<Option<Line<'_>>> {
-        if self.number == 0 {
-            self.decompress_if_gzip()?;
-        }
         self.buffer.clear();
         let mut length = 0;
         loop {
@@ -76,8 +62,6 @@ impl Lines {
             Err(format!("the line is longer than {} MiB", MAX_RECORD_BYTES >> 20))
         } else {
             let bytes = self.buffer.strip_suffix(b"\r").unwrap_or(&self.buffer);
-            let mark = if self.number == 1 { BYTE_ORDER_MARK } else { &[] };
-            let bytes = bytes.strip_prefix(mark).unwrap_or(bytes);
             std::str::from_utf8(bytes).map_err(|error| format!("the line is not UTF-8: {error}"))
         };
         Line { number: self.number, text }
@@ -87,8 +71,7 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flate2::{Compression, read::GzEncoder};
-    use std::io::{Cursor, Read};
+    use std::io::Cursor;
 
     fn read(bytes: Vec<u8>) -> Vec<(u64, Result<String, ()>)> {
         let mut lines = Lines::of(Box::new(Cursor::new(bytes)));
@@ -106,7 +89,6 @@ mod tests {
             assert_eq!(read(text.into()), expected, "{text:?}");
         }
         assert_eq!(read(Vec::new()), []);
-        assert_eq!(read("\u{feff}a\n\nb".into()), expected);
     }
 
     #[test]
@@ -114,17 +96,5 @@ mod tests {
         let mut bytes = vec![b'x'; MAX_RECORD_BYTES + 1];
         bytes.extend_from_slice(b"\n\xff\nok\n");
         assert_eq!(read(bytes), [(1, Err(())), (2, Err(())), (3, Ok("ok".to_owned()))]);
-    }
-
-    #[test]
-    fn gzip_is_noticed() {
-        let mut bytes = Vec::new();
-        GzEncoder::new(&b"a\nb\n"[..], Compression::fast()).read_to_end(&mut bytes).unwrap();
-        assert_eq!(read(bytes.clone()).len(), 2);
-        bytes.truncate(bytes.len() - 6);
-        let mut lines = Lines::of(Box::new(Cursor::new(bytes)));
-        let failed =
-            std::iter::repeat_with(|| lines.next().map(|line| line.is_some())).take(4).any(|next| next.is_err());
-        assert!(failed, "a file cut short must be an error");
     }
 }

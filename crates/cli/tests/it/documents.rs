@@ -23,15 +23,15 @@ fn arrays_and_documents_cross_a_link() {
 }
 
 #[test]
-fn a_large_array_needs_a_document() {
+fn a_large_array_needs_no_option() {
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["n = 1", "--document"]);
     let large = format!(r#"{{"n":1,"rows":[{}0]}}"#, "0,".repeat(40_000));
     let flat = broker.run(&["pub"], &large).succeeds();
-    assert!(flat.stderr.contains("add --document") && flat.stderr.contains("1 array dropped"), "{flat:?}");
-    assert_eq!(subscriber.line(), r#"{"n":1}"#);
+    assert!(flat.stderr.starts_with("published 1 event"), "{flat:?}");
+    assert_eq!(subscriber.line(), large);
     let whole = broker.run(&["pub", "--document"], large.replace(",\"", ",\r\n  \"")).succeeds();
-    assert!(whole.stderr.starts_with("published 1 event") && !whole.stderr.contains("dropped"), "{whole:?}");
+    assert!(whole.stderr.starts_with("published 1 event"), "{whole:?}");
     assert_eq!(subscriber.line(), large);
 }
 

@@ -135,7 +135,7 @@ fn convert_reads_an_argument_a_file_or_standard_input() {
 
 #[test]
 fn eval_survives_binary_input() {
-    let mut input = b"\xff\xfe\n".to_vec();
+    let mut input = b"\xff\xff\n".to_vec();
     input.extend(vec![b'['; 100_000]);
     input.extend(b"\n{\"filter\":\"x\",\"event\":{\"x\":true}}");
     let ended = run(&["filter", "eval"], input);

@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use std::process::Command;
 
 /// Sends a request such as `GET /path`, and returns the whole response.
-fn ask(address: &str, line: &str, body: &str) -> String {
+pub(crate) fn ask(address: &str, line: &str, body: &str) -> String {
     ask_with(address, line, "", body)
 }
 
 /// As [`ask`], with further header lines.
-fn ask_with(address: &str, line: &str, headers: &str, body: &str) -> String {
+pub(crate) fn ask_with(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
     let head = format!("{line} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {length}\r\nconnection: close\r\n");

@@ -148,7 +148,7 @@ fn dropped_values_are_reported_and_payload_keeps_the_text() {
     let attributes: String = (0..12).map(|number| format!(",\"a{number}\":NaN")).collect();
     let line = format!("{{\"n\":1,\"tags\":[1, 2]{attributes}}}");
     let published = broker.run(&["pub", "--payload", "--time", "at"], format!("\n{line}\n")).succeeds();
-    for part in ["line 2: \"a0\" is NaN", "2 warnings not shown", "12 values dropped", "attribute \"at\""] {
+    for part in ["line 2: \"a0\" is NaN", "2 warnings not shown", "attribute \"at\""] {
         assert!(published.stderr.contains(part), "{part}: {}", published.stderr);
     }
     let full: serde_json::Value = serde_json::from_str(&subscriber.line()).unwrap();
@@ -156,12 +156,21 @@ fn dropped_values_are_reported_and_payload_keeps_the_text() {
 }
 
 #[test]
-fn values_that_are_too_long_are_warned_of_once_and_counted() {
-    let broker = Broker::start(&[]);
-    let line = format!("{{\"n\":1,\"body\":\"{}\"}}\n", "x".repeat(70_000));
-    let published = broker.run(&["pub"], line.repeat(3)).succeeds();
-    assert_eq!(published.stderr.matches("\"body\" was dropped: its 70000 bytes").count(), 1, "{}", published.stderr);
-    assert!(published.stderr.trim_end().ends_with(", 3 values dropped"), "{}", published.stderr);
+fn a_table_needs_a_clear_delimiter_and_valid_times() {
+    let (broker, scratch) = (Broker::start(&[]), crate::support::TempDir::new("tables"));
+    let mut subscriber = broker.subscriber(&["TRUE"]);
+    let table = "Room;Temperature, C\ncellar;11,5\n";
+    broker.run(&["pub"], table).fails("--delimiter ';'");
+    broker.run(&["pub", "--delimiter", ";"], table).succeeds();
+    broker.run(&["pub", &scratch.write("rooms.tsv", &table.replace(';', "\t"))], "").succeeds();
+    assert_eq!([subscriber.line(), subscriber.line()], [r#"{"Room":"cellar","Temperature, C":11.5}"#; 2]);
+
+    let file = scratch.write("times.csv", "land, t\nNA, \"2026-01-01T10:00:00Z\"\nNA, NA\nNA, 2026-01-01 10:00\n");
+    broker.run(&["pub", "--time", "t", &file], "").fails("line 4: \"t\": a time needs a zone");
+    assert_eq!(
+        [subscriber.line(), subscriber.line()],
+        [r#"{"land":"NA","t":"2026-01-01T10:00:00Z"}"#, r#"{"land":"NA"}"#]
+    );
 }
 
 #[test]

@@ -52,3 +52,5 @@ mod stored_tables;
 mod support;
 mod topics;
 mod usage;
+#[cfg(all(unix, feature = "gateway"))]
+mod whole_records;

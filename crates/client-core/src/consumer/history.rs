@@ -108,7 +108,7 @@ impl Consumer {
         for number in 0.. {
             match self.next_past().await {
                 Some(Ok(message)) => {
-                    let value = message.event.expanded().get(attribute).map(|value| format!("{value:?}"));
+                    let value = message.event.read_key(attribute, |value| format!("{value:?}"));
                     if let Some(value) = value
                         && newest.get(&value).is_none_or(|(_, earlier)| is_newer(&message, earlier))
                     {

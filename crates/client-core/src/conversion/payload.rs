@@ -1,15 +1,14 @@
 //! Builds events from opaque payloads, extracting attributes from JSON and short texts.
 
-use crate::conversion::{self, MAX_VALUE_BYTES, is_reserved, trimmed};
+use crate::conversion::is_reserved;
 use bytes::Bytes;
-use enroute_filter::{
-    Event, EventBuilder, EventError, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value, ValueRef,
-};
+use enroute_filter::{Event, EventBuilder, EventError, JsonEvents, JsonReader, Limits, PayloadFields, Value, ValueRef};
 use enroute_types::attribute::TTL;
-use serde::de::IgnoredAny;
 use std::cell::RefCell;
 
 type Attribute = (String, Value);
+
+const MAX_VALUE_BYTES: usize = PayloadFields::MAX_VALUE_BYTES;
 
 /// An event that was built around a payload.
 #[derive(Debug)]
@@ -36,16 +35,20 @@ pub fn event(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Ev
 }
 
 /// The fast path of [`event`], for attributes that are already encoded. Returns `None` if a field may have to be renamed
-/// or dropped.
+/// or left to the payload.
 pub fn extend(base: &Event, payload: &[u8]) -> Option<Event> {
     if payload.is_empty() || !may_have_fields(payload) {
         return base.with_payload(payload, &Limits::default()).ok();
     }
-    let text = trimmed(payload)?;
+    let is_long = payload.len() > MAX_VALUE_BYTES;
+    if is_long && !payload.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    let text = PayloadFields::text(payload)?;
     let fields = match text.as_bytes().first()? {
-        b'{' => read_repeated(text)?.event,
-        first if *first == b'[' || text.len() > MAX_VALUE_BYTES => return None,
-        _ => Event::builder().attribute("value", value(text)).build().ok()?,
+        b'{' => READER.with_borrow_mut(|reader| reader.read_ordinary(&text))?,
+        b'[' => return None,
+        _ => Event::builder().attribute(PayloadFields::VALUE, PayloadFields::scalar(&text)).build().ok()?,
     };
     let is_taken = |name: &str| {
         is_reserved_field(name) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| base.get(it).is_some())
@@ -56,23 +59,12 @@ pub fn extend(base: &Event, payload: &[u8]) -> Option<Event> {
     base.merged(&fields, payload).ok()
 }
 
-/// Reads an object with a reader that knows the keys of earlier payloads. That reader suppresses repeated warnings, so
-/// this returns `None` if a value was dropped.
-fn read_repeated(text: &str) -> Option<JsonEvent> {
-    thread_local! {
-        // A reader for each connection would cost memory for every idle device.
-        static READER: RefCell<JsonEvents> = RefCell::new(JsonEvents::new(JsonReader::default()));
-    }
-    let read = READER.with_borrow_mut(|reader| reader.read(text)).ok()?;
-    // A number that is out of range becomes null in an array, and is not counted.
-    let has_null = read.event.attributes().any(|(name, value)| {
-        name.ends_with(Event::ARRAY_SUFFIX) && value.as_str().is_some_and(|array| array.contains("null"))
-    });
-    let has_exact_arrays = !has_null || read.with_text(text.as_bytes()).is_ok_and(|event| !event.has_hidden_values());
-    (read.arrays + read.left_out == 0 && has_exact_arrays).then_some(read)
+thread_local! {
+    /// It knows the keys of earlier payloads. A reader for each connection would cost memory for every idle device.
+    static READER: RefCell<JsonEvents> = RefCell::new(JsonEvents::new(JsonReader::default()));
 }
 
-/// The general path of [`event`], which renames and drops fields as necessary.
+/// The general path of [`event`], which renames fields and leaves them to the payload as necessary.
 ///
 /// # Errors
 /// As [`event`].
@@ -80,13 +72,9 @@ pub fn fit(mut attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, 
     let has_topic = attributes.iter().any(|(name, _)| name == "topic.l1");
     let is_reserved = |name: &str| has_topic && is_reserved_field(name);
     let fields = fields(&payload);
-    if has_topic && attributes.iter().all(|(name, _)| name != TTL) {
-        // The fields of several objects in a row are not attributes.
-        let is_one_object = || {
-            serde_json::Deserializer::from_slice(&payload).into_iter::<IgnoredAny>().map_while(Result::ok).count() < 2
-        };
-        attributes
-            .extend(time_to_live(&fields).filter(|_| is_one_object()).map(|seconds| (TTL.to_owned(), seconds.clone())));
+    // The fields of several objects in a row are not attributes.
+    if has_topic && fields.has_one_object() && attributes.iter().all(|(name, _)| name != TTL) {
+        attributes.extend(time_to_live(&fields).map(|seconds| (TTL.to_owned(), seconds.to_value())));
     }
     let (event, warning) = fields.into_event(&attributes, &is_reserved, &payload, &Limits::default())?;
     Ok(Converted { event, warning })
@@ -94,10 +82,10 @@ pub fn fit(mut attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, 
 
 /// Returns the time to live that a payload states once. Only a positive one counts, because any other would discard the
 /// message on arrival.
-fn time_to_live(fields: &PayloadFields) -> Option<&Value> {
-    let mut stated = fields.values.iter().filter(|(name, _)| name == TTL).map(|(_, value)| value);
+fn time_to_live<'f>(fields: &'f PayloadFields<'_>) -> Option<ValueRef<'f>> {
+    let mut stated = fields.values().filter(|(name, _)| *name == TTL).map(|(_, value)| value);
     let value = stated.next().filter(|_| stated.next().is_none())?;
-    let is_positive = match value.as_ref() {
+    let is_positive = match value {
         ValueRef::Int(seconds) => seconds > 0,
         ValueRef::Float(seconds) => seconds > 0.0,
         ValueRef::String(text) => text.len() <= MAX_VALUE_BYTES && text.trim().parse().is_ok_and(|it: f64| it > 0.0),
@@ -106,8 +94,8 @@ fn time_to_live(fields: &PayloadFields) -> Option<&Value> {
     is_positive.then_some(value)
 }
 
-fn fields(payload: &[u8]) -> PayloadFields {
-    conversion::fields(payload, |text| (!text.starts_with('[')).then(|| value(text)))
+fn fields(payload: &[u8]) -> PayloadFields<'_> {
+    PayloadFields::of_message(payload, |text| Some(PayloadFields::scalar(text)))
 }
 
 fn with(builder: EventBuilder, attributes: &[Attribute]) -> EventBuilder {
@@ -124,20 +112,6 @@ pub fn may_have_fields(payload: &[u8]) -> bool {
     let text = payload.trim_ascii();
     let is_plain = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii() && !b"{[".contains(byte));
     text.len() <= MAX_VALUE_BYTES || !is_plain(text.first()) || !text.last().is_some_and(u8::is_ascii)
-}
-
-/// Converts a text to a number or boolean if it looks like one, and to a string otherwise.
-pub fn value(text: &str) -> Value {
-    match serde_json::from_str(text) {
-        Ok(serde_json::Value::Bool(value)) => value.into(),
-        Ok(serde_json::Value::String(value)) => value.into(),
-        Ok(serde_json::Value::Number(number)) => match (number.as_i64(), number.as_f64()) {
-            (Some(value), _) => value.into(),
-            (None, Some(value)) => value.into(),
-            (None, None) => text.into(),
-        },
-        Ok(_) | Err(_) => text.into(),
-    }
 }
 
 #[cfg(test)]
@@ -168,11 +142,13 @@ mod tests {
             ("1e3", r#"{"topic":"a","value":1000.0}"#),
             ("", r#"{"topic":"a"}"#),
             ("[1, 2]", r#"{"topic":"a","value":[1,2]}"#),
-            (r#"[1],"n":[2]"#, r#"{"topic":"a"}"#),
-            ("[INFO] started", r#"{"topic":"a"}"#),
+            (r#"[1],"n":[2]"#, r#"{"topic":"a","value":"[1],\"n\":[2]"}"#),
+            ("81.5\0", r#"{"topic":"a","value":81.5}"#),
+            ("18446744073709551557", r#"{"topic":"a","value":18446744073709551557}"#),
+            ("[INFO] started", r#"{"topic":"a","value":"[INFO] started"}"#),
             (r#"{"topic":["b"]}"#, r#"{"payload.topic":["b"],"topic":"a"}"#),
             (r#"{"n":1,"topic":[1],"payload.topic":[1]}"#, r#"{"n":1,"payload.topic":[1],"topic":"a"}"#),
-            ("{not json", r#"{"topic":"a"}"#),
+            ("{not json", r#"{"topic":"a","value":"{not json"}"#),
         ] {
             assert_eq!(read(payload), attributes, "{payload}");
         }
@@ -189,7 +165,7 @@ mod tests {
         for (text, counts) in
             [("2", true), ("0.5", true), ("\"2\"", true), ("0", false), ("-1", false), ("true", false)]
         {
-            let stated = value(text);
+            let stated = PayloadFields::scalar(text);
             for payload in [format!(r#"{{"enroute":{{"ttl":{text}}}}}"#), format!(r#"{{"enroute.ttl":{text}}}"#)] {
                 let event = convert(&payload, None);
                 assert_eq!(event.get(TTL), counts.then_some(stated.as_ref()), "{payload}");
@@ -208,6 +184,8 @@ mod tests {
         let objects = keys.iter().flat_map(|key| values.map(|value| format!(r#" {{"n":1,"{key}":{value}}}"#)));
         let others = ["", " ", "21.5", "ON", "[1]", "[x", "{x", "{}", "\u{feff}{}", &long[1..]].map(str::to_owned);
         let mut fast = 0;
+        // The reader leaves its first payloads to the general path.
+        (0..4).for_each(|_| drop(read("{}")));
         for payload in objects.chain(others) {
             for attributes in [topics::attributes("a/b").unwrap(), vec![("value".to_owned(), 1.into())]] {
                 let general = fit(attributes.clone(), payload.clone().into()).unwrap();
@@ -241,7 +219,8 @@ mod tests {
         assert_eq!(converted.event.expanded().array("a1999"), Some("[1999]"));
 
         let deep = format!(r#"{{"a":"\"[","deep":{}{},"short":[[1]]}}"#, "[".repeat(50_000), "]".repeat(50_000));
-        assert_eq!(read(&deep), r#"{"a":"\"[","short":[[1]],"topic":"a"}"#);
+        let hidden = "[".repeat(50_000) + &"]".repeat(50_000);
+        assert!(read(&deep) == format!(r#"{{"a":"\"[","deep":"{hidden}","short":[[1]],"topic":"a"}}"#));
     }
 
     #[test]
@@ -258,13 +237,14 @@ mod tests {
         for text in
             [format!("{long}x"), format!("[{long:?}]"), format!("{long}\u{a0}\u{a0}"), format!("\u{feff}{{{long}")]
         {
-            assert!(may_have_fields(text.as_bytes()) || fields(text.as_bytes()).values.is_empty(), "{text}");
+            assert!(may_have_fields(text.as_bytes()) || fields(text.as_bytes()).values().next().is_none(), "{text}");
         }
         assert!(!may_have_fields(format!("{long}x").as_bytes()) && may_have_fields(b"{}") && may_have_fields(b"21.5"));
     }
 
     #[test]
     fn a_field_may_have_the_very_name_that_another_gets() {
-        assert_eq!(read(r#"{"topic":1,"payload.topic":2}"#), r#"{"topic":"a"}"#);
+        let event = event(topics::attributes("a").unwrap(), r#"{"topic":1,"payload.topic":2}"#.into()).unwrap().event;
+        assert!(event.get("payload.topic").is_none() && event.has_hidden_values());
     }
 }

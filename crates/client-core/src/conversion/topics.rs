@@ -205,7 +205,7 @@ mod tests {
             (r#"{"topic":"a/b"}"#, (false, false)),
             (r#"{"topic.l1":"a"}"#, (false, false)),
         ] {
-            let (event, _) = enroute_filter::JsonReader::default().read(json).unwrap();
+            let event = enroute_filter::JsonReader::default().read(json).unwrap();
             assert_eq!((is_consistent(&event), is_contradictory(&event)), expected, "{json}");
         }
     }

@@ -179,6 +179,19 @@ impl Event {
         rest.take_while(move |(name, _)| name.as_bytes().starts_with(prefix))
     }
 
+    /// Returns whether the name of some attribute starts with this name and a dot.
+    pub(crate) fn has_attribute_below(&self, name: &str) -> bool {
+        let mut next_bytes =
+            self.attributes_from(name).filter_map(|(attribute, _)| attribute.as_bytes().get(name.len()));
+        next_bytes.find(|byte| **byte >= b'.') == Some(&b'.')
+    }
+
+    #[inline]
+    pub(crate) fn payload_bytes(&self) -> &[u8] {
+        let length = self.bytes.first_chunk().map_or(0, |header| Header::read(header).payload);
+        self.bytes.get(self.bytes.len().wrapping_sub(length)..).unwrap_or_default()
+    }
+
     #[inline]
     pub(crate) fn has_payload(&self) -> bool {
         self.bytes.first_chunk().is_some_and(|header| Header::read(header).payload > 0)

@@ -2,7 +2,7 @@
 
 use super::constraint_list::ConstraintList;
 use crate::formula::number_or_time;
-use crate::{ArrayCache, Constraint, Event, FormulaTest, Test};
+use crate::{ArrayCache, Constraint, Event, FormulaTest, PayloadFields, Read, Test};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Conjunction {
 
     /// Like [`Conjunction::matches`], but shares parsed arrays with other evaluations for the same event.
     pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
-        let passes_constraints = match event.is_expandable() {
+        let passes_constraints = match event.may_have_expansion() {
             false => self.constraints.iter().all(|constraint| constraint.matches(event.get(constraint.attribute()))),
             true => self.constraints_match_expanded(event),
         };
@@ -124,11 +124,17 @@ impl Conjunction {
     }
 
     /// Parses the payload only if the attributes leave the result open.
-    #[cold]
     fn constraints_match_expanded(&self, event: &Event) -> bool {
-        let those = |settled| self.constraints.iter().filter(move |it| event.is_settled(it.attribute()) == settled);
-        those(true).all(|it| it.matches(event.get(it.attribute())))
-            && those(false).all(|it| it.matches(event.expanded().get(it.attribute())))
+        let is_open = |constraint: &&Constraint| !event.is_settled(constraint.attribute());
+        let passes = |constraint: &Constraint, event: &Event| constraint.matches(event.get(constraint.attribute()));
+        let open = || self.constraints.iter().filter(is_open);
+        if !event.is_expandable() && self.test(PayloadFields::VALUE).is_none() {
+            return self.constraints.iter().all(|it| passes(it, event));
+        }
+        self.constraints.iter().all(|it| passes(it, event) || is_open(&it)) && {
+            let seen = event.expanded_for(open().map(|it| Read::Attribute(it.attribute())));
+            open().all(|it| passes(it, &seen))
+        }
     }
 
     /// Returns whether any constraint has a pattern. Without patterns and [expressions](Conjunction::formulas),

@@ -211,7 +211,7 @@ impl ArrayCache {
     /// Calls `found` with each boolean, number and string that is an element of the array in `attribute`, such as
     /// `tags[]`.
     pub fn for_each_scalar(&mut self, event: &Event, attribute: &str, mut found: impl FnMut(ValueRef<'_>)) {
-        let event = &*event.expanded();
+        let event = &*event.expanded_at(attribute);
         let Some(text) = event.get(attribute).and_then(ValueRef::as_str) else { return };
         for element in self.elements(event, attribute, text).unwrap_or_default() {
             with_scalar(&text[element.range.clone()], &mut found);

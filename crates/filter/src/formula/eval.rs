@@ -78,7 +78,17 @@ impl Formula {
 
     /// Like [`Formula::evaluate`], but shares parsed arrays with other evaluations for the same event.
     pub fn evaluate_with(&self, event: &Event, cache: &mut ArrayCache) -> Option<Value> {
-        self.evaluate_borrowed(&event.expanded(), cache).map(|value| value.as_ref().to_value())
+        self.evaluate_borrowed(&event.expanded_for(self.reads()), cache).map(|value| value.as_ref().to_value())
+    }
+
+    /// Like [`Formula::evaluate`], but an attribute alone gives its [key](Event::read_key). This is internal to Enroute's
+    /// crates.
+    #[doc(hidden)]
+    pub fn evaluate_key(&self, event: &Event) -> Option<Value> {
+        match self.steps() {
+            [Step::Attribute(name)] => event.read_key(name, |key| key.to_value()),
+            _ => self.evaluate(event),
+        }
     }
 
     /// Like [`Formula::evaluate`], but borrows strings from the event.
@@ -104,7 +114,7 @@ impl Formula {
                 }
                 Step::Quantifier(quantifier) => quantifier.evaluate(event, cache).map(StackValue::Bool),
                 Step::Nested(nested) => Some(StackValue::Bool(nested.body.matches_with(event, cache))),
-                Step::Below(name) => Some(StackValue::Bool(has_attribute_below(event, name))),
+                Step::Below(name) => Some(StackValue::Bool(event.has_attribute_below(name))),
             };
             results[first] = result.unwrap_or(StackValue::Unknown);
             height = first + 1;
@@ -112,11 +122,6 @@ impl Formula {
         let [result, ..] = results;
         (result != StackValue::Unknown).then_some(result)
     }
-}
-
-fn has_attribute_below(event: &Event, name: &str) -> bool {
-    let mut next_bytes = event.attributes_from(name).filter_map(|(attribute, _)| attribute.as_bytes().get(name.len()));
-    next_bytes.find(|byte| **byte >= b'.') == Some(&b'.')
 }
 
 impl Operation {

@@ -22,7 +22,7 @@ mod regex;
 mod regex_pool;
 pub(crate) mod words;
 
-use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
+use crate::{Class, Limit, LimitExceeded, Number, Read, Timestamp, Value, ValueRef};
 pub(crate) use area::{Area, Band};
 pub use array::ArrayCache;
 pub(crate) use array::{
@@ -256,6 +256,16 @@ impl Formula {
     pub fn objects(&self) -> impl Iterator<Item = &Arc<str>> {
         let nested = self.as_nested().map_or(&[][..], |nested| &nested.objects);
         self.steps.iter().filter_map(|step| if let Step::Below(name) = step { Some(name) } else { None }).chain(nested)
+    }
+
+    /// Iterates over the attributes and the objects. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn reads(&self) -> impl Iterator<Item = Read<'_>> {
+        // Nothing is set up unless the event has a long payload.
+        std::iter::once(self).flat_map(|formula| {
+            let attributes = formula.attributes().map(|name| Read::Attribute(name));
+            attributes.chain(formula.objects().map(|name| Read::Object(name)))
+        })
     }
 
     /// Returns an attribute without which the expression has no value. There may be none: `COALESCE(a, 0)` has a value

@@ -45,7 +45,7 @@ impl FormulaTest {
 
     /// Like [`FormulaTest::matches`], but shares parsed arrays with other evaluations for the same event.
     pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
-        let event = &*event.expanded();
+        let event = &*event.expanded_for(self.formula.reads());
         self.formula.evaluate_borrowed(event, cache).is_some_and(|value| self.values.contains(value.as_ref()))
     }
 

@@ -4,6 +4,7 @@
 //! number has one spelling, that of serde_json, so that a filter can find an element by a substring. Object keys keep
 //! their order.
 
+use super::digits;
 use super::repair::{self, RepairedText};
 use super::{FieldsVisitor, Flattener, JsonReader, Strictness, Target};
 use crate::{Event, Limit, LimitExceeded, Limits};
@@ -11,6 +12,7 @@ use serde::de::Deserializer;
 use serde::ser::{Error, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::ops::Range;
 
 impl Event {
     /// The end of the name of an attribute that holds an array: the array `tags` is the string attribute `tags[]`.
@@ -50,7 +52,7 @@ pub(crate) fn element_event(element: &str, variable: &str) -> Option<Event> {
     let reader = JsonReader::default();
     let mut walk = Flattener::new(&reader, None, Strictness::Lenient, Target::Element);
     walk.member(variable.to_owned().into(), element, 0).ok()?;
-    walk.into_event().ok().map(|read| read.event)
+    walk.into_element()
 }
 
 /// Returns the canonical text of an array attribute. Any publisher can set such an attribute, so this returns `None`
@@ -74,6 +76,8 @@ pub(super) struct Canonical {
     pub(super) out_of_range: Option<String>,
     /// Whether an unpaired surrogate became U+FFFD.
     pub(super) has_surrogate: bool,
+    /// The place in `text` of each decimal that was rounded, and its digits.
+    rounded: Vec<(Range<usize>, String)>,
 }
 
 impl Canonical {
@@ -115,6 +119,25 @@ impl Canonical {
         self.non_finite.is_some() || self.out_of_range.is_some() || self.has_surrogate
     }
 
+    /// Returns whether null has replaced a value. NaN stands for a missing value anyway.
+    pub(super) fn hides_element(&self) -> bool {
+        self.out_of_range.is_some() || self.non_finite.as_deref().is_some_and(|value| !is_nan(value))
+    }
+
+    pub(super) fn is_rounded(&self) -> bool {
+        !self.rounded.is_empty()
+    }
+
+    /// Returns the text with the digits of its rounded decimals, if it has any.
+    pub(super) fn with_all_digits(&self) -> Option<String> {
+        let (mut text, mut copied) = (String::new(), 0);
+        for (place, digits) in &self.rounded {
+            text.extend([&self.text[copied..place.start], digits]);
+            copied = place.end;
+        }
+        self.is_rounded().then(|| text + &self.text[copied..])
+    }
+
     fn push_escaped(&mut self, token: &str) {
         let string = serde_json::from_str::<String>(token).unwrap_or_else(|_| {
             self.has_surrogate = true;
@@ -124,11 +147,19 @@ impl Canonical {
     }
 
     fn push_number(&mut self, token: &str) {
+        // An integer keeps its digits, even beyond 64 bits.
+        if token.len() <= f64::MAX_10_EXP as usize && is_integer(token) {
+            return self.text.push_str(if token == "-0" { "0" } else { token });
+        }
         match token.parse::<f64>() {
-            Ok(_) if token == "-0" => self.text.push('0'),
-            // An integer keeps its digits, even beyond 64 bits.
             Ok(float) if float.is_finite() && is_integer(token) => self.text.push_str(token),
-            Ok(float) if float.is_finite() => push_json(&mut self.text, &float),
+            Ok(float) if float.is_finite() => {
+                let start = self.text.len();
+                push_float(&mut self.text, float);
+                if self.text[start..] != *token && !digits::is_whole(token, float) {
+                    self.rounded.push((start..self.text.len(), token.to_owned()));
+                }
+            }
             Ok(_) | Err(_) => {
                 self.out_of_range.get_or_insert_with(|| token.to_owned());
                 self.text.push_str("null");
@@ -156,6 +187,14 @@ pub(crate) fn push_json(text: &mut String, scalar: &(impl Serialize + ?Sized)) {
     text.push_str(&serde_json::to_string(scalar).unwrap_or_default());
 }
 
+/// Like [`push_json`] for a finite float, but without an allocation.
+fn push_float(text: &mut String, float: f64) {
+    let mut buffer = std::io::Cursor::new([0; 32]);
+    // The longest float has 24 characters.
+    let _ = serde_json::to_writer(&mut buffer, &float);
+    text.push_str(str::from_utf8(&buffer.get_ref()[..buffer.position() as usize]).unwrap_or_default());
+}
+
 /// Splits syntactically valid JSON into strings, words and punctuation, without the white space between them.
 pub(super) fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
@@ -173,7 +212,7 @@ pub(super) fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Serialises [`checked`] JSON text as the value that it spells, in any format and with the keys in order.
+/// Serialises valid JSON text as the value that it spells, in any format and with the keys in order.
 pub(super) struct Parsed<'t>(pub(super) &'t str);
 
 impl Serialize for Parsed<'_> {
@@ -186,8 +225,10 @@ impl Serialize for Parsed<'_> {
                 let members = members.map_err(S::Error::custom)?;
                 serializer.collect_map(members.iter().map(|(key, raw)| (key, Parsed(raw.get()))))
             }
-            // Only a raw value can carry the digits of an integer beyond 64 bits.
-            _ if is_integer(text) && text.parse::<i64>().is_err() && text.parse::<u64>().is_err() => {
+            // Only a raw value can carry more digits than the types of serde have.
+            Some(b'-' | b'0'..=b'9')
+                if text.parse::<u64>().is_err() && matches!(digits::read(text), digits::Reading::Rounded(_)) =>
+            {
                 serde_json::from_str::<&RawValue>(text).map_err(S::Error::custom)?.serialize(serializer)
             }
             _ => serde_json::from_str::<serde_json::Value>(text).map_err(S::Error::custom)?.serialize(serializer),

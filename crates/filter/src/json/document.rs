@@ -5,7 +5,8 @@
 //! The others are [marked](super::hidden).
 
 use super::hidden::Candidates;
-use super::{Fields, Flattener, JsonError, JsonEvent, JsonReader, JsonWarning, Strictness, Target, array, shape};
+use super::payload::without_suffix;
+use super::{Flattener, JsonError, JsonEvent, JsonReader, JsonWarning, Strictness, Target, array, shape};
 use super::{encoded_size, explain_syntax_error};
 use crate::{Event, Limit, Limits, ValueRef};
 use enroute_collections::Order;
@@ -34,7 +35,7 @@ impl Event {
     /// deep, or has more than 1 MiB without its white space.
     pub fn from_document(text: &str) -> Result<Event, JsonError> {
         let text = text.trim_start_matches('\u{feff}');
-        match JsonReader::default().attempt(text, None, Strictness::Lenient, Target::Document) {
+        match Flattener::new(&JsonReader::default(), None, Strictness::Lenient, Target::Document).read(text, None) {
             Ok(read) => Ok(read.event),
             Err(JsonError::Syntax(error)) => Err(explain_syntax_error(error, text).into()),
             Err(error) => Err(error),
@@ -42,7 +43,7 @@ impl Event {
     }
 }
 
-/// Refuses an oversized document before its members are collected.
+/// Refuses an oversized record before its members are collected.
 pub(super) fn check_size(text: &str) -> Result<(), JsonError> {
     let limits = Limits::default();
     if limits.check(Limit::Payload, text.len()).is_err() {
@@ -52,8 +53,8 @@ pub(super) fn check_size(text: &str) -> Result<(), JsonError> {
 }
 
 impl Flattener<'_, '_> {
-    /// Encodes the fields that were collected from `text` as a document.
-    pub(super) fn into_document(mut self, text: &str) -> Result<JsonEvent, JsonError> {
+    /// Encodes the fields that were collected from `text` as a document. It gets `payload` unless it needs the text.
+    pub(super) fn into_document(mut self, text: &str, payload: Option<&[u8]>) -> Result<JsonEvent, JsonError> {
         let limits = &self.reader.limits;
         let leaves = std::mem::take(&mut self.fields.leaves);
         let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
@@ -65,33 +66,39 @@ impl Flattener<'_, '_> {
                 .check(Limit::AttributeData, attributes.iter().map(|&(name, value)| encoded_size(name, value)).sum())?;
         }
 
-        let hidden = self.fields.hidden_names();
-        let Fields { steps, mut warnings, mut needs_payload, .. } = self.fields;
-        for warning in &mut warnings {
-            needs_payload |= warning.restate_for_document();
-        }
-        let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
-        if !needs_payload && !names.contains(&Event::SHAPE) {
-            let shape = shape::encode(&steps, &names);
+        if !self.fields.needs_payload && !names.contains(&Event::SHAPE) {
+            let shape = shape::encode(&self.fields.steps, &names);
             let mut shaped = attributes.clone();
             shaped.push((Event::SHAPE, ValueRef::String(&shape)));
             // This fails only if the attributes and the shape do not fit.
             if let Ok(event) = Event::encode(&mut shaped, &[], limits) {
-                return Ok(JsonEvent { event, arrays: 0, left_out, warnings, hidden: Vec::new() });
+                let event = payload.map_or(Ok(event.clone()), |payload| event.with_payload(payload, limits))?;
+                return Ok(JsonEvent { event, warnings: self.fields.warnings });
             }
         }
-        let mut payload = self.repaired.map_or(Cow::Borrowed(text), |repaired| repaired.with_nulls().into());
-        if limits.check(Limit::Payload, payload.len()).is_err() {
-            payload = Cow::Owned(array::tokens(&payload).collect());
+        self.into_large(Candidates { optional: attributes, is_from_payload: true, ..Candidates::default() }, text, None)
+    }
+
+    /// Encodes the candidates that fit, with `payload` or else with the text.
+    pub(super) fn into_large(
+        self,
+        candidates: Candidates<'_>,
+        text: &str,
+        payload: Option<&[u8]>,
+    ) -> Result<JsonEvent, JsonError> {
+        let limits = &self.reader.limits;
+        let mut json = self.repaired.map_or(Cow::Borrowed(text), |repaired| repaired.with_nulls().into());
+        if limits.check(Limit::Payload, json.len()).is_err() {
+            json = Cow::Owned(array::tokens(&json).collect());
         }
-        let hidden = hidden.iter().map(String::as_str).collect();
-        let candidates = Candidates { optional: attributes, hidden, ..Candidates::default() };
-        let (event, too_long) = candidates.encode(payload.as_bytes(), limits)?;
-        warnings.extend(too_long.into_iter().rev().map(|name| JsonWarning::PayloadOnly {
-            attribute: name.strip_suffix(Event::ARRAY_SUFFIX).unwrap_or(name).to_owned(),
+        let candidates = Candidates { hidden: self.fields.hidden.iter().map(String::as_str).collect(), ..candidates };
+        let (event, unseen) = candidates.encode(payload.unwrap_or(json.as_bytes()), limits)?;
+        let mut warnings = self.fields.warnings;
+        warnings.extend(unseen.into_iter().rev().map(|name| JsonWarning::PayloadOnly {
+            attribute: without_suffix(name).to_owned(),
             cause: "it does not fit in the attributes",
         }));
-        Ok(JsonEvent { event, arrays: 0, left_out, warnings, hidden: Vec::new() })
+        Ok(JsonEvent { event, warnings })
     }
 
     /// Removes the attributes whose names are empty, ambiguous or reserved.
@@ -100,7 +107,7 @@ impl Flattener<'_, '_> {
         let mut usable = Vec::with_capacity(attributes.len());
         for same_name in attributes.chunk_by(|a, b| a.0 == b.0) {
             match *same_name {
-                [("", _)] => self.hide("", "an attribute needs a name")?,
+                [("", _)] => self.hide_unnamed()?,
                 [(Event::SHAPE, ValueRef::String(text))] if text.trim_start().starts_with('[') => {
                     self.hide(Event::SHAPE, "the name is reserved")?
                 }
@@ -112,13 +119,14 @@ impl Flattener<'_, '_> {
         Ok(())
     }
 
-    /// Reports a value that only the payload will have.
+    pub(super) fn hide_unnamed(&mut self) -> Result<(), JsonError> {
+        self.hide("", "an attribute needs a name")
+    }
+
+    /// Reports a value that cannot be an attribute because of its name.
     pub(super) fn hide(&mut self, name: &str, cause: &'static str) -> Result<(), JsonError> {
-        if self.strictness != Strictness::Lenient {
-            let message = format!("{name:?} cannot be an attribute: {cause}");
-            return Err(JsonError::Syntax(serde::de::Error::custom(message)));
-        }
-        self.fields.warnings.push(JsonWarning::PayloadOnly { attribute: name.to_owned(), cause });
-        Ok(())
+        self.fields.hidden.push(name.to_owned());
+        let error = serde::de::Error::custom(format!("{name:?} cannot be an attribute: {cause}"));
+        self.keep_in_payload(name, cause, JsonError::Syntax(error))
     }
 }

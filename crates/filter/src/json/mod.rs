@@ -4,12 +4,15 @@
 //! absent, and an [array] is one string attribute. JSON has no timestamp type, so the reader is configured with the
 //! names of timestamp attributes. The output is one flat object.
 //!
-//! A [document] also has a [shape], from which the output restores the original object.
+//! A [document] also has a [shape], from which the output restores the original object. A record or a document that
+//! attributes cannot hold keeps its text as the payload, where filters [read](expand) it and output [finds](supplement) it.
 
 pub(crate) mod array;
+mod digits;
 mod document;
 mod events;
 mod expand;
+mod flat;
 mod hidden;
 mod layout;
 mod output;
@@ -18,18 +21,23 @@ mod repair;
 mod scanner;
 mod selector;
 mod shape;
+mod supplement;
+mod tokens;
 
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
+pub use expand::Read;
 pub use payload::PayloadFields;
 pub use scanner::JsonScanner;
 pub use selector::{JsonBoundary, JsonSelector};
 
 pub(crate) use array::{array_elements, element_event, object_members};
 pub(crate) use shape::extend_shape;
+pub(crate) use supplement::Shown;
 
 use crate::event::ENTRY_BYTES;
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
 use array::Canonical;
+use digits::Reading;
 use enroute_collections::Order;
 use repair::RepairedText;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
@@ -37,7 +45,6 @@ use serde_json::value::RawValue;
 use shape::Step;
 use std::borrow::Cow;
 use std::fmt;
-use std::mem::take;
 
 /// Settings for converting JSON objects to events. [`JsonReader::read`] converts exactly, and fails on a scalar that an
 /// attribute cannot represent. To read events as `enroute pub` does, with warnings instead, use [`JsonEvents`].
@@ -45,9 +52,9 @@ use std::mem::take;
 /// ```
 /// # use enroute_filter::{JsonReader, ValueRef};
 /// let reader = JsonReader { times: vec!["at".to_owned()], ..JsonReader::default() };
-/// let (event, dropped_arrays) = reader.read(r#"{"at":"2013-01-01T06:00:00Z","wind":{"gust":41.5},"tags":["a","b"]}"#)?;
+/// let event = reader.read(r#"{"at":"2013-01-01T06:00:00Z","wind":{"gust":41.5},"tags":["a","b"]}"#)?;
 /// assert_eq!(event.get("wind.gust"), Some(ValueRef::Float(41.5)));
-/// assert_eq!((event.array("tags"), dropped_arrays), (Some(r#"["a","b"]"#), 0));
+/// assert_eq!(event.array("tags"), Some(r#"["a","b"]"#));
 /// # Ok::<(), enroute_filter::JsonError>(())
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -55,7 +62,10 @@ pub struct JsonReader {
     /// The flattened names of the attributes whose strings are RFC 3339 timestamps. [`JsonReader::read`] leaves other
     /// values unchanged, while [`JsonEvents`] also converts epoch numbers.
     pub times: Vec<String>,
-    /// Whether to reject an array that does not fit in the event, instead of dropping it.
+    /// Whether [`JsonEvents`] rejects a value of a timestamp attribute that is neither a time nor empty. Otherwise it
+    /// keeps the value, with a warning.
+    pub requires_times: bool,
+    /// Whether to reject an array that does not fit in the attributes, instead of keeping the text as the payload.
     pub strict: bool,
     /// The limits on events and on the nesting of objects and arrays.
     pub limits: Limits,
@@ -133,44 +143,36 @@ impl From<EventError> for JsonError {
 }
 
 impl JsonReader {
-    /// Reads one JSON object as an event without a payload, and returns it with the number of dropped arrays. An
-    /// array is dropped if it does not fit in the event, or has a value such as NaN that would be altered. The cost
-    /// is linear in the text times the nesting depth, which is limited.
+    /// Reads one JSON object as an event. The text becomes the payload if an array does not fit in the attributes, or a
+    /// decimal has more digits than a float. The cost is linear in the text times the nesting depth, which is limited.
     ///
     /// # Errors
     /// See [`JsonError`].
-    pub fn read(&self, text: &str) -> Result<(Event, usize), JsonError> {
-        self.read_in(text, Strictness::Exact, Target::Event).map(|JsonEvent { event, arrays, .. }| (event, arrays))
+    pub fn read(&self, text: &str) -> Result<Event, JsonError> {
+        Ok(self.read_in(text, Strictness::Exact, Target::Event, None)?.event)
     }
 
-    fn read_in(&self, text: &str, strictness: Strictness, target: Target) -> Result<JsonEvent, JsonError> {
-        let read = match self.attempt(text, None, strictness, target) {
-            Err(JsonError::Syntax(error)) => match RepairedText::new(text) {
-                Some(repaired) => self.attempt(&repaired.text, Some(&repaired), strictness, target),
-                None => Err(error.into()),
-            },
+    /// `payload` is a copy of the record that the event must have, whether it needs one or not.
+    fn read_in(
+        &self,
+        text: &str,
+        strictness: Strictness,
+        target: Target,
+        payload: Option<&[u8]>,
+    ) -> Result<JsonEvent, JsonError> {
+        let attempt = |text, repaired| Flattener::new(self, repaired, strictness, target).read(text, payload);
+        let repaired;
+        let read = match attempt(text, None) {
+            Err(JsonError::Syntax(error)) => {
+                repaired = RepairedText::new(text);
+                repaired.as_ref().map_or(Err(error.into()), |repaired| attempt(&repaired.text, Some(repaired)))
+            }
             other => other,
         };
         read.map_err(|error| match error {
             JsonError::Syntax(error) => explain_syntax_error(error, text).into(),
             other => other,
         })
-    }
-
-    /// Parses `text`, which is either the original or the text of `repaired`.
-    fn attempt(
-        &self,
-        text: &str,
-        repaired: Option<&RepairedText<'_>>,
-        strictness: Strictness,
-        target: Target,
-    ) -> Result<JsonEvent, JsonError> {
-        if target == Target::Document {
-            document::check_size(text)?;
-        }
-        let mut walk = Flattener::new(self, repaired, strictness, target);
-        walk.object(text, "", 1)?;
-        if target == Target::Document { walk.into_document(text) } else { walk.into_event() }
     }
 }
 
@@ -201,14 +203,14 @@ enum Strictness {
     Exact,
     /// Rejects the event, but converts epoch numbers in timestamp attributes.
     Strict,
-    /// Approximates or drops the value, with a warning.
+    /// Keeps the text as the payload, with a warning if filters cannot see the exact value.
     Lenient,
 }
 
 /// The result that a traversal produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
-    /// Attributes only.
+    /// Attributes without a shape.
     Event,
     /// Attributes with a shape or a payload.
     Document,
@@ -236,6 +238,13 @@ impl<'r, 't> Flattener<'r, 't> {
         Flattener { reader, repaired, strictness, target, fields: Fields::default() }
     }
 
+    /// Converts `text`, which is either the original or the repaired copy.
+    fn read(mut self, text: &'t str, payload: Option<&[u8]>) -> Result<JsonEvent, JsonError> {
+        document::check_size(text)?;
+        self.object(text, "", 1)?;
+        if self.target == Target::Document { self.into_document(text, payload) } else { self.into_flat(text, payload) }
+    }
+
     /// Collects the fields of an object. `prefix` is empty or the object's name followed by a dot. `depth` starts at 1.
     fn object(&mut self, text: &'t str, prefix: &str, depth: usize) -> Result<(), JsonError> {
         self.reader.limits.check(Limit::Nesting, depth)?;
@@ -254,7 +263,7 @@ impl<'r, 't> Flattener<'r, 't> {
             let name = if prefix.is_empty() { key } else { Cow::Owned(format!("{prefix}{key}")) };
             // Check the length now, before nested fields extend the name.
             if let Err(excess) = self.reader.limits.check(Limit::AttributeName, name.len()) {
-                self.report(JsonWarning::LongName(shortened(&name)), excess.into())?;
+                self.hide_long_name(&name, excess)?;
                 continue;
             }
             let looks_like_array = name.ends_with(Event::ARRAY_SUFFIX);
@@ -308,76 +317,42 @@ impl<'r, 't> Flattener<'r, 't> {
 
     fn array(&mut self, name: &str, raw: &str, depth: usize) -> Result<(), JsonError> {
         let array = Canonical::new(raw, depth, &self.reader.limits, self.repaired)?;
-        if array.is_altered() && self.strictness == Strictness::Exact && !self.reader.strict {
-            return self.drop_array(name);
-        }
-        for value in [&array.non_finite, &array.out_of_range].into_iter().flatten().map(|value| shortened(value)) {
-            let error = serde_json::Error::custom(format!("{name:?} contains {value}, which is not a finite number"));
+        let not_finite =
+            |value| serde_json::Error::custom(format!("{name:?} contains {value}, which is not a finite number"));
+        if let Some(value) = array.non_finite.as_deref().map(shortened) {
+            let error = not_finite(value.clone());
             self.report(JsonWarning::NullElement { attribute: name.to_owned(), value }, error.into())?;
+        }
+        if let Some(value) = array.out_of_range.as_deref().map(shortened) {
+            self.keep_in_payload(name, "a number in it is out of range", not_finite(value).into())?;
         }
         if array.has_surrogate {
             let error = serde_json::Error::custom(format!("{name:?} contains an unpaired surrogate"));
-            self.report(JsonWarning::HalfCharacter(name.to_owned()), error.into())?;
+            self.keep_in_payload(name, HAS_SURROGATE, error.into())?;
         }
-        self.fields.needs_payload |= array.out_of_range.is_some();
+        // The array itself has an attribute, so this names a part of it.
+        self.fields.hidden.extend(array.hides_element().then(|| format!("{name}.*")));
+        self.fields.needs_payload |= array.is_rounded();
         let attribute = array::attribute_name(name);
-        if self.target != Target::Document {
-            self.fields.arrays.push((attribute, array.text));
-        } else if let Err(excess) = self.reader.limits.check(Limit::AttributeName, attribute.len()) {
-            self.report(JsonWarning::LongName(shortened(name)), excess.into())?;
-        } else {
+        if let Err(excess) = self.reader.limits.check(Limit::AttributeName, attribute.len()) {
+            self.hide_long_name(name, excess)?;
+        } else if self.target == Target::Document {
             self.fields.leaves.push((attribute.into(), Leaf::String(array.text.into())));
+        } else {
+            self.fields.arrays.push((attribute, array.text));
         }
         Ok(())
     }
 
-    fn drop_array(&mut self, name: &str) -> Result<(), JsonError> {
-        if self.reader.strict {
-            return Err(JsonError::Array(name.to_owned()));
-        }
-        self.fields.warnings.push(JsonWarning::Array(name.to_owned()));
-        Ok(())
+    fn hide_long_name(&mut self, name: &str, excess: LimitExceeded) -> Result<(), JsonError> {
+        self.fields.hidden.push(shortened(name));
+        self.keep_in_payload(&shortened(name), "the name is too long for an attribute", excess.into())
     }
 
-    /// Encodes the collected fields as attributes. Arrays take the space that the scalars leave, shortest first, so an
-    /// array never displaces a scalar or makes an event invalid.
-    fn into_event(mut self) -> Result<JsonEvent, JsonError> {
-        // The limits of an event do not apply to the element of an array.
-        let (limits, is_element) = (&self.reader.limits, self.target == Target::Element);
-        if self.strictness == Strictness::Lenient && !is_element {
-            self.fields.drop_long_strings(limits);
-        }
-        let (leaves, mut arrays) = (take(&mut self.fields.leaves), take(&mut self.fields.arrays));
-        let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
-        let mut bytes: usize = attributes.iter().map(|&(name, value)| encoded_size(name, value)).sum();
-        arrays.order_by(|a, b| (a.0.len() + a.1.len(), &a.0).cmp(&(b.0.len() + b.1.len(), &b.0)));
-        for (name, text) in &arrays {
-            let size = encoded_size(name, ValueRef::String(text));
-            let fits = is_element
-                || limits.check(Limit::Attributes, attributes.len() + 1).is_ok()
-                    && limits.check(Limit::AttributeData, bytes + size).is_ok()
-                    && leaves.iter().all(|(other, _)| other != name);
-            if fits && limits.check(Limit::AttributeName, name.len()).is_ok() {
-                bytes += size;
-                attributes.push((name, ValueRef::String(text)));
-            } else {
-                self.drop_array(&name[..name.len() - Event::ARRAY_SUFFIX.len()])?;
-            }
-        }
-        let hidden = self.fields.hidden_names();
-        // Duplicate names are also an error among fields that produce no attribute of their own name.
-        let Fields { mut valueless, warnings, .. } = self.fields;
-        if let Some(name) = duplicate(&mut valueless) {
-            return Err(JsonError::Duplicate(name.to_string()));
-        }
-        let element = is_element.then(|| Event::oversized(&mut attributes)).flatten();
-        let event = element.map_or_else(|| Event::encode(&mut attributes, &[], limits), Ok)?;
-        if let Some((name, _)) = leaves.iter().find(|(name, _)| valueless.binary_search(name).is_ok()) {
-            return Err(JsonError::Duplicate(name.to_string()));
-        }
-        let arrays = warnings.iter().filter(|warning| matches!(warning, JsonWarning::Array(_))).count();
-        let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
-        Ok(JsonEvent { event, arrays, left_out, warnings, hidden })
+    /// Reports a value that only the payload will have exactly.
+    fn keep_in_payload(&mut self, name: &str, cause: &'static str, error: JsonError) -> Result<(), JsonError> {
+        self.fields.needs_payload = true;
+        self.report(JsonWarning::PayloadOnly { attribute: name.to_owned(), cause }, error)
     }
 
     /// Reports an unrepresentable value: as a warning in lenient mode, and as an error otherwise.
@@ -389,7 +364,7 @@ impl<'r, 't> Flattener<'r, 't> {
         Ok(())
     }
 
-    /// Converts a scalar other than null, or returns `None` to drop it. The syntax of `raw` is already validated, but
+    /// Converts a scalar other than null, or returns `None` if it has no attribute. The syntax of `raw` is already validated, but
     /// not the meaning of its escapes or the range of its numbers.
     fn leaf(&mut self, name: &str, raw: &'t str) -> Result<Option<Leaf<'t>>, JsonError> {
         let is_time = self.reader.times.iter().any(|time| time == name);
@@ -399,8 +374,8 @@ impl<'r, 't> Flattener<'r, 't> {
                 if is_time { self.time(name, string).map(Some) } else { Ok(Some(Leaf::String(string))) }
             }
             Some(first @ (b't' | b'f')) => {
-                if is_time && self.strictness == Strictness::Lenient {
-                    self.fields.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed));
+                if is_time && self.strictness != Strictness::Exact {
+                    self.no_time(name, raw, TimestampError::Malformed)?;
                 }
                 Ok(Some(Leaf::Bool(*first == b't')))
             }
@@ -409,12 +384,14 @@ impl<'r, 't> Flattener<'r, 't> {
                     let error =
                         serde_json::Error::custom(format!("{name:?} is {written}, which is not a finite number"));
                     self.report(JsonWarning::no_number(name, written), error.into())?;
+                    // NaN stands for a missing value, like null.
+                    self.fields.hidden.extend((!array::is_nan(written)).then(|| name.to_owned()));
                     return Ok(None);
                 }
                 if is_time && self.strictness != Strictness::Exact {
                     match Timestamp::from_epoch(raw) {
                         Some(time) => return self.within_range(name, raw, time).map(Some),
-                        None => self.fields.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed)),
+                        None => self.no_time(name, raw, TimestampError::Malformed)?,
                     }
                 }
                 self.number(name, raw)
@@ -431,7 +408,7 @@ impl<'r, 't> Flattener<'r, 't> {
             Ok(string) => Ok(Cow::Owned(string)),
             Err(error) => {
                 let string = repair::string(raw)?;
-                self.report(JsonWarning::HalfCharacter(name.to_owned()), without_position(&error).into())?;
+                self.keep_in_payload(name, HAS_SURROGATE, without_position(&error).into())?;
                 Ok(Cow::Owned(string))
             }
         }
@@ -450,8 +427,20 @@ impl<'r, 't> Flattener<'r, 't> {
         {
             return self.within_range(name, &string, time);
         }
-        self.report(JsonWarning::no_time(name, &string, error), JsonError::Time { attribute: name.to_owned(), error })?;
+        if self.strictness != Strictness::Lenient {
+            return Err(JsonError::Time { attribute: name.to_owned(), error });
+        }
+        self.no_time(name, &string, error)?;
         Ok(Leaf::String(string))
+    }
+
+    /// Reports a value of a timestamp attribute that stays as it is.
+    fn no_time(&mut self, name: &str, written: &str, error: TimestampError) -> Result<(), JsonError> {
+        if self.reader.requires_times && !written.trim().is_empty() {
+            return Err(JsonError::Time { attribute: name.to_owned(), error });
+        }
+        self.fields.warnings.push(JsonWarning::NoTime { attribute: name.to_owned(), value: shortened(written), error });
+        Ok(())
     }
 
     /// Reports a timestamp that was clamped to the supported range.
@@ -460,34 +449,37 @@ impl<'r, 't> Flattener<'r, 't> {
         {
             let warning = JsonWarning::FarTime { attribute: name.to_owned(), value: shortened(written), read: time };
             self.report(warning, JsonError::Time { attribute: name.to_owned(), error: TimestampError::OutOfRange })?;
+            self.fields.needs_payload = true;
         }
         Ok(Leaf::Time(time))
     }
 
     fn number(&mut self, name: &str, raw: &'t str) -> Result<Option<Leaf<'t>>, JsonError> {
-        let is_integer = array::is_integer(raw);
-        if is_integer && let Ok(int) = raw.parse() {
-            return Ok(Some(Leaf::Int(int)));
-        }
-        let (attribute, number) = (name.to_owned(), shortened(raw));
-        let error = match is_integer {
-            true => JsonError::IntegerOutOfRange { attribute, number },
-            false => JsonError::FloatOutOfRange { attribute, number },
+        let (attribute, number) = (|| name.to_owned(), || shortened(raw));
+        let out_of_range = || match array::is_integer(raw) {
+            true => JsonError::IntegerOutOfRange { attribute: attribute(), number: number() },
+            false => JsonError::FloatOutOfRange { attribute: attribute(), number: number() },
         };
-        match raw.parse::<f64>() {
-            Ok(float) if float.is_finite() => {
-                if is_integer {
-                    self.report(JsonWarning::large_integer(name, raw, float), error)?;
+        Ok(match digits::read(raw) {
+            Reading::Whole(ValueRef::Int(int)) => Some(Leaf::Int(int)),
+            Reading::Whole(float) => float.as_f64().map(Leaf::Float),
+            Reading::Rounded(float) => {
+                if array::is_integer(raw) {
+                    self.keep_in_payload(name, "it does not fit in 64 bits and is rounded", out_of_range())?;
                 }
-                Ok(Some(Leaf::Float(float)))
+                self.fields.needs_payload = true;
+                Some(Leaf::Float(float))
             }
-            Ok(_) | Err(_) => {
-                self.report(JsonWarning::large_number(name, raw), error)?;
-                Ok(None)
+            Reading::OutOfRange => {
+                self.keep_in_payload(name, "the number is out of range", out_of_range())?;
+                self.fields.hidden.push(attribute());
+                None
             }
-        }
+        })
     }
 }
+
+const HAS_SURROGATE: &str = "it contains an unpaired surrogate";
 
 /// Returns the bytes that an attribute counts towards [`Limit::AttributeData`].
 fn encoded_size(name: &str, value: ValueRef<'_>) -> usize {
@@ -511,14 +503,16 @@ fn shortened(number: &str) -> String {
 #[derive(Default)]
 struct Fields<'t> {
     leaves: Vec<(Cow<'t, str>, Leaf<'t>)>,
-    /// Fields that produce no attribute of their own name: objects, arrays, nulls and dropped values.
+    /// Fields that produce no attribute of their own name: objects, arrays, nulls and hidden values.
     valueless: Vec<Cow<'t, str>>,
     /// The attribute names and texts of arrays. A document has its arrays among the leaves instead.
     arrays: Vec<(String, String)>,
     warnings: Vec<JsonWarning>,
     /// The structure of a document.
     steps: Vec<Step<'t>>,
-    /// Whether an array has lost a value that the text of a document would keep.
+    /// The names of the values that cannot be attributes, and need markers beside a payload.
+    hidden: Vec<String>,
+    /// Whether the text has a value or a digit that the attributes lack.
     needs_payload: bool,
 }
 

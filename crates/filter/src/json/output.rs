@@ -2,8 +2,8 @@
 
 use super::array::{self, Parsed, push_json};
 use super::hidden::is_marker;
-use super::shape;
-use crate::{Event, RawText, RawValue as Scalar, ValueRef};
+use super::{Shown, shape};
+use crate::{Event, Limit, RawText, RawValue as Scalar, ValueRef};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::ser::{CompactFormatter, Formatter};
 use serde_json::value::RawValue;
@@ -16,6 +16,9 @@ impl Event {
     /// Serialises the attributes as one flat JSON object. Arrays are JSON arrays under their dotted names, and the
     /// [shape](Event::SHAPE) and the [markers](Event::HIDDEN) are omitted. Timestamps use RFC 3339, floats use the
     /// shortest form that round-trips, and NaN and infinities become null.
+    ///
+    /// The object also has what the publisher left to the payload: the other fields of a large document, the digits of a
+    /// rounded number, and the text of a long message.
     pub fn to_json(&self) -> String {
         let mut json = Vec::new();
         self.write_json(&mut json);
@@ -26,6 +29,12 @@ impl Event {
     /// Appends the result of [`Event::to_json`] to a buffer. This is faster than serialising the event with serde_json,
     /// and gives the same bytes.
     pub fn write_json(&self, out: &mut Vec<u8>) {
+        let supplement = self.supplement();
+        if !supplement.is_empty() {
+            // Its values are valid JSON, and writing to memory cannot fail.
+            let _ = self.serialize_shown(&self.shown(&supplement), &mut serde_json::Serializer::new(out));
+            return;
+        }
         // One pass over all names and strings usually shows that each can be copied as it is.
         let is_plain = !needs_escapes(self.text());
         out.reserve(self.text().len() + TYPICAL_MEMBER_BYTES * self.attribute_count() + RawText::PADDED_BYTES);
@@ -79,7 +88,9 @@ impl Event {
     pub fn to_document(&self) -> String {
         shape::restore(self, "").or_else(|| compact_object(&self.payload())).unwrap_or_else(|| {
             let mut document = String::new();
-            self.write_nested(&self.visible_attributes(), "", &mut document);
+            let supplement = self.supplement();
+            let all = self.shown(&supplement);
+            self.write_nested(&all, &all, "", &mut document);
             document
         })
     }
@@ -97,12 +108,15 @@ impl Event {
         Some((name, array::checked(value.as_str()?)?))
     }
 
-    /// Writes sorted attributes, whose names start with `prefix`, as an object. The length of names bounds the depth.
-    fn write_nested(&self, mut attributes: &[(&str, ValueRef<'_>)], prefix: &str, out: &mut String) {
+    /// Writes some of `all` values, whose names start with `prefix`, as an object. The length of names bounds the depth.
+    fn write_nested(&self, all: &[Named<'_>], mut attributes: &[Named<'_>], prefix: &str, out: &mut String) {
+        let has = |name: &str| all.binary_search_by_key(&name, |&(name, _)| name).is_ok();
         out.push('{');
         while let Some(&(name, value)) = attributes.first() {
-            let is_free = |object: &&str| self.get(object).or(self.get(&array::attribute_name(object))).is_none();
-            let object = name[prefix.len()..].find('.').map(|dot| &name[..prefix.len() + dot]).filter(is_free);
+            let is_free = |object: &&str| !has(object) && !has(&array::attribute_name(object));
+            let dot = name[prefix.len()..].find('.').map(|dot| prefix.len() + dot);
+            let object =
+                dot.filter(|dot| *dot < Limit::AttributeName.default_maximum()).map(|dot| &name[..dot]).filter(is_free);
             let mut count = 1;
             if let Some(object) = object {
                 let inner = &name[..=object.len()];
@@ -111,20 +125,41 @@ impl Event {
                 // A dead letter has the shape of its original under a prefix.
                 match shape::restore(self, inner) {
                     Some(original) => out.push_str(&original),
-                    None => self.write_nested(&attributes[..count], inner, out),
+                    None => self.write_nested(all, &attributes[..count], inner, out),
                 }
-            } else if let Some((name, text)) = self.as_array(name, value) {
+            } else if let Shown::Attribute(value) = value
+                && let Some((name, text)) = self.as_array(name, value)
+            {
                 push_key(out, &name[prefix.len()..]);
                 out.push_str(&text);
             } else {
                 push_key(out, &name[prefix.len()..]);
-                push_value(out, value);
+                match value {
+                    Shown::Attribute(value) => push_value(out, value),
+                    Shown::Json(json) => out.push_str(json),
+                }
             }
             attributes = &attributes[count..];
         }
         out.push('}');
     }
+
+    fn serialize_shown<S: Serializer>(&self, values: &[Named<'_>], serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(values.len()))?;
+        for &(name, value) in values {
+            match value {
+                Shown::Json(json) => map.serialize_entry(name, &Parsed(json))?,
+                Shown::Attribute(value) => match self.as_array(name, value) {
+                    Some((name, text)) => map.serialize_entry(name, &Parsed(&text))?,
+                    None => map.serialize_entry(name, &value)?,
+                },
+            }
+        }
+        map.end()
+    }
 }
+
+type Named<'a> = (&'a str, Shown<'a>);
 
 /// The loop has no early exit, so that the compiler can vectorise it.
 fn needs_escapes(text: &[u8]) -> bool {
@@ -179,22 +214,14 @@ fn compact_object(bytes: &[u8]) -> Option<String> {
     json.starts_with('{').then(|| array::tokens(json).collect())
 }
 
-/// Serialises the attributes as a flat map without the payload, like [`Event::to_json`]. Binary formats get the event's
+/// Serialises the values as a flat map, like [`Event::to_json`]. Binary formats get the event's
 /// wire encoding.
 impl Serialize for Event {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
             return serializer.serialize_bytes(self.as_bytes());
         }
-        let attributes = self.visible_attributes();
-        let mut map = serializer.serialize_map(Some(attributes.len()))?;
-        for (name, value) in attributes {
-            match self.as_array(name, value) {
-                Some((name, text)) => map.serialize_entry(name, &Parsed(&text))?,
-                None => map.serialize_entry(name, &value)?,
-            }
-        }
-        map.end()
+        self.serialize_shown(&self.shown(&self.supplement()), serializer)
     }
 }
 

@@ -281,7 +281,7 @@ fn areas_agree_with_the_reference() {
     let position = |x: i32, y: i32| format!(r#"{{"x":{x},"y":{y},"p":[{x},{y}]}}"#);
     let grid = (-7..12).flat_map(|x| (-36..36).map(move |y| position(5 * x, y)));
     let texts = grid.chain([r#"{"y":3}"#, r#"{"x":3,"y":"a"}"#].map(String::from));
-    let events: Vec<_> = texts.map(|text| crate::JsonReader::default().read(&text).unwrap().0).collect();
+    let events: Vec<_> = texts.map(|text| crate::JsonReader::default().read(&text).unwrap()).collect();
     let (outer, hole, island, overlapping) =
         (star(900, 0.0, 30.0), star(300, 0.0, 15.0), star(5, 0.0, 4.0), star(9, 40.0, 12.0));
     for position in ["y, x", "p[1], p[0]"] {

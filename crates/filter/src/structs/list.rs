@@ -24,7 +24,7 @@ impl<'a> List<'a> {
             self.elements.push(',');
         }
         self.elements.push_str(&serde_json::to_string(element).map_err(ConvertError::from_json)?);
-        Limits::default().check(Limit::AttributeData, self.elements.len()).map_err(ConvertError::new)
+        Limits::default().check(Limit::Payload, self.elements.len()).map_err(ConvertError::new)
     }
 }
 

@@ -9,8 +9,8 @@ mod list;
 mod ser;
 
 use crate::json::array;
-use crate::{Event, EventBuilder, EventError, Limits, Timestamp, Value};
-use de::Field;
+use crate::{Event, EventBuilder, EventError, JsonEvents, JsonReader, Limits, Timestamp, Value};
+use de::{Field, Source};
 use list::JsonText;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::Serialize;
@@ -75,10 +75,13 @@ impl From<EventError> for ConvertError {
 }
 
 impl Event {
-    /// Creates an event without a payload from the fields of a struct or the entries of a map. Nested values are
+    /// Creates an event from the fields of a struct or the entries of a map. Nested values are
     /// flattened to dotted names. An enum is represented by the name of its variant, and the variant's fields are
     /// nested under that name. A list, tuple or set becomes an [array](Event::array), in which NaN and infinities are
     /// null.
+    ///
+    /// If attributes cannot hold the value, as with a long text or an integer beyond `i64`, its JSON becomes the payload.
+    /// Filters and [`Event::deserialize`] read it from there.
     ///
     /// ```
     /// use enroute_filter::{Event, Timestamp};
@@ -108,21 +111,34 @@ impl Event {
     /// ```
     ///
     /// # Errors
-    /// Fails if a field is a byte array, an integer does not fit in an `i64`, or a limit is exceeded.
+    /// Fails if a field is a byte array, or the value has more than 1 MiB of JSON.
     pub fn from_serialize<T: Serialize + ?Sized>(value: &T) -> Result<Event, ConvertError> {
-        let mut event = Event::builder();
-        value.serialize(Slot::root(&mut event))?;
-        Ok(event.build()?)
+        let mut collected = Collected::default();
+        value.serialize(Slot::root(&mut collected))?;
+        let attributes = &collected.event.attributes;
+        let mut borrowed = Vec::from_iter(attributes.iter().map(|(name, value)| (name.as_str(), value.as_ref())));
+        match Event::encode(&mut borrowed, &[], &Limits::default()) {
+            Ok(event) if collected.overflow.is_none() => return Ok(event),
+            Ok(_) | Err(EventError::Limit(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let times =
+            attributes.iter().filter(|(_, value)| matches!(value, Value::Time(_))).map(|(name, _)| name.clone());
+        let mut reader = JsonEvents::new(JsonReader { times: times.collect(), ..JsonReader::default() });
+        let json = serde_json::to_string(value).map_err(ConvertError::from_json)?;
+        Ok(reader.read(&json).map_err(ConvertError::new)?.event)
     }
 
-    /// Deserialises the attributes into a struct or another map-like type, ignoring unknown attributes. A nested struct
-    /// counts as missing if the event has none of its fields, so give it `#[serde(default)]` if all are optional.
+    /// Deserialises the values that [`Event::to_json`] shows into a struct or another map-like type, ignoring unknown
+    /// ones. A nested struct counts as missing if the event has none of its fields, so give it `#[serde(default)]` if
+    /// all are optional. A string that only the payload has cannot be borrowed.
     ///
     /// # Errors
     /// Returns a [`ConvertError`] that names the missing or mistyped attribute.
     pub fn deserialize<'e, T: Deserialize<'e>>(&'e self) -> Result<T, ConvertError> {
-        let attributes = self.visible_attributes();
-        T::deserialize(Field::event(&attributes))
+        let supplement = self.supplement();
+        let source = Source(str::from_utf8(self.text()).unwrap_or_default());
+        T::deserialize(Field::event(&self.shown(&supplement), source))
     }
 }
 
@@ -148,9 +164,12 @@ impl<'de> Visitor<'de> for EventVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Event, A::Error> {
-        let mut event = Event::builder();
-        Slot::root(&mut event).visit_map(map)?;
-        event.build().map_err(serde::de::Error::custom)
+        let mut collected = Collected::default();
+        Slot::root(&mut collected).visit_map(map)?;
+        match collected.overflow {
+            Some(value) => Err(serde::de::Error::custom(format!("{value} does not fit in a signed 64-bit integer"))),
+            None => collected.event.build().map_err(serde::de::Error::custom),
+        }
     }
 
     fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Event, E> {
@@ -162,28 +181,35 @@ impl<'de> Visitor<'de> for EventVisitor {
     }
 }
 
+#[derive(Default)]
+struct Collected {
+    event: EventBuilder,
+    /// The first integer that no attribute can hold.
+    overflow: Option<String>,
+}
+
 /// The destination of a value: a named attribute, or the event itself.
 struct Slot<'a> {
     name: Option<String>,
-    event: &'a mut EventBuilder,
+    collected: &'a mut Collected,
     /// Whether an integer is a [`Timestamp`].
     is_time: bool,
 }
 
 impl<'a> Slot<'a> {
-    fn root(event: &'a mut EventBuilder) -> Slot<'a> {
-        Slot { name: None, event, is_time: false }
+    fn root(collected: &'a mut Collected) -> Slot<'a> {
+        Slot { name: None, collected, is_time: false }
     }
 
     /// Returns the slot of a nested field.
     fn field(&mut self, key: &str) -> Slot<'_> {
         let name = self.name.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name}.{key}"));
-        Slot { name: Some(name), event: self.event, is_time: false }
+        Slot { name: Some(name), collected: self.collected, is_time: false }
     }
 
     fn put<E: serde::de::Error>(self, value: impl Into<Value>) -> Result<(), E> {
         let name = self.name.ok_or_else(|| E::custom("only a struct or a map can be converted to an event"))?;
-        self.event.attributes.push((name, value.into()));
+        self.collected.event.attributes.push((name, value.into()));
         Ok(())
     }
 
@@ -194,8 +220,10 @@ impl<'a> Slot<'a> {
     }
 
     fn put_integer<E: serde::de::Error>(self, value: impl TryInto<i64> + Copy + Display) -> Result<(), E> {
-        let integer =
-            value.try_into().map_err(|_| E::custom(format_args!("{value} does not fit in a signed 64-bit integer")))?;
+        let integer = value.try_into().unwrap_or_else(|_| {
+            self.collected.overflow.get_or_insert_with(|| value.to_string());
+            i64::MAX
+        });
         if self.is_time { self.put(Timestamp(integer)) } else { self.put(integer) }
     }
 }

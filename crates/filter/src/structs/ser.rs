@@ -1,9 +1,9 @@
 //! Serialises structs into attributes.
 
 use super::list::List;
-use super::{ConvertError, Slot};
+use super::{Collected, ConvertError, Slot};
+use crate::Value;
 use crate::timestamp::NEWTYPE_NAME;
-use crate::{Event, Value};
 use serde::ser::{Serialize, SerializeMap, SerializeStruct, SerializeStructVariant, Serializer};
 
 impl Slot<'_> {
@@ -148,9 +148,9 @@ impl SerializeMap for Fields<'_> {
     type Error = ConvertError;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), ConvertError> {
-        let mut named = Event::builder();
+        let mut named = Collected::default();
         key.serialize(Slot::root(&mut named).field("key"))?;
-        let Some((_, Value::String(key))) = named.attributes.pop() else {
+        let Some((_, Value::String(key))) = named.event.attributes.pop() else {
             return refuse("map keys must be strings");
         };
         self.key = key;

@@ -82,6 +82,26 @@ proptest! {
 }
 
 #[test]
+fn what_attributes_cannot_hold_travels_in_the_payload() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Report<'a> {
+        host: &'a str,
+        at: Timestamp,
+        ids: (u64, Vec<u32>),
+        id: u64,
+        balance: i128,
+        trace: String,
+    }
+    for (id, balance, length) in [(u64::MAX - 58, 1, 1), (1, i128::MIN, 1), (1, 1, 40_000), (u64::MAX, 1, 100_000)] {
+        let ids = (id, (0..length).collect());
+        let report = Report { host: "a", at: Timestamp(1), ids, id, balance, trace: "x\n".repeat(length as usize) };
+        let event = Event::from_serialize(&report).unwrap();
+        assert!(event.deserialize::<Report<'_>>().unwrap() == report, "{id} {length}");
+        assert_eq!(event.get("at"), Some(crate::ValueRef::Time(report.at)));
+    }
+}
+
+#[test]
 fn errors_name_the_attribute() {
     #[derive(Serialize)]
     struct Bad<T> {
@@ -93,8 +113,6 @@ fn errors_name_the_attribute() {
     assert_eq!(error([BTreeMap::from([((1, 2), 3)])]), r#""outer.inner": key must be a string"#);
     let deep = (0..70).fold(serde_json::Value::Null, |inner, _| serde_json::Value::Array(vec![inner]));
     assert!(error(deep).starts_with(r#""outer.inner": limit nesting exceeded"#));
-    assert_eq!(error(u64::MAX), r#""outer.inner": 18446744073709551615 does not fit in a signed 64-bit integer"#);
-    assert_eq!(error(i128::MIN), format!(r#""outer.inner": {} does not fit in a signed 64-bit integer"#, i128::MIN));
     let early = std::time::UNIX_EPOCH - std::time::Duration::from_secs(1);
     assert_eq!(error(early), r#""outer.inner": SystemTime must be later than UNIX_EPOCH"#, "what others say");
     assert_eq!(

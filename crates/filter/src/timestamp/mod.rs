@@ -5,11 +5,13 @@ mod serialize;
 
 pub(crate) use serialize::NEWTYPE_NAME;
 
+use jiff::civil::Date;
 use std::fmt;
 use std::str::FromStr;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-const SECONDS_PER_DAY: i64 = 86_400;
+/// Later and earlier years are far out of range. The calendar repeats after 400 years, so this is a multiple of that.
+const MAX_YEAR: i64 = 8_000;
 /// The start of the year 10000, in seconds since the epoch.
 const YEAR_10000: i128 = 253_402_300_800;
 
@@ -66,13 +68,12 @@ impl FromStr for Timestamp {
         let offset = cursor.zone()?;
         // ISO 8601 calls midnight at the end of a day 24:00; a leap second is :60.
         let is_time = (hour < 24 && minute < 60 && second <= 60) || (hour, minute, second, nanosecond) == (24, 0, 0, 0);
-        if !is_time || !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
-            return Err(TimestampError::NoSuchTime);
-        }
+        let year = if year.abs() > MAX_YEAR { year.signum() * MAX_YEAR + year % 400 } else { year };
+        let date = Date::new(year as i16, month as i8, day as i8).ok().filter(|_| is_time);
+        let midnight = date.ok_or(TimestampError::NoSuchTime)?.duration_since(Date::constant(1970, 1, 1));
         // A leap second maps to the start of the next second, without its decimals.
         let nanosecond = if second == 60 { 0 } else { nanosecond };
-        let seconds =
-            days_since_epoch(year, month, day) * SECONDS_PER_DAY + hour * 3600 + minute * 60 + second - offset;
+        let seconds = midnight.as_secs() + hour * 3600 + minute * 60 + second - offset;
         Ok(Timestamp::at(i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanosecond)))
     }
 }
@@ -125,17 +126,8 @@ fn reads_as_date(digits: &str) -> bool {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.div_euclid(NANOS_PER_SECOND as i64);
-        let nanosecond = self.0.rem_euclid(NANOS_PER_SECOND as i64);
-        let (year, month, day) = civil_date(seconds.div_euclid(SECONDS_PER_DAY));
-        let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
-        let (hour, minute, second) = (second_of_day / 3600, second_of_day / 60 % 60, second_of_day % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
-        if nanosecond != 0 {
-            let decimals = format!("{nanosecond:09}");
-            write!(f, ".{}", decimals.trim_end_matches('0'))?;
-        }
-        f.write_str("Z")
+        // The range of `jiff` includes ours. A new formatter keeps a precision from cutting the decimals.
+        write!(f, "{}", jiff::Timestamp::from_nanosecond(self.0.into()).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -213,39 +205,6 @@ impl Cursor<'_> {
         let seconds = hours * 3600 + minutes * 60;
         Ok(if sign == b'-' { -seconds } else { seconds })
     }
-}
-
-fn days_in_month(year: i64, month: i64) -> i64 {
-    match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Returns the days from 1970-01-01 to a Gregorian date. Years are counted from March, so that the leap day comes last.
-/// An era of 400 years has 146,097 days.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
-}
-
-/// The inverse of [`days_since_epoch`]: year, month, day.
-fn civil_date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -353,15 +312,6 @@ mod tests {
             ["", "-", "a", "20130101", "20130101.0", "NaN", "inf", "1e999", "--5", "1.2.3", "0x10", "1_000", "٣"]
         {
             assert_eq!(Timestamp::from_epoch(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn dates_round_trip() {
-        for day in -110_000..110_000 {
-            let (year, month, of_month) = civil_date(day);
-            assert_eq!(days_since_epoch(year, month, of_month), day);
-            assert!((1..=days_in_month(year, month)).contains(&of_month));
         }
     }
 }

@@ -59,8 +59,8 @@ fn the_payload_keeps_what_attributes_would_lose() {
         (format!(r#""a":["{long}"],"b":"{}","topic":"{long}""#, &long[..60_000]), &["b", "k"], "topic"),
     ] {
         let text = format!(r#"{{{members},"k":true}}"#);
-        let JsonEvent { event, warnings, left_out, .. } = read(&text);
-        assert_eq!((names(&event), left_out), (visible.to_vec(), 0), "{text}");
+        let JsonEvent { event, warnings, .. } = read(&text);
+        assert_eq!(names(&event), visible, "{text}");
         assert_eq!(warnings.iter().map(|warning| warning.attribute()).collect::<Vec<_>>(), [hidden]);
         assert_eq!((event.to_document(), event.payload()), (text.clone(), text.clone().into()));
         let strict = JsonReader { times: vec!["t".to_owned()], strict: true, ..JsonReader::default() };
@@ -178,16 +178,16 @@ proptest! {
         prop_assert_eq!(&event.to_document(), &text);
         prop_assert_eq!(event.has_shape(), event.payload().is_empty());
         // Filters see the same attributes with and without the shape.
-        if event.has_shape() && let Ok((flat, _)) = JsonReader::default().read(&text) {
+        if event.has_shape() && let Ok(flat) = JsonReader::default().read(&text) {
             prop_assert!(event.attributes().filter(|(name, _)| *name != Event::SHAPE).eq(flat.attributes()));
         }
     }
 
     #[test]
     fn flat_events_survive_both_outputs(text in objects()) {
-        if let Ok((event, _)) = JsonReader::default().read(&text) && !event.has_shape() {
+        if let Ok(event) = JsonReader::default().read(&text) && !event.has_shape() && event.payload().is_empty() {
             for output in [event.to_json(), event.to_document()] {
-                prop_assert_eq!(&JsonReader::default().read(&output).unwrap().0, &event);
+                prop_assert_eq!(&JsonReader::default().read(&output).unwrap(), &event);
             }
         }
     }

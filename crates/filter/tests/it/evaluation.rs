@@ -15,7 +15,7 @@ fn the_table_of_truth_values() {
     let reader = JsonReader { times: vec!["start".to_owned(), "end".to_owned()], ..JsonReader::default() };
     for line in include_str!("../../testdata/matches.txt").lines().filter(|line| !line.starts_with('#')) {
         let [text, document, expected] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
-        let (event, _) = reader.read(document).unwrap();
+        let event = reader.read(document).unwrap();
         for (filter, value) in [(parse(text), "true"), (parse(&format!("NOT ({text})")), "false")] {
             assert_eq!(filter.matches(&event), expected == value, "{line}");
             assert!(expected != value || filter.without_new_tests_or_differences().matches(&event), "{line}");

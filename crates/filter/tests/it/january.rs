@@ -29,8 +29,8 @@ fn every_line_is_an_event_and_the_six_filters_count_as_expected() {
     let mut counts = [0; FILTERS.len()];
     let mut events = 0;
     for line in lines() {
-        let (event, arrays) = reader.read(&line).unwrap();
-        assert_eq!(arrays, 0);
+        let event = reader.read(&line).unwrap();
+        assert!(event.payload().is_empty());
         assert!((13..=26).contains(&event.attribute_count()), "{event:?}");
         for ((filter, expression), count) in filters.iter().zip(&mut counts) {
             let matches = filter.matches(&event);
@@ -47,8 +47,8 @@ fn every_line_is_an_event_and_the_six_filters_count_as_expected() {
 fn every_line_round_trips() {
     let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
     for line in lines() {
-        let (event, _) = reader.read(&line).unwrap();
+        let event = reader.read(&line).unwrap();
         assert_eq!(Event::from_bytes(event.as_bytes().clone(), &Limits::default()).unwrap(), event);
-        assert_eq!(reader.read(&event.to_json()).unwrap().0, event);
+        assert_eq!(reader.read(&event.to_json()).unwrap(), event);
     }
 }

@@ -6,13 +6,13 @@ use enroute_filter::{
 use enroute_testkit::size;
 use proptest::prelude::*;
 
-fn read(text: &str) -> Result<(Event, usize), JsonError> {
+fn read(text: &str) -> Result<Event, JsonError> {
     JsonReader::default().read(text)
 }
 
 #[track_caller]
 fn attributes(text: &str, expected: &[(&str, Value)]) {
-    let (event, _) = read(text).unwrap();
+    let event = read(text).unwrap();
     let found: Vec<_> = event.attributes().map(|(name, value)| (name, value.to_value())).collect();
     assert_eq!(found, expected, "{text}");
 }
@@ -51,10 +51,10 @@ fn arrays_are_stored_in_one_spelling() {
     let text = r#"{"a": [1, [2e0, -0, -0.0], {"z": "\u00e9\/\u000a", "\u0061": null}], "b": {"c": [ ]}, "d": 1}"#;
     let a = r#"[1,[2.0,0,-0.0],{"z":"é/\n","a":null}]"#;
     attributes(text, &[("a[]", Value::from(a)), ("b.c[]", Value::from("[]")), ("d", Value::Int(1))]);
-    let (event, dropped) = JsonReader { strict: true, ..JsonReader::default() }.read(text).unwrap();
-    assert_eq!((event.to_json(), dropped), (format!(r#"{{"a":{a},"b.c":[],"d":1}}"#), 0));
+    let event = JsonReader { strict: true, ..JsonReader::default() }.read(text).unwrap();
+    assert_eq!(event.to_json(), format!(r#"{{"a":{a},"b.c":[],"d":1}}"#));
     let large = r#"{"a":[18446744073709551615,-123456789012345678901234567890]}"#;
-    assert_eq!(read(large).unwrap().0.to_json(), large);
+    assert_eq!(read(large).unwrap().to_json(), large);
 }
 
 #[test]
@@ -65,11 +65,12 @@ fn arrays_never_displace_scalars() {
         (format!(r#""s":"{string}","#), format!(r#"["{long}"]"#)),
         (many, "[1,2]".to_owned()),
         (r#""long[]":"text","#.to_owned(), "[]".to_owned()),
-        (String::new(), "[NaN]".to_owned()),
     ] {
         let text = format!(r#"{{{scalars}"long":{array},"short":[]}}"#);
-        let expected = read(&format!(r#"{{{scalars}"short":[]}}"#)).unwrap().0;
-        assert_eq!(read(&text).unwrap(), (expected, 1));
+        let expected = read(&format!(r#"{{{scalars}"short":[]}}"#)).unwrap();
+        let event = read(&text).unwrap();
+        assert!(event.array("long").is_none() && event.payload() == text);
+        assert!(expected.attributes().all(|(name, value)| event.expanded().get(name) == Some(value)));
         let error = JsonReader { strict: true, ..JsonReader::default() }.read(&text).unwrap_err();
         assert!(error.to_string().contains("\"long\""), "{error}");
     }
@@ -166,18 +167,19 @@ fn non_objects_are_rejected() {
         refused(text, r#"expected a value ("text", a number, true, false, null, {…} or […]) at line 2 column "#);
     }
     refused("{\"\":1}", "empty name");
+    refused(r#"{"x":[NaN]}"#, "not a finite number");
 }
 
 #[test]
 fn times_are_read_where_asked() {
     let reader = JsonReader { times: vec!["t".to_owned(), "a.t".to_owned()], ..JsonReader::default() };
-    let (event, _) = reader
+    let event = reader
         .read(r#"{"t":"1970-01-01T00:00:01Z","a":{"t":"1970-01-01T01:00:00+01:00"},"u":"1970-01-01T00:00:01Z"}"#)
         .unwrap();
     assert_eq!(event.get("t"), Some(ValueRef::Time(Timestamp(1_000_000_000))));
     assert_eq!(event.get("a.t"), Some(ValueRef::Time(Timestamp(0))));
     assert_eq!(event.get("u"), Some(ValueRef::String("1970-01-01T00:00:01Z")));
-    assert_eq!(reader.read(r#"{"t":5}"#).unwrap().0.get("t"), Some(ValueRef::Int(5)));
+    assert_eq!(reader.read(r#"{"t":5}"#).unwrap().get("t"), Some(ValueRef::Int(5)));
     assert!(matches!(reader.read(r#"{"t":"today"}"#), Err(JsonError::Time { attribute, .. }) if attribute == "t"));
 }
 
@@ -193,7 +195,7 @@ fn limits_hold() {
     assert!(read(&"{\"a\":".repeat(100_000)).is_err());
     assert!(read(&format!("{{\"a\":{}", "[".repeat(100_000))).is_err());
     let arrays = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
-    assert_eq!(read(&arrays(63)).unwrap().0.to_json(), arrays(63));
+    assert_eq!(read(&arrays(63)).unwrap().to_json(), arrays(63));
     refused(&arrays(64), "limit nesting");
     refused(&arrays(100_000), "limit nesting");
 
@@ -206,7 +208,8 @@ fn limits_hold() {
     assert_eq!(limit(r#"{"a":{"b":1}}"#), None);
     assert_eq!(limit(r#"{"a":{"bc":1}}"#), Some(Limit::AttributeName));
     assert_eq!(limit(r#"{"a":1,"b":2}"#), Some(Limit::Attributes));
-    refused(&format!("{{\"a\":\"{}\"}}", "x".repeat(1 << 20)), "attribute_data");
+    refused(&format!("{{\"a\":\"{}\"}}", "x".repeat(1 << 19)), "attribute_data");
+    refused(&format!("{{\"a\":\"{}\"}}", "x".repeat(1 << 20)), "limit payload");
 }
 
 #[test]
@@ -249,16 +252,16 @@ proptest! {
         let builder = values.into_iter().fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value));
         let event = builder.build().unwrap();
         let reader = JsonReader { times, ..JsonReader::default() };
-        prop_assert_eq!(reader.read(&event.to_json()).unwrap().0, event);
+        prop_assert_eq!(reader.read(&event.to_json()).unwrap(), event);
     }
 
     #[test]
     fn any_text_is_an_event_or_an_error(text in "[{}\\[\\],:\"\\\\a.\\-0-9eu ]{0,40}") {
-        if let Ok((event, _)) = read(&text) {
-            prop_assert_eq!(read(&event.to_json()).unwrap().0, event);
+        if let Ok(event) = read(&text) {
+            prop_assert_eq!(read(&event.to_json()).unwrap(), event);
         }
-        if let Ok((event, _)) = read(&format!("{{\"a\":{text}}}")) {
-            prop_assert_eq!(read(&event.to_json()).unwrap().0, event);
+        if let Ok(event) = read(&format!("{{\"a\":{text}}}")) {
+            prop_assert_eq!(read(&event.to_json()).unwrap(), event);
         }
     }
 }
@@ -273,6 +276,9 @@ fn repaired(times: &[&str], text: &str) -> (String, Vec<String>) {
 
 #[test]
 fn unrepresentable_values_only_warn() {
+    let in_payload = |cause: &str| {
+        format!(r#"filters cannot see the exact value of "x": {cause}; the whole document is sent as the payload"#)
+    };
     for (text, event, warning) in [
         (r#"{"a":1,"x":NaN}"#, r#"{"a":1}"#, r#""x" is NaN and was dropped: JSON numbers must be finite"#),
         (
@@ -280,17 +286,13 @@ fn unrepresentable_values_only_warn() {
             r#"{"s":"é NaN"}"#,
             r#""o.x" is -Infinity and was dropped: JSON numbers must be finite"#,
         ),
-        (r#"{"x":1e999}"#, "{}", r#""x": number 1e999 is out of range and was dropped"#),
+        (r#"{"x":1e999}"#, r#"{"x":"1e999"}"#, &*in_payload("the number is out of range")),
         (
             r#"{"x":18446744073709551615}"#,
-            r#"{"x":1.8446744073709552e+19}"#,
-            r#""x": integer 18446744073709551615 does not fit in 64 bits and was rounded to 1.8446744073709552e19; write it as a string to keep all digits"#,
+            r#"{"x":18446744073709551615}"#,
+            &in_payload("it does not fit in 64 bits and is rounded"),
         ),
-        (
-            r#"{"x":"cut \ud83d"}"#,
-            "{\"x\":\"cut \u{FFFD}\"}",
-            r#""x" contains an unpaired surrogate, which was replaced"#,
-        ),
+        (r#"{"x":"cut \ud83d"}"#, "{\"x\":\"cut \u{FFFD}\"}", &in_payload("it contains an unpaired surrogate")),
         (
             r#"{"x":[1,NaN],"a":1}"#,
             r#"{"a":1,"x":[1,null]}"#,
@@ -320,13 +322,39 @@ fn unrepresentable_values_only_warn() {
         }
     }
     let long = format!("{{\"a\":1,\"{}\":2,\"body\":\"{}\"}}", "n".repeat(300), "b".repeat(70_000));
-    assert_eq!(JsonEvents::new(JsonReader::default()).read(&long).unwrap().left_out, 2);
     let (event, warnings) = repaired(&[], &long);
-    assert_eq!(event, r#"{"a":1}"#);
-    assert!(
-        warnings[0].contains("nnn…\" ") && warnings[1].starts_with("\"body\" was dropped: its 70000"),
-        "{warnings:?}"
-    );
+    let parse = |json: &str| serde_json::from_str::<serde_json::Value>(json).unwrap();
+    assert_eq!(parse(&event), parse(&long));
+    assert!(matches!(&warnings[..], [only] if only.contains("nnn…\": the name is too long")), "{warnings:?}");
+}
+
+#[test]
+fn only_a_record_with_a_rounded_number_needs_its_text() {
+    let whole = ["1.10", "1e3", "0.1", "0.30000000000000004", "[0.10000000000000001,18446744073709551557]"];
+    let rounded = ["12345678901234567.89", "1.000000000000000001", "1e-400", r#"[{"y":1.000000000000000001}]"#];
+    for strict in [false, true] {
+        let mut events = JsonEvents::new(JsonReader { strict, ..JsonReader::default() });
+        // The later rounds take the fast path.
+        for number in whole.iter().chain(&rounded).cycle().take(90) {
+            let text = format!(r#"{{"x":{number}}}"#);
+            for read in [events.read(&text).unwrap(), events.read_document(&text).unwrap()] {
+                assert_eq!(
+                    (read.event.payload().is_empty(), read.warnings),
+                    (whole.contains(number), vec![]),
+                    "{text}"
+                );
+                assert!(whole.contains(number) || [read.event.to_json(), read.event.to_document()] == [&*text; 2]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_reader_can_require_times() {
+    let reader = JsonReader { times: vec!["t".to_owned()], requires_times: true, ..JsonReader::default() };
+    let accepts = |value: &str| JsonEvents::new(reader.clone()).read(&format!(r#"{{"t":{value}}}"#)).is_ok();
+    assert!(["null", r#""""#, "1357020000", r#""9999-12-31T23:59:59Z""#].into_iter().all(accepts));
+    assert!(!["20260101", r#""2026-01-01T10:00:00""#, r#""noon""#, "true"].into_iter().any(accepts));
 }
 
 #[test]
@@ -354,7 +382,7 @@ fn warnings_are_not_repeated() {
     let text = r#"{"here":0,"text":"noon","a":NaN,"b":NaN}"#;
     assert_eq!(events.read(text).unwrap().warnings.len(), 3);
     let again = events.read(text).unwrap();
-    assert_eq!((again.warnings, again.left_out), (vec![], 2));
+    assert_eq!(again.warnings, []);
     assert_eq!(
         events.unread_times(),
         [JsonWarning::TimeNever("text".to_owned()), JsonWarning::TimeNowhere("nowhere".to_owned())]

@@ -26,7 +26,11 @@ fn the_size_of_a_document_changes_no_answer() {
         let element = with_readings(readings, &format!(r#""lines": ["{text}", "l\u0061st"], "level": 3"#));
         let members = format!(r#""device": "plc-7", "user": {{"notes": "{text}end"}}, "logs": [{element}]"#);
         let text = with_readings(readings, &members);
-        for event in [Event::from_document(&text).unwrap(), message(&text)] {
+        for event in [
+            Event::from_document(&text).unwrap(),
+            message(&text),
+            JsonEvents::new(JsonReader::default()).read(&text).unwrap().event,
+        ] {
             assert_eq!(event.hidden_warning(), None);
             for filter in [
                 "device = 'plc-7' AND other IS NULL",

@@ -31,6 +31,7 @@ fn a_bad_field_costs_no_other_its_attribute() {
     for (payload, json, marked) in cases {
         let (event, warning) = read(payload);
         let expected = (json, marked, marked.is_empty());
+        let event = event.with_payload(&[], &Limits::default()).unwrap();
         assert_eq!((&*event.to_json(), &*markers(&event), warning.is_none()), expected, "{}", payload.escape_ascii());
     }
 }
@@ -44,8 +45,8 @@ fn every_field_is_an_attribute_or_is_marked() {
         let members: String = (0..count).map(|n| format!(r#""r{n}":"{}","#, "x".repeat(length))).collect();
         let text = format!(r#"{{{members}"device":"plc-7"}}"#);
         assert!(read(text.as_bytes()).0.get("device").is_some(), "{count} of {length}");
-        let flat = JsonEvents::new(JsonReader::default()).read(&text).map(|it| it.with_text(text.as_bytes()).unwrap());
-        for event in [read(text.as_bytes()).0, Event::from_document(&text).unwrap()].into_iter().chain(flat) {
+        let flat = JsonEvents::new(JsonReader::default()).read(&text).unwrap().event;
+        for event in [read(text.as_bytes()).0, Event::from_document(&text).unwrap(), flat] {
             let has = |name: &str| event.get(name).is_some();
             let missing: Vec<_> = (0..count).map(|n| format!("r{n}")).filter(|name| !has(name)).collect();
             assert!((has("device") && missing.is_empty()) == markers(&event).is_empty(), "{count} of {length}");
@@ -66,6 +67,20 @@ fn a_wide_document_keeps_its_shortest_fields() {
         let released = (0..1_023).fold(Event::builder().attribute("co2", 5), |all, n| all.attribute(name(n), 1));
         assert_eq!(event.without_markers(), released.payload(text).build().unwrap());
     }
+}
+
+#[test]
+fn output_has_a_long_text_unless_filters_take_it_for_a_document() {
+    let message = |attribute: &str, payload: &str| {
+        let event = Event::builder().attribute("topic.l1", "a").attribute(attribute, false).payload(payload.to_owned());
+        serde_json::from_str::<serde_json::Value>(&event.build().unwrap().to_json()).unwrap()
+    };
+    for text in ["", "[", "{\""].map(|start| start.to_owned() + &"x".repeat(9_000)) {
+        assert!(message("other", &text)["value"] == text && message("value", &text)["payload.value"] == text);
+        assert_eq!(message("enroute.hidden.other", &text), serde_json::json!({"topic.l1": "a"}));
+    }
+    let unnamed = JsonEvents::new(JsonReader::default()).read(r#"{"":1,"a":2}"#).unwrap().event;
+    assert_eq!(unnamed.to_json(), r#"{"":1,"a":2}"#);
 }
 
 proptest! {

@@ -411,7 +411,7 @@ fn refused_messages(mqtt: &Mqtt) -> Family {
     Family::new("refused_messages", help, true, [(String::new(), mqtt.refused_messages() as f64)])
 }
 
-fn refused_input(refusals: &HttpRefusals) -> [Family; 3] {
+fn refused_input(refusals: &HttpRefusals) -> [Family; 2] {
     [
         (
             "http_refused_requests",
@@ -419,7 +419,6 @@ fn refused_input(refusals: &HttpRefusals) -> [Family; 3] {
             &refusals.requests,
         ),
         ("http_refused_records", "Records that were skipped, or that made an HTTP request fail.", &refusals.records),
-        ("http_dropped_values", "Values of HTTP records that their events could not hold.", &refusals.values),
     ]
     .map(|(name, help, tally)| Family::new(name, help, true, [(String::new(), tally.count() as f64)]))
 }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_client_core::TraceContext;
 use enroute_client_core::conversion::{MessageOptions, clearing_mark, is_empty_message, is_reserved};
-use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
+use enroute_filter::{Event, Limits, PayloadFields, RawValue, Value, ValueRef};
 use enroute_types::attribute::{MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -136,7 +136,7 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
     for (name, text) in others.user {
         let is_free = !name.is_empty() && name.len() < 256 && !is_reserved(&name);
         if is_free && taken.insert(name.clone()) {
-            attributes.push((name, payload::value(&text)));
+            attributes.push((name, PayloadFields::exact_scalar(&text)));
         }
     }
     Ok(())
@@ -271,6 +271,8 @@ mod tests {
 
     #[test]
     fn the_fast_path_gives_the_same_events() {
+        // The reader leaves its first payloads to the general path.
+        messages().for_each(|publish| drop(plain_event(&publish)));
         let converted: Vec<_> = messages().filter_map(|publish| Some((plain_event(&publish)?, publish))).collect();
         assert!(converted.len() >= 60, "{}", converted.len());
         for (event, publish) in converted {

@@ -16,10 +16,10 @@ pub(crate) fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
     packed
 }
 
-/// Returns the numbers of refused requests, refused records and dropped values.
-pub(crate) async fn counters(site: &Site) -> [usize; 3] {
+/// Returns the numbers of refused requests and refused records.
+pub(crate) async fn counters(site: &Site) -> [usize; 2] {
     let metrics = site.call("GET /metrics", "", "").await.body;
-    ["refused_requests", "refused_records", "dropped_values"].map(|name| {
+    ["refused_requests", "refused_records"].map(|name| {
         let prefix = format!("enroute_http_{name}_total ");
         metrics.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
     })
@@ -29,11 +29,9 @@ pub(crate) async fn counters(site: &Site) -> [usize; 3] {
 async fn an_invalid_record_is_skipped_or_ends_the_request_and_is_counted() {
     let site = Site::start().await;
     let client = everything(&site).await;
-    let wide = format!("{{{}\"z\":1}}", (0..1_100).map(|n| format!("\"a{n}\":1,")).collect::<String>());
     let long = json!({"a": "x".repeat(1 << 20)}).to_string();
     let contradictory = r#"{"topic":"a","topic.l1":"b"}"#;
-    let texts =
-        [r#"{"a":1,"a":2}"#, r#"{"":1}"#, "null", "Traceback", r#"{"a":"#, r#"{"a":"x"#, contradictory, &wide, &long];
+    let texts = [r#"{"a":1,"a":2}"#, "null", "Traceback", r#"{"a":"#, r#"{"a":"x"#, contradictory, &long];
     for (round, invalid) in (1..).zip(texts.map(str::as_bytes).into_iter().chain([&b"{\"a\":\"\xfc\"}"[..]])) {
         let body = [b"{\"n\":1}\n", invalid, b"\n{\"n\":3}\n"].concat();
         let failed = site.call("POST /v1/events", "", body.clone()).await.json();
@@ -44,7 +42,7 @@ async fn an_invalid_record_is_skipped_or_ends_the_request_and_is_counted() {
         for n in [1, 1, 3] {
             assert_eq!(next(&client).await, json!({"n": n}).to_string());
         }
-        assert_eq!(counters(&site).await, [round, 2 * round, 0]);
+        assert_eq!(counters(&site).await, [round, 2 * round]);
     }
 }
 
@@ -77,21 +75,23 @@ async fn a_valid_record_is_never_skipped() {
     assert_eq!(site.call(SKIP, "", gzip("{}")).await.status, 415);
     assert_eq!(site.call(&format!("{SKIP}&each=a"), "", r#"{"a":[{} {}]}"#).await.status, 400);
     assert_eq!(site.call("POST /v1/events?invalid=ignore", "", "{}").await.problem(), "parameter_value");
-    assert_eq!(counters(&site).await, [5, 2, 0]);
+    assert_eq!(counters(&site).await, [5, 2]);
     site.node.shutdown().await;
     assert_eq!(site.call(SKIP, "", "{}").await.status, 503);
 }
 
 #[tokio::test]
-async fn a_wrapped_batch_is_unwrapped_or_its_loss_is_counted() {
+async fn a_wrapped_batch_is_unwrapped_or_kept_whole() {
     let site = Site::start().await;
     let group = json!({"records": vec![json!({"text": "x".repeat(10_000)}); 60]});
     let wrapped = json!({"groups": [group, group]}).to_string();
     let answer = site.call("POST /v1/events?each=groups.records", GZIP, gzip(wrapped)).await;
-    assert_eq!((answer.json()["published"].as_u64(), counters(&site).await), (Some(120), [0, 0, 0]));
-    assert!(site.call("POST /v1/events", "", format!("{group}{group}")).await.body.contains("each=ARRAY"));
+    assert_eq!((answer.json()["published"].as_u64(), counters(&site).await), (Some(120), [0, 0]));
+    let client = everything(&site).await;
+    assert_eq!(site.call("POST /v1/events", "", group.to_string()).await.json().get("warnings"), None);
+    assert!(serde_json::from_str::<serde_json::Value>(&next(&client).await).unwrap() == group);
     assert!(site.call("POST /v1/events?each=record", "", group.to_string()).await.body.contains("no array"));
-    assert_eq!(counters(&site).await, [1, 1, 2]);
+    assert_eq!(counters(&site).await, [1, 1]);
 }
 
 #[tokio::test]

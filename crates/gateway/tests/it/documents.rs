@@ -70,6 +70,7 @@ async fn filters_read_a_long_array_from_the_payload() {
     let headers = "ce-specversion: 1.0\nce-id: 1\nce-source: /a\nce-type: t";
     let structured = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t","data":{data}}}"#);
     for (line, headers, body) in [
+        ("POST /v1/events", "", data.clone()),
         ("POST /v1/events?payload", "", data.clone()),
         ("POST /v1/events?document", "", data.clone()),
         ("POST /v1/events?document&payload", "", data.clone()),
@@ -79,9 +80,7 @@ async fn filters_read_a_long_array_from_the_payload() {
         ("POST /v1/events", "content-type: application/cloudevents-batch+json", format!("[{structured}]")),
     ] {
         let answer = site.call(line, headers, body).await.json();
-        // Only a flat event is meant to have all its values in attributes.
-        let names_array = answer["warnings"][0].as_str().map(|it| it.contains(r#""long""#));
-        assert_eq!(names_array, line.ends_with("?payload").then_some(true), "{line}: {answer}");
+        assert_eq!(answer.get("warnings"), None, "{line}");
         let expected = format!(r#""document":{data},"payload":{}"#, json!(data));
         assert!(content(&mut stream).await == expected, "{line} {headers}");
     }

@@ -71,7 +71,7 @@ async fn only_invalid_records_are_rejected_and_long_ones_stay_whole() {
     let long = soon(client.next()).await.unwrap().event;
     assert!(Filter::parse("service.name = 'shop' AND body LIKE '%end'").unwrap().matches(&long));
     assert!(next(&client).await.contains("cut \u{fffd}"));
-    assert_eq!(counters(&site).await, [0, 3, 0]);
+    assert_eq!(counters(&site).await, [0, 3]);
 }
 
 #[tokio::test]

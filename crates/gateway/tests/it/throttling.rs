@@ -61,7 +61,7 @@ async fn one_of_several_parallel_requests_is_admitted_and_the_others_publish_not
     let refused = Vec::from_iter(answers.iter().filter(|answer| answer.status != 200));
     assert_eq!(refused.len(), 7);
     assert!(refused.iter().all(|answer| (900..1_000).contains(&retry_after(answer))), "{refused:?}");
-    assert_eq!(counters(&site).await, [7, 0, 0]);
+    assert_eq!(counters(&site).await, [7, 0]);
 
     assert_eq!(export(&site, BOB, 1_000..1_001).await.status, 200);
     for n in 0..=1_000 {
@@ -87,7 +87,7 @@ async fn a_request_waits_out_a_short_debt_and_publishes_nothing_if_its_sender_ha
     for n in 0..4 {
         assert_eq!(soon(client.next()).await.unwrap().event.to_json(), json!({"n": n}).to_string());
     }
-    assert_eq!(counters(&site).await, [0, 0, 0]);
+    assert_eq!(counters(&site).await, [0, 0]);
 }
 
 #[tokio::test]

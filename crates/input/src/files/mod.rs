@@ -1,6 +1,7 @@
 //! Reads the records of a file or pipe, for `enroute pub` and for netsim's `replay`: JSON objects or the rows of a
 //! table, in UTF-8 or UTF-16, plain or gzip-compressed.
 
+mod delimiter;
 mod json;
 mod numbers;
 mod preamble;
@@ -11,11 +12,13 @@ mod table;
 mod text;
 mod unsupported;
 
+pub use delimiter::parse_delimiter;
 pub use json::EACH_HINT;
 pub use numbers::Decimal;
 pub use preamble::declared_delimiter;
 pub use records::{Format, Record, RecordOptions, Records};
-pub use source::{GZIP_MAGIC, Reader, Source};
+pub use rows::split_table;
+pub use source::{Reader, Source};
 
 use source::sniff;
 use std::io;

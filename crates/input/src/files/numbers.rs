@@ -71,6 +71,9 @@ fn number(cell: &str, point: char) -> Option<Cow<'_, str>> {
     if point != '.' && cell.contains('.') {
         return None;
     }
+    // An integer with a plus sign may be a telephone number.
+    let unsigned = cell.strip_prefix('+').filter(|rest| !rest.starts_with('-') && rest.contains([point, 'e', 'E']));
+    let cell = unsigned.unwrap_or(cell);
     let mut number = Cow::Borrowed(cell);
     if point != '.' && cell.contains(point) {
         number = cell.replace(point, ".").into();
@@ -103,6 +106,9 @@ mod tests {
             ("0,123", None, Some("0.123")),
             ("1234,567", None, Some("1234.567")),
             ("1,2,3", None, None),
+            ("+2.50E+00", Some("2.50E+00"), None),
+            ("+2,5", None, Some("2.5")),
+            ("+4930123", None, None),
             ("31.01.2013", None, None),
         ] {
             assert_eq!(Notation::Given(Decimal::Point).number(cell).as_deref(), point, "{cell}");

@@ -3,12 +3,12 @@
 use super::InputError;
 use super::json::JsonRecords;
 use super::numbers::Decimal;
-use super::rows::{Row, Rows};
-use super::{Source, Text, sniff};
+use super::{Source, delimiter, sniff};
 use super::{table::Table, unsupported};
 use clap::ValueEnum;
 use enroute_filter::JsonScanner;
 use std::io;
+use std::path::Path;
 
 /// An input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,10 +26,24 @@ pub enum Format {
 pub struct RecordOptions {
     /// The format, which is detected by default.
     pub format: Option<Format>,
+    /// The delimiter of a table, which is detected by default.
+    pub delimiter: Option<u8>,
+    /// Whether the name of the file ends in `.tsv`.
+    pub is_tsv_file: bool,
+    /// The columns with timestamps, in which a cell such as `NA` is missing.
+    pub times: Vec<String>,
     /// The decimal separator of a table, which is detected by default.
     pub decimal: Option<Decimal>,
     /// The name of the array whose elements are the records.
     pub each: Option<String>,
+}
+
+impl RecordOptions {
+    /// Returns the options that the name of a file implies.
+    pub fn of_file(path: Option<&Path>) -> RecordOptions {
+        let name = path.map(|path| path.to_string_lossy().to_lowercase()).unwrap_or_default();
+        RecordOptions { is_tsv_file: name.trim_end_matches(".gz").ends_with(".tsv"), ..RecordOptions::default() }
+    }
 }
 
 /// The text of one event.
@@ -62,15 +76,25 @@ impl Records {
     pub fn begin(source: &mut Source, options: &RecordOptions) -> Result<Records, InputError> {
         let failed = |error| InputError::new("cannot read the input").because(error);
         let (head, text) = sniff(source.text()?, identifies_format).map_err(failed)?;
-        if let Some(refusal) = unsupported::refusal(&head) {
+        if let Some(refusal) = unsupported::refusal(&source.head, &head) {
             return Err(refusal);
         }
         let delimiter = match options.format {
+            Some(Format::Json) if options.delimiter.is_some() => {
+                return Err(InputError::new("--delimiter needs a table, but the format is JSON"));
+            }
             Some(Format::Json) => None,
-            Some(Format::Csv) => Some(delimiter(&head, b",;|").unwrap_or(b',')),
+            _ if options.delimiter.is_some() => options.delimiter,
+            Some(Format::Csv) => Some(delimiter::detect(&head, b",;|")?.unwrap_or(b',')),
             Some(Format::Tsv) => Some(b'\t'),
+            None if options.is_tsv_file
+                && let Some(tab) = delimiter::detect(&head, b"\t")? =>
+            {
+                Some(tab)
+            }
             None if begins_like_json(&head) => None,
-            None => match delimiter(&head, b",;|\t") {
+            None if options.is_tsv_file => Some(delimiter::of_single_column(&head)?),
+            None => match delimiter::detect(&head, b",;|\t")? {
                 None if source.is_file()
                     && !head.trim_ascii().is_empty()
                     && !head.split(|&byte| byte == b'\n').any(begins_like_json) =>
@@ -82,7 +106,7 @@ impl Records {
         };
         match (delimiter, &options.each) {
             (Some(_), Some(_)) => Err(InputError::new("--each needs JSON, but the input is a table")),
-            (Some(delimiter), None) => Table::begin(source, head, text, delimiter, options.decimal)
+            (Some(delimiter), None) => Table::begin(source, head, text, delimiter, options)
                 .map(|table| Records(Layout::Table(Box::new(table)))),
             (None, each) => Ok(Records(Layout::Json(Box::new(JsonRecords::new(text, each.clone()))))),
         }
@@ -114,43 +138,6 @@ fn begins_like_json(text: &[u8]) -> bool {
     matches!(text.trim_ascii_start(), [b'{' | b'[' | JsonScanner::RECORD_SEPARATOR, ..])
 }
 
-/// Detects the delimiter that splits the first two rows into the largest equal number of cells. A single row must look
-/// like a header. Returns `None` if the input is not a table.
-fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
-    if let Some(declared) = super::preamble::declared_delimiter(head) {
-        return Some(declared);
-    }
-    let cells = |&delimiter: &u8| {
-        let mut rows = Rows::new(Text::from_bytes(head), delimiter);
-        let mut next = || {
-            rows.next(&mut || ())
-                .unwrap_or(false)
-                .then(|| (rows.row.cells().len(), has_names(&rows.row), is_log_or_json_line(&rows.row)))
-        };
-        let (header, has_names, is_log_or_json_line) = next()?;
-        let is_table = next().map_or(has_names, |(first, ..)| first == header);
-        (is_table && !is_log_or_json_line && header > 1).then_some((header, delimiter))
-    };
-    // Ties go to the first delimiter.
-    known.iter().rev().filter_map(cells).max_by_key(|&(count, _)| count).map(|(_, delimiter)| delimiter)
-}
-
-/// Whether all cells look like column names, and not like values, pairs such as `a=1`, or prose with a space after each
-/// comma.
-fn has_names(row: &Row) -> bool {
-    row.cells().all(|cell| {
-        let cell = String::from_utf8_lossy(cell);
-        !cell.contains(['=', ':']) && cell.chars().next().is_none_or(|first| first.is_alphabetic() || first == '_')
-    })
-}
-
-/// Whether a row is a log line that starts with a time, or the tail of a JSON object, and therefore not a header.
-fn is_log_or_json_line(row: &Row) -> bool {
-    let first = row.cells().next().map(String::from_utf8_lossy).unwrap_or_default();
-    let begins_with_time = first.starts_with(|first: char| first.is_ascii_digit()) && first.contains(':');
-    begins_with_time || row.original.windows(2).any(|pair| pair == b"\":")
-}
-
 fn unknown(head: &[u8]) -> InputError {
     if let Some(hint) = super::preamble::title_hint(head) {
         return InputError::new("the input does not start with JSON or with the header of a table").hint(hint);
@@ -162,21 +149,4 @@ fn unknown(head: &[u8]) -> InputError {
         line.trim_end()
     ))
     .hint("use --format json, csv or tsv to override the detection")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn log_lines_and_partial_json_are_not_tables() {
-        for (text, expected) in [
-            ("name,delay\nUA1,5\n", Some(b',')),
-            ("station;00:00;01:00\nA;5;6\n", Some(b';')),
-            ("2026-12-24 20:00:00,123 INFO start\n2026-12-24 20:00:01,456 WARN disk full\n", None),
-            ("1\",\"b\":2}\n{\"a\":\"1\",\"b\":2}\n", None),
-        ] {
-            assert_eq!(delimiter(text.as_bytes(), b",;|\t"), expected, "{text}");
-        }
-    }
 }

@@ -1,14 +1,12 @@
 //! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
 
-use super::InputError;
-use crate::Gunzip;
-use encoding_rs::{UTF_16BE, UTF_16LE};
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use super::{BUFFER_BYTES, InputError};
+use crate::{Decoder, Gunzip};
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
 
 /// The first bytes of a gzip file.
-pub const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The most bytes that format detection reads.
 const MAX_SNIFF_BYTES: usize = 64 << 10;
@@ -21,6 +19,8 @@ pub struct Source {
     file: File,
     /// The start offset, if the input is seekable.
     start: Option<u64>,
+    /// The first bytes before they are decoded, once they have been read.
+    pub(super) head: Vec<u8>,
 }
 
 impl Source {
@@ -28,7 +28,7 @@ impl Source {
     pub fn new(mut file: File) -> Source {
         let is_file = file.metadata().is_ok_and(|metadata| metadata.is_file());
         let start = if is_file { file.stream_position().ok() } else { None };
-        Source { file, start }
+        Source { file, start, head: Vec::new() }
     }
 
     /// Whether the input can be read more than once.
@@ -42,14 +42,14 @@ impl Source {
         if let Some(start) = self.start {
             self.file.seek(SeekFrom::Start(start)).map_err(failed)?;
         }
-        let mut reader: Reader = Box::new(self.file.try_clone().map_err(failed)?);
-        loop {
-            let (head, whole) = sniff(reader, |head| head.len() >= 4 || head.contains(&b'\n')).map_err(failed)?;
-            if !head.starts_with(&GZIP_MAGIC) {
-                return Ok(decode(&head, whole));
-            }
-            reader = Box::new(Gunzip::new(BufReader::new(whole)));
+        let begin = |reader: Reader| sniff(reader, |head| head.len() >= 4 || head.contains(&b'\n')).map_err(failed);
+        let (mut head, mut whole) = begin(Box::new(self.file.try_clone().map_err(failed)?))?;
+        if head.starts_with(&GZIP_MAGIC) {
+            (head, whole) = begin(Box::new(Gunzip::new(BufReader::new(whole))))?;
         }
+        self.head = head;
+        let bytes = BufReader::with_capacity(BUFFER_BYTES, whole);
+        Ok(Box::new(Decoded { bytes, decoder: Some(Decoder::default()), text: Cursor::default() }))
     }
 }
 
@@ -70,17 +70,30 @@ pub(super) fn sniff(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::R
     Ok((head, Box::new(whole)))
 }
 
-/// Decodes the input to UTF-8 if its first bytes indicate UTF-16.
-fn decode(head: &[u8], whole: Reader) -> Reader {
-    let encoding = match head {
-        // UTF-16 without a byte-order mark. JSON and tables start with ASCII characters.
-        [1..=0xfe, 0, 1..=0xff, 0, ..] => Some(UTF_16LE),
-        [0, 1..=0xff, 0, 1..=0xff, ..] => Some(UTF_16BE),
-        // The decoder detects a byte-order mark itself.
-        _ => None,
-    };
-    let decoder = DecodeReaderBytesBuilder::new().encoding(encoding).utf8_passthru(true).strip_bom(true).build(whole);
-    Box::new(decoder)
+/// The output of a [`Decoder`].
+struct Decoded {
+    bytes: BufReader<Reader>,
+    /// `None` after the end.
+    decoder: Option<Decoder>,
+    text: Cursor<Vec<u8>>,
+}
+
+impl Read for Decoded {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.text.fill_buf()?.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let chunk = self.bytes.fill_buf()?;
+            let length = chunk.len();
+            self.text.set_position(0);
+            self.text.get_mut().clear();
+            let decoded = decoder.decode(chunk, length == 0, self.text.get_mut());
+            decoded.map_err(|error| io::Error::new(ErrorKind::InvalidData, format!("{error}; save it as UTF-8")))?;
+            self.bytes.consume(length);
+            self.decoder.take_if(|_| length == 0);
+        }
+        self.text.read(buffer)
+    }
 }
 
 #[cfg(test)]
@@ -104,7 +117,7 @@ mod tests {
         let directory = enroute_testkit::TempDir::new("input");
         let mut file = File::create_new(directory.join("input")).unwrap();
         file.write_all(bytes).unwrap();
-        let mut source = Source { file, start: Some(0) };
+        let mut source = Source { file, start: Some(0), head: Vec::new() };
         let mut texts = Vec::new();
         // A second read must return the same text.
         for _ in 0..2 {
@@ -128,8 +141,6 @@ mod tests {
             marked.clone().into(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(TEXT, u16::to_le_bytes),
-            utf16(TEXT, u16::to_be_bytes),
             gzip(TEXT.as_bytes()),
             gzip(&utf16(&marked, u16::to_le_bytes)),
             padded,
@@ -138,6 +149,14 @@ mod tests {
             assert_eq!(read(&form).as_deref(), Ok(TEXT), "form {number}");
         }
         assert_eq!(read(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn other_encodings_are_refused_by_name() {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert!(read(&utf16("{}", to_bytes)).unwrap_err().contains("UTF-16 without a byte-order mark"));
+        }
+        assert!(read(&gzip(&gzip(b"{}"))).unwrap_err().contains("gzip"));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use super::InputError;
 use super::numbers::{Decimal, Notation};
 use super::preamble::{declared_delimiter, title_hint};
-use super::records::{Record, Warnings};
+use super::records::{Record, RecordOptions, Warnings};
 use super::rows::Rows;
 use super::{NOT_UTF8, Reader, Source, Text};
 use std::borrow::Cow;
@@ -13,6 +13,10 @@ use std::io::{self, Cursor};
 
 /// Common spellings of a missing value. In a text column, only the first two count as missing.
 const MISSING: [&str; 7] = ["", "\\N", "NA", "N/A", "NaN", "NULL", "None"];
+/// Those of them that are also words. They are missing only beside numbers, booleans or times.
+const WORDS: [&str; 3] = ["NA", "N/A", "None"];
+/// The name of a first column that has values but no heading, as pandas and R write their row labels.
+const FIRST_COLUMN: &str = "column1";
 
 pub(super) struct Table {
     rows: Rows,
@@ -26,12 +30,16 @@ pub(super) struct Table {
 
 #[derive(Default)]
 struct Column {
-    /// A column with an empty name is dropped.
+    /// It is empty only if the first rows have no value.
     name: String,
     kind: Kind,
     /// The number of numeric or boolean cells.
     typed: u64,
     texts: u64,
+    words: u64,
+    /// Whether the reading of one of the [`WORDS`] has been reported.
+    has_warned_of_word: bool,
+    is_time: bool,
     /// Whether a type mismatch has been reported.
     has_warned_of_type: bool,
     /// Whether the guess of a decimal comma has been reported.
@@ -63,7 +71,7 @@ impl Table {
         head: Vec<u8>,
         text: Reader,
         delimiter: u8,
-        decimal: Option<Decimal>,
+        options: &RecordOptions,
     ) -> Result<Table, InputError> {
         let has_directive = declared_delimiter(&head).is_some();
         let rows = |text: Reader| {
@@ -76,12 +84,15 @@ impl Table {
         // The last row of `head` may be incomplete.
         let length = head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1);
         let first_rows = || -> Reader { Box::new(Cursor::new(head[..length].to_vec())) };
-        let notation = match decimal {
+        let notation = match options.decimal {
             Some(decimal) => Notation::Given(decimal),
             None => Notation::Guessed(guess_decimal(rows(first_rows())?, delimiter).map_err(failed)?),
         };
         let (sample, text) = if source.is_file() { (text, None) } else { (first_rows(), Some(text)) };
-        let (columns, warnings) = columns(rows(sample)?, notation, source.is_file()).map_err(failed)?;
+        let (mut columns, warnings) = columns(rows(sample)?, notation, source.is_file()).map_err(failed)?;
+        for column in &mut columns {
+            column.is_time = options.times.contains(&column.name);
+        }
         let text = text.map_or_else(|| source.text(), Ok)?;
         let mut table = Table::of(rows(text)?, columns, notation, warnings)?;
         table.check_header(&head)?;
@@ -97,19 +108,21 @@ impl Table {
 
     /// Checks that the header has unique column names.
     fn check_header(&mut self, head: &[u8]) -> Result<(), InputError> {
+        if let Some(first) = self.columns.first_mut().filter(|it| it.name.is_empty() && it.kind != Kind::Unknown) {
+            first.name = FIRST_COLUMN.to_owned();
+            self.warnings
+                .push((self.rows.row.line, format!("the first column has no name, and is called {FIRST_COLUMN:?}")));
+        }
         let mut names = HashSet::new();
         for (number, column) in self.columns.iter().enumerate() {
             let name = column.name.as_str();
-            if name.is_empty() && column.kind != Kind::Unknown && number > 0 {
+            if name.is_empty() && column.kind != Kind::Unknown {
                 let hint = title_hint(head).unwrap_or_else(|| "give the column a name in the header row".to_owned());
                 return Err(InputError::new(format!("column {} has values but no name", number + 1)).hint(hint));
             }
             if !name.is_empty() && !names.insert(name) {
                 return Err(InputError::new(format!("two columns are named {name:?}")).hint("rename one of them"));
             }
-        }
-        if self.columns.first().is_some_and(|column| column.name.is_empty() && column.kind != Kind::Unknown) {
-            self.warnings.push((self.rows.row.line, "dropped the first column because it has no name".to_owned()));
         }
         let is_number = |column: &Column| self.notation.number(&column.name).is_some();
         if self.columns.iter().all(|column| is_number(column) == (column.kind == Kind::Number))
@@ -151,8 +164,12 @@ impl Table {
         if row.cells().len() != columns.len() && !row.original.trim_ascii().is_empty() {
             return Err(format!("the row has {} cells, but the header has {}", row.cells().len(), columns.len()));
         }
-        for (cell, column) in row.cells().zip(columns) {
+        for (number, (cell, column)) in (1..).zip(row.cells().zip(columns)) {
             let cell = std::str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
+            // A pipe may have a value where its first rows had none.
+            if column.name.is_empty() && Kind::of(cell.trim(), self.notation) != Kind::Unknown {
+                column.name = format!("column{number}");
+            }
             let Some(value) = column.value(cell, self.notation, row.line, &mut self.warnings) else { continue };
             if self.json.len() > 1 {
                 self.json.push(',');
@@ -176,7 +193,10 @@ impl Column {
         warnings: &mut Warnings,
     ) -> Option<Cow<'c, str>> {
         let cell = cell.trim();
-        if self.name.is_empty() || MISSING[..2].contains(&cell) {
+        if self.name.is_empty()
+            || MISSING[..2].contains(&cell)
+            || self.is_time && Kind::of(cell, notation) == Kind::Unknown
+        {
             return None;
         }
         if self.kind == Kind::Text {
@@ -192,7 +212,15 @@ impl Column {
         match kind {
             // The JSON reader warns about NaN.
             Kind::Unknown if self.kind == Kind::Number && cell.eq_ignore_ascii_case("NaN") => Some("NaN".into()),
-            Kind::Unknown => None,
+            Kind::Unknown => {
+                if self.kind == Kind::Unknown && is_word(cell) && !std::mem::replace(&mut self.has_warned_of_word, true)
+                {
+                    let name = &self.name;
+                    warnings
+                        .push((line, format!("{name:?} is {cell:?} before any other value, and is read as missing")));
+                }
+                None
+            }
             Kind::Bool if kind == self.kind => Some(cell.to_ascii_lowercase().into()),
             Kind::Number if kind == self.kind => {
                 let number = notation.number(cell)?;
@@ -247,9 +275,11 @@ impl Kind {
 fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Vec<Column>, Warnings)> {
     let (mut columns, mut warnings) = (Vec::new(), Vec::new());
     if rows.next(&mut || ())? {
-        let name = |cell| String::from_utf8_lossy(cell).trim().to_owned();
-        let column = |cell| Column { name: name(cell), ..Column::default() };
-        columns.extend(rows.row.cells().map(column));
+        for cell in rows.row.cells() {
+            let name =
+                str::from_utf8(cell).map_err(|_| io::Error::other(format!("line {}: {NOT_UTF8}", rows.row.line)))?;
+            columns.push(Column { name: name.trim().to_owned(), ..Column::default() });
+        }
     }
     let mut first_texts = vec![None; columns.len()];
     while rows.next(&mut || ())? {
@@ -262,12 +292,16 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
             column.kind = column.kind.and(kind);
             column.typed += u64::from(matches!(kind, Kind::Bool | Kind::Number));
             column.texts += u64::from(kind == Kind::Text);
+            column.words += u64::from(kind == Kind::Unknown && is_word(cell.trim()));
             if kind == Kind::Text && first_text.is_none() {
                 *first_text = Some((rows.row.line, cell.trim().to_owned()));
             }
         }
     }
-    for (column, first_text) in columns.iter().zip(first_texts) {
+    for (column, first_text) in columns.iter_mut().zip(first_texts) {
+        if is_whole && column.kind == Kind::Unknown && column.words > 0 && !column.name.is_empty() {
+            column.kind = Kind::Text;
+        }
         if let Some((line, text)) = first_text
             && (column.typed > column.texts
                 || column.typed > 0 && is_integer(&text)
@@ -277,6 +311,10 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
         }
     }
     Ok((columns, warnings))
+}
+
+fn is_word(cell: &str) -> bool {
+    WORDS.iter().any(|word| cell.eq_ignore_ascii_case(word))
 }
 
 fn is_integer(text: &str) -> bool {
@@ -316,7 +354,13 @@ mod tests {
     fn read(text: &str, delimiter: u8, head: usize) -> Result<(Vec<String>, Vec<String>), String> {
         let reader = |text: &str| -> Reader { Box::new(Cursor::new(text.as_bytes().to_vec())) };
         let mut source = Source::new(File::open(if cfg!(windows) { "NUL" } else { "/dev/null" }).unwrap());
-        let table = Table::begin(&mut source, text.as_bytes()[..head].to_vec(), reader(text), delimiter, None);
+        let table = Table::begin(
+            &mut source,
+            text.as_bytes()[..head].to_vec(),
+            reader(text),
+            delimiter,
+            &RecordOptions::default(),
+        );
         let mut table = table.map_err(|failure| format!("{failure:?}"))?;
         let (mut objects, mut warnings) = (Vec::new(), Vec::new());
         while let Some(record) = table.next(&mut || ()).unwrap() {
@@ -423,7 +467,7 @@ mod tests {
         assert!(read("a,b,a\n1,2,3\n", b',', 12).unwrap_err().contains("two columns"));
         assert!(read("a,\"b\n1,2\n", b',', 9).unwrap_err().contains("the quote that opens in line 1 is never closed"));
         let (objects, warnings) = whole(",a,\n0,5,\n1,6,\n", b',');
-        assert_eq!(objects, [r#"2 {"a":5}"#, r#"3 {"a":6}"#]);
+        assert_eq!(objects, [r#"2 {"column1":0,"a":5}"#, r#"3 {"column1":1,"a":6}"#]);
         assert!(warnings.len() == 1 && warnings[0].contains("first column"), "{warnings:?}");
         let (_, warnings) = whole("x,12.8\ny,10.6\n", b',');
         assert!(warnings.len() == 1 && warnings[0].contains("used as the header"), "{warnings:?}");

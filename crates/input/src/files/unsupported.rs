@@ -21,10 +21,11 @@ const SAVE_AS_CSV: &str = "save the sheet as CSV, which `enroute pub` reads";
 /// Strings near the start of a zip archive that identify a spreadsheet.
 const SPREADSHEETS: [&[u8]; 3] = [b"[Content_Types].xml", b"xl/", b"opendocument.spreadsheet"];
 
-/// Returns the error for an input that starts with `head`, or `None` if it is text.
-pub(super) fn refusal(head: &[u8]) -> Option<InputError> {
+/// Returns the error for an input that starts with `head`, or `None` if it is text. `bytes` is its start before
+/// decoding.
+pub(super) fn refusal(bytes: &[u8], head: &[u8]) -> Option<InputError> {
     let holds = |part: &&[u8]| head.windows(part.len()).any(|window| window == *part);
-    let known = FORMATS.iter().find(|(magic, _, _)| head.starts_with(magic));
+    let known = FORMATS.iter().find(|(magic, _, _)| bytes.starts_with(magic));
     let (what, hint) = match known {
         Some((b"PK\x03\x04", _, _)) if SPREADSHEETS.iter().any(holds) => ("a spreadsheet", SAVE_AS_CSV),
         // The magic bytes of tar are in the first file's header.
@@ -55,9 +56,9 @@ mod tests {
             (&tar, "tar -xOf FILE"),
         ];
         for (head, hint) in cases {
-            let refusal = format!("{:?}", refusal(head));
+            let refusal = format!("{:?}", refusal(head, head));
             assert!(refusal.contains(hint), "{refusal}");
         }
-        assert!(refusal("{\"a\":\"é\"}\n".as_bytes()).is_none());
+        assert!(refusal(b"{", "{\"a\":\"é\"}\n".as_bytes()).is_none());
     }
 }

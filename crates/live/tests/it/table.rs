@@ -272,6 +272,27 @@ fn rows_of_large_documents_use_the_fields_of_the_payload() {
 }
 
 #[test]
+fn ids_that_round_to_one_float_are_different_rows_with_all_their_digits() {
+    let document = |id: u64| format!(r#"{{"id":{id},"note":null,"sum":12345678901234567.89}}"#);
+    let selected = |id: u64| format!(r#"{{"id":"{id}","sum":"12345678901234567.89"}}"#);
+    for (select, expected) in [(vec![], &document as &dyn Fn(u64) -> String), (vec!["sum"], &selected)] {
+        let query = Query::new("id = 1.8446744073709552e19".parse().unwrap()).select(select);
+        let mut pair = Pair::new(TableOptions::new(Filter::always(), "id"), query);
+        let ids = u64::MAX - 39..=u64::MAX;
+        ids.clone().for_each(|id| pair.put(&document(id)));
+        let row = |change: Change| if let Change::Enter(row) = change { Some(row) } else { None };
+        let mut rows = Vec::from_iter(
+            pair.changes_after(0)
+                .into_iter()
+                .filter_map(row)
+                .map(|row| (row.key.as_ref().as_str().unwrap().parse().unwrap(), row.attributes.to_document())),
+        );
+        rows.sort();
+        assert_eq!(rows, Vec::from_iter(ids.map(|id| (id, expected(id)))));
+    }
+}
+
+#[test]
 fn times_compare_as_times() {
     for (earlier, later) in [
         ("T10:00:00Z", "T10:00:00.25Z"),

@@ -62,7 +62,7 @@ use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_collections::{Directory, Order, hash_number, prefetch};
 use enroute_filter::keys::{Search, entries};
-use enroute_filter::{Conjunction, Event, Filter};
+use enroute_filter::{Conjunction, Event, Filter, Limits, PayloadFields, Read};
 pub(crate) use event::EventState;
 use event::Generations;
 pub(crate) use event::evaluator::Evaluator;
@@ -493,10 +493,27 @@ impl Enindex {
         out.order();
     }
 
-    /// Returns the event as filters see it. An empty index has no need to parse a payload.
+    /// Returns the event as the filters of this index see it.
     #[inline]
     fn expand<'e>(&self, event: &'e Event) -> Cow<'e, Event> {
-        if self.is_empty() { Cow::Borrowed(event) } else { event.expanded() }
+        if event.may_have_expansion() { self.expand_long(event) } else { Cow::Borrowed(event) }
+    }
+
+    #[inline(never)]
+    fn expand_long<'e>(&self, event: &'e Event) -> Cow<'e, Event> {
+        let reads = &self.sets.formulas.reads;
+        if !event.is_expandable() {
+            let text = PayloadFields::VALUE;
+            let reads_text = self.slots.attribute_number(text.into()).is_some() || reads.has_attribute(text);
+            return if reads_text { event.expanded() } else { Cow::Borrowed(event) };
+        }
+        match event.expanded_for(self.slots.names().map(Read::Attribute).chain(reads.iter())) {
+            // Each formula would otherwise search the payload again.
+            Cow::Borrowed(_) if !reads.is_empty() => {
+                event.with_payload(&[], &Limits::default()).map_or(Cow::Borrowed(event), Cow::Owned)
+            }
+            expanded => expanded,
+        }
     }
 
     /// Reads the event, and collects the rows that it may match.

@@ -113,17 +113,31 @@ fn tests_that_need_no_attribute_match_an_empty_event() {
 #[test]
 fn a_large_document_has_the_matches_of_a_small_one() {
     let mut random = Random(seed(50));
-    for size in [3, 700] {
+    for (size, events) in [(3, 40), (700, 40)].into_iter().chain([(1, 4); 40]) {
         let mut checked = CheckedIndex::default();
         for id in 0..size {
             checked.insert(id, id % 9, &random_filter(&mut random));
         }
-        for _ in 0..40 {
+        for _ in 0..events {
             let small = random_event(&mut random).to_document();
             // This member sorts first, so all others lie beyond the offsets of an ordinary event.
             let large = format!(r#"{{"!":"{}",{}"#, "x".repeat(70_000), &widened(&small)[1..]);
             let [expected, found] = [&small, &large].map(|text| checked.matches(&Event::from_document(text).unwrap()));
             assert_eq!(found, expected, "{small}");
         }
+    }
+}
+
+#[test]
+fn a_long_text_is_the_value_of_a_message() {
+    let mut checked = CheckedIndex::default();
+    let text = format!("{} disk full", "x".repeat(300));
+    let message = Event::builder().attribute("topic.l1", "log").payload(text).build().unwrap();
+    for (id, filter) in
+        (0..).zip(["value CONTAINS WORD 'full'", "COALESCE(value, '') SUFFIX 'full'", "LENGTH(value) > 300"])
+    {
+        checked.insert(id, id, &parse(filter));
+        assert_eq!(checked.matches(&message), [id], "{filter}");
+        checked.remove(id);
     }
 }

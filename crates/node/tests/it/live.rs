@@ -75,7 +75,7 @@ fn is_denied<T>(result: Result<T, ClientError>) -> bool {
 /// An ask and a page as events, without valid payloads.
 fn table_events() -> [Event; 2] {
     [r#"{"enroute.ask":"north"}"#, r#"{"enroute.table":"north","enroute.reader":0}"#]
-        .map(|json| enroute_filter::JsonReader::default().read(json).unwrap().0)
+        .map(|json| enroute_filter::JsonReader::default().read(json).unwrap())
 }
 
 #[tokio::test]

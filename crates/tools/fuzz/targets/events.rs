@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let reader = JsonReader { times: vec!["t".to_owned()], ..JsonReader::default() };
     if let Ok(text) = std::str::from_utf8(bytes)
-        && let Ok((event, _)) = reader.read(text)
+        && let Ok(event) = reader.read(text)
     {
         assert_eq!(Event::from_bytes(event.as_bytes().clone(), &limits).as_ref(), Ok(&event));
         assert!(reader.read(&event.to_json()).is_ok(), "{}", event.to_json());

@@ -25,7 +25,7 @@ pub fn match_cases() -> Vec<MatchCase> {
         MatchCase {
             name,
             filter: Filter::parse(filter).unwrap_or_else(|error| panic!("{line}: {error}")),
-            event: reader.read(event).unwrap_or_else(|error| panic!("{line}: {error}")).0,
+            event: reader.read(event).unwrap_or_else(|error| panic!("{line}: {error}")),
             matches: answer == "yes",
         }
     };

@@ -14,19 +14,19 @@ const SPEC_VERSION: &str = "specversion";
 
 /// Returns whether a [guarded](super::guard_publish) permission holds for an event's attributes and for its payload.
 pub fn may_publish(permission: &Filter, event: &Event) -> bool {
-    let seen = LazyCell::new(|| event.expanded());
+    let (seen, bytes) = (LazyCell::new(|| event.expanded()), LazyCell::new(|| event.payload()));
     let payload = LazyCell::new(|| {
-        let payload = Some(event.payload()).filter(|payload| !payload.is_empty())?;
+        let payload = Some(&**bytes).filter(|payload| !payload.is_empty())?;
         let mut names: Vec<&str> = permission.conjunctions().iter().flat_map(fields).chain([SPEC_VERSION]).collect();
         names.sort_unstable();
         names.dedup();
-        PayloadFields::read_only(&payload, &names)
+        PayloadFields::read_only(payload, &names)
             .or_else(|| Some(PayloadFields::of_scalar(event.get(RENAMED_VALUE)?.to_value())))
     });
     // The members of a body become attributes too, but cannot make it the data of a CloudEvent.
     let is_cloud_event = || {
         [SPEC_VERSION, "id", "source", "type"].iter().all(|name| matches!(event.get(name), Some(ValueRef::String(_))))
-            && payload.as_ref().is_none_or(|it| it.values.iter().all(|(name, _)| name != SPEC_VERSION))
+            && payload.as_ref().is_none_or(|it| it.values().all(|(name, _)| name != SPEC_VERSION))
     };
     permission.conjunctions().iter().filter(|conjunction| conjunction.matches(event)).any(|conjunction| {
         fields(conjunction).filter(|name| !is_envelope(name, event, is_cloud_event)).all(|name| {
@@ -50,32 +50,32 @@ fn is_envelope(name: &str, event: &Event, is_cloud_event: impl Fn() -> bool) -> 
 }
 
 /// Whether the tested attribute may be in a part of the payload that could not be read.
-fn may_hide(payload: &PayloadFields, tested: &str, event: &Event) -> bool {
+fn may_hide(payload: &PayloadFields<'_>, tested: &str, event: &Event) -> bool {
     let name = without_suffix(tested);
-    let is_related = |other: &String| other == name || is_below(other, name) || is_below(name, other);
+    let is_related = |(other, _): (&str, &str)| other == name || is_below(other, name) || is_below(name, other);
     // An escape could spell any key.
     let may_be_unread = || {
         let member = name.split('.').next().unwrap_or(name);
-        [&format!("\"{member}\""), &format!("\"{member}."), "\\u"].iter().any(|text| payload.unread.contains(text))
+        [&format!("\"{member}\""), &format!("\"{member}."), "\\u"].iter().any(|text| payload.unread().contains(text))
     };
     // A renamed field has another name in the payload, so only its marker shows that it is missing.
     let is_marked = || event.get(Event::HIDDEN).or(event.get(&Event::hidden_marker(name))).is_some();
-    payload.hidden.iter().any(is_related)
-        || !payload.unread.is_empty() && may_be_unread()
+    payload.hidden().any(is_related)
+        || !payload.unread().is_empty() && may_be_unread()
         || name.starts_with(PayloadFields::RENAMED) && event.get(tested).is_none() && is_marked()
 }
 
 /// Whether the conjunction permits each value that the payload has in the place of the tested attribute.
-fn agrees(payload: &PayloadFields, tested: &str, conjunction: &Conjunction, event: &Event) -> bool {
+fn agrees(payload: &PayloadFields<'_>, tested: &str, conjunction: &Conjunction, event: &Event) -> bool {
     let (name, attribute) = (without_suffix(tested), event.get(tested));
     let forbids_only_array = name != tested && attribute.is_none();
-    let is_replaced = attribute.is_some() && payload.values.iter().all(|(field, _)| field != tested);
+    let is_replaced = attribute.is_some() && payload.values().all(|(field, _)| field != tested);
     let is_in_expression =
         conjunction.formulas().iter().flat_map(|it| it.formula().attributes()).any(|it| **it == *tested);
     let constraint = conjunction.constraints().iter().find(|it| **it.attribute() == *tested && !is_in_expression);
-    payload.values.iter().all(|(field, value)| {
+    payload.values().all(|(field, value)| {
         let (seen, base) = (event.get(field), without_suffix(field));
-        let value = seen.and_then(|seen| convert(value.as_ref(), seen)).unwrap_or(value.as_ref());
+        let value = seen.and_then(|seen| convert(value, seen)).unwrap_or(value);
         if field == tested {
             return seen == Some(value) || constraint.is_some_and(|it| it.matches(Some(value)));
         }

@@ -193,7 +193,7 @@ fn a_number_that_becomes_null_in_an_array_is_hidden() {
     let mut reader = JsonEvents::new(JsonReader::default());
     for (card, is_hidden) in [("NaN", false), ("Infinity", true), ("1e999", true)] {
         let text = format!(r#"{{"items":[{{"n":NaN,"card":{card}}}]}}"#);
-        for event in [message(&[], &text), reader.read(&text).unwrap().with_text(text.as_bytes()).unwrap()] {
+        for event in [message(&[], &text), reader.read_as(&text, false, Some(text.as_bytes())).unwrap().event] {
             assert_eq!(event.has_hidden_values(), is_hidden, "{card}");
             assert_eq!(may_read_and_publish(NO_CARDS, &event), [!is_hidden; 2], "{card}");
             assert!(filter(NO_CARDS).matches(&event));

@@ -28,7 +28,7 @@ const MAX_EARLY_RANGES: usize = 131_072;
 
 /// The hash of an event's ordering key. Equal numbers hash alike, and events without the attribute have no order.
 fn hash_key(event: &Event, key: &str) -> Option<u64> {
-    Some(match event.expanded().get(key)? {
+    event.read_key(key, |value| match value {
         ValueRef::String(text) => xxh3_64(text.as_bytes()),
         ValueRef::Float(number) if number as i64 as f64 == number => xxh3_64(&(number as i64).to_le_bytes()),
         ValueRef::Int(number) => xxh3_64(&number.to_le_bytes()),

@@ -165,10 +165,17 @@ fn a_summary_stays_small_when_every_event_has_new_names() {
 }
 
 #[test]
-fn a_summary_has_the_fields_of_a_large_document() {
+fn a_summary_excludes_only_what_no_payload_may_supply() {
     let summary = summary_of([published(&Event::from_document(&widened(r#"{"device":"plc-7"}"#)).unwrap())]);
     assert!(may_need("device = 'plc-7' AND enroute.hidden IS NULL", &summary));
-    assert!(!may_need("device = 'plc-8'", &summary));
+    assert!(!may_need("topic = 'a'", &summary));
+
+    let long = "x".repeat(70_000);
+    let document = Event::from_document(&format!(r#"{{"n":1,"user":{{"notes":"{long}"}}}}"#)).unwrap();
+    let message = Event::builder().attribute("n", 1).attribute("topic.l1", "a").payload(long).build().unwrap();
+    let summary = summary_of([published(&document), published(&message)]);
+    assert!(may_need("user.notes PREFIX 'x'", &summary) && may_need("value PREFIX 'x'", &summary));
+    assert!(!may_need("n = 2", &summary) && !may_need("other = 1", &summary));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::failure::{Context, Failure};
 use crate::input::Lines;
 use enroute_filter::{Event, Filter, JsonReader, Timestamp, ValueRef};
+use enroute_input::Gunzip;
 
 /// Flights and weather of January 2013 at New York's three airports; see `examples/data/README.md`. The file is
 /// a copy, because a published crate has only its own folder, and Git for Windows does not create symbolic links.
@@ -57,11 +58,11 @@ pub(super) struct Entry {
 pub(super) fn stream() -> Result<Vec<Entry>, Failure> {
     let unreadable = |line: u64, what: &dyn std::fmt::Display| Failure::new(format!("line {line} of the data: {what}"));
     let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
-    let mut lines = Lines::of(Box::new(STREAM));
+    let mut lines = Lines::of(Box::new(Gunzip::new(STREAM)));
     let mut entries = Vec::new();
     while let Some(line) = lines.next().map_err(|error| unreadable(0, &error))? {
         let text = line.text.map_err(|error| unreadable(line.number, &error))?;
-        let event = reader.read(text).map_err(|error| unreadable(line.number, &error))?.0;
+        let event = reader.read(text).map_err(|error| unreadable(line.number, &error))?;
         let airport = match event.get("origin") {
             Some(ValueRef::String(origin)) => AIRPORTS.into_iter().find(|&broker| BROKERS[broker] == origin),
             _ => None,

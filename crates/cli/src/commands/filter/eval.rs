@@ -2,7 +2,7 @@
 
 use super::EvalOptions;
 use super::line_protocol::{ErrorResponse, each_line};
-use crate::event_text::{read_event, warn, warn_of_timestamp_arithmetic};
+use crate::event_text::{warn, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
             Some((text, filter)) if text == input.filter => filter,
             _ => Filter::parse(&input.filter).map_err(|error| ErrorResponse::filter(&error, None))?,
         };
-        let event = read_event(&mut reader, input.event.get(), options.document);
+        let event = reader.read_as(input.event.get(), options.document, None);
         has_read_event |= event.is_ok();
         let answer = event.map(|read| {
             warn(&read.warnings);

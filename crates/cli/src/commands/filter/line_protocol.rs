@@ -1,11 +1,10 @@
 //! The request-response loop of `filter eval` and `filter covers`: one output line per input line.
 
 use crate::failure::{Context, Failure};
-use crate::input::Lines;
+use crate::input::{Lines, open_source};
 use crate::output::Output;
 use enroute_filter::ParseError;
 use serde::Serialize;
-use std::io;
 
 /// The response to an invalid line.
 #[derive(Debug, Serialize)]
@@ -42,7 +41,7 @@ impl ErrorResponse {
 
 /// Prints the result of `answer` for each line of standard input. Output is flushed before blocking on input.
 pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, ErrorResponse>) -> Result<(), Failure> {
-    let mut lines = Lines::of(Box::new(io::stdin()));
+    let mut lines = Lines::of(open_source(None)?.text()?);
     let mut output = Output::new();
     loop {
         if !lines.is_ready() {

@@ -1,12 +1,11 @@
 //! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
 use super::messages::{Messages, Topic};
-use crate::event_text::read_event;
 use crate::failure::{Context, Failure};
 use crate::input::Lines;
 use enroute_client::conversion::payload::Converted;
 use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
-use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit};
+use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, Limit};
 use enroute_input::files::{EACH_HINT, Record, RecordOptions, Records, Source};
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -22,9 +21,9 @@ const EXCERPT_CHARS: usize = 30;
 
 /// The output of the reader thread.
 pub(super) enum Item {
-    /// An event, its first line, and the numbers of dropped arrays and other dropped values.
-    Event { line: u64, event: Event, arrays: u64, left_out: u64 },
-    /// A value was dropped or altered. A warning without a line applies to the whole input.
+    /// An event and its first line.
+    Event { line: u64, event: Event },
+    /// A guess, or a value that filters do not see as written. A warning without a line applies to the whole input.
     Warning { line: Option<u64>, message: String },
     /// A record that is not a valid event.
     Invalid { line: u64, message: String },
@@ -126,7 +125,7 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
         let Some(record) = record else { break };
         is_empty = false;
         let item = to_event(record, &mut events, &read_options, batch);
-        if let Ok(Item::Event { line, event, .. }) = &item
+        if let Ok(Item::Event { line, event }) = &item
             && !has_topic_warning
             && lacks_levels(event)
         {
@@ -178,7 +177,7 @@ fn to_message(line: u64, text: String, topic: &Topic, strict: bool, batch: &mut 
         None => {}
     }
     batch.bytes += event.as_bytes().len();
-    Ok(Item::Event { line, event, arrays: 0, left_out: 0 })
+    Ok(Item::Event { line, event })
 }
 
 /// Converts a record to an event, and adds its warnings to the batch. An error has a line number and a message.
@@ -196,24 +195,11 @@ fn to_event(
         let strict = read_options.reader.strict;
         return to_message(line, json.trim().to_owned(), topic, strict, batch).map_err(|error| (line, error));
     }
-    let read = read_event(events, json, read_options.document).map_err(|error| describe_error(&error, &record))?;
-    batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, describe_warning(warning)))));
-    let event = match read_options.payload {
-        true => read.with_text(record.original).map_err(|error| (line, error.to_string()))?,
-        false => read.event,
-    };
-    batch.bytes += event.as_bytes().len();
-    Ok(Item::Event { line, event, arrays: read.arrays as u64, left_out: read.left_out as u64 })
-}
-
-fn describe_warning(warning: &JsonWarning) -> String {
-    match warning {
-        JsonWarning::Array(_) => {
-            format!("{warning}; add --document to send the whole record, or --each to publish the array's elements")
-        }
-        JsonWarning::LongString { .. } => format!("{warning}; add --document to send the whole record"),
-        _ => warning.to_string(),
-    }
+    let read = events.read_as(json, read_options.document, read_options.payload.then_some(record.original));
+    let read = read.map_err(|error| describe_error(&error, &record))?;
+    batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, warning.to_string()))));
+    batch.bytes += read.event.as_bytes().len();
+    Ok(Item::Event { line, event: read.event })
 }
 
 /// Returns the line number and the message for an invalid record, with an excerpt. The position in `error` is relative

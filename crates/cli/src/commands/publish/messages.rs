@@ -28,7 +28,10 @@ impl Topic {
         }
         let file = file.map(|file| file.to_string_lossy().to_lowercase()).unwrap_or_default();
         let is_table = matches!(file.trim_end_matches(".gz").rsplit_once('.'), Some((_, "csv" | "tsv")));
-        let has_format = records.format.is_some() || records.decimal.is_some() || records.each.is_some();
+        let has_format = records.format.is_some()
+            || records.decimal.is_some()
+            || records.delimiter.is_some()
+            || records.each.is_some();
         Ok(Topic { attributes, reads_lines: !is_table && !has_format })
     }
 

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn an_import_is_recognised_wherever_the_upgrade_happened() {
-        let event = |n: u32, rest: &str| JsonReader::default().read(&format!(r#"{{"n":{n}{rest}}}"#)).unwrap().0;
+        let event = |n: u32, rest: &str| JsonReader::default().read(&format!(r#"{{"n":{n}{rest}}}"#)).unwrap();
         let stored = |upgrade: u32, array: &str| {
             let events = (0..4).map(|n| event(n, if n < upgrade { "" } else { array }));
             events.fold(0, |digest, event| chain_digest(digest, event.as_bytes()))

@@ -20,7 +20,7 @@ use crate::values;
 use clap::Args;
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
-use enroute_input::files::{Decimal, Format, RecordOptions};
+use enroute_input::files::{Decimal, Format, RecordOptions, parse_delimiter};
 use enroute_types::{Mode, Receipt, Refusal, RejectionKind};
 use feed::{Feed, Item, ReadOptions};
 use in_flight::{Answered, InFlight};
@@ -44,19 +44,24 @@ pub(crate) struct Options {
     /// The file to publish: JSON objects, or CSV or TSV with a header. Without it, or with -, standard input is read
     ///
     /// JSON objects may be one per line, span several lines, or form an array. The input may be gzip-compressed, in UTF-8
-    /// or UTF-16, and of any size; one record may have 16 MiB. The type of a table column (number, boolean or string) is
-    /// inferred from all of its cells, or from the first rows if the table comes through a pipe.
+    /// or in UTF-16 with a byte-order mark, and of any size. A record may have 1 MiB without its white space. The type of
+    /// a table column (number, boolean or string) is inferred from all of its cells, or from the first rows if the table
+    /// comes through a pipe.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Publish each line as a message to this MQTT topic, such as van/command. With --durable, it has QoS 1
     ///
     /// Subscribers receive the line unchanged, whether it is JSON or a text such as 21.5. Indented JSON is one message.
-    /// With --format, --decimal or --each, or from a .csv or .tsv file, each record is sent as a JSON object instead.
+    /// With --format, --delimiter, --decimal or --each, or from a .csv or .tsv file, each record is sent as a JSON object
+    /// instead.
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["times", "document", "payload"])]
     topic: Option<String>,
     /// The input format [default: detected from the content]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
+    /// The character between the cells of a table, or `tab` [default: the only one that fits; a tab in a .tsv file]
+    #[arg(long, value_name = "CHAR", value_parser = parse_delimiter, conflicts_with = "each")]
+    delimiter: Option<u8>,
     /// The decimal separator in a table. With this option, thousands separators are read too [default: detected]
     #[arg(long, value_enum, value_name = "SIGN")]
     decimal: Option<Decimal>,
@@ -68,17 +73,17 @@ pub(crate) struct Options {
     #[command(flatten)]
     broker: BrokerOption,
     /// Read this attribute as a timestamp: RFC 3339, or seconds or milliseconds since 1970. Repeatable
+    ///
+    /// A record with another value is invalid, unless that is null or empty.
     #[arg(long = "time", value_name = "ATTR")]
     times: Vec<String>,
     /// Send each record as a whole JSON document, so that `sub --document` restores its nesting, nulls and key order
-    ///
-    /// A document may have 1 MiB, and filters see all of it.
     #[arg(long)]
     document: bool,
     /// Send the original text of each record as the event's payload
     #[arg(long)]
     payload: bool,
-    /// Stop at the first invalid record, or the first with a value that would be dropped or altered, such as NaN
+    /// Stop at the first invalid record, or the first with a value that no attribute can hold, such as NaN
     #[arg(long)]
     strict: bool,
     /// Deliver each event in order, even if links or brokers on the way fail. An event is repeated only if it is in
@@ -128,9 +133,21 @@ struct Publisher {
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.advertise)?;
-    let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
-    let Options { format, decimal, payload, document, .. } = options;
-    let records = RecordOptions { format, decimal, each: options.each };
+    let reader = JsonReader {
+        times: options.times.clone(),
+        requires_times: true,
+        strict: options.strict,
+        ..JsonReader::default()
+    };
+    let Options { format, delimiter, decimal, payload, document, .. } = options;
+    let records = RecordOptions {
+        format,
+        delimiter,
+        decimal,
+        each: options.each,
+        times: options.times,
+        ..RecordOptions::of_file(options.file.as_deref())
+    };
     let mode = match (options.reliable, options.durable) {
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,
@@ -245,12 +262,10 @@ impl Publisher {
     async fn publish(&mut self, item: Item) -> Result<bool, Failure> {
         match item {
             Item::Event { event, .. } if self.skipped.has_more() => self.skipped.skip(&event).map(|()| true),
-            Item::Event { line, event, arrays, left_out } => {
+            Item::Event { line, event } => {
                 if let Some(rate_limit) = &mut self.rate_limit {
                     rate_limit.advance();
                 }
-                self.summary.arrays += arrays;
-                self.summary.left_out += left_out;
                 self.in_flight.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
                 Ok(true)
             }

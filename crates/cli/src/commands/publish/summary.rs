@@ -17,13 +17,8 @@ pub(super) struct Summary {
     incomplete: u64,
     /// Invalid records and refused events.
     pub(super) errors: u64,
-    /// Arrays that were dropped because they do not fit.
-    pub(super) arrays: u64,
-    /// Other dropped values, such as oversized ones.
-    pub(super) left_out: u64,
     /// Events that were resent because their receipt was lost.
     pub(super) resent: u64,
-    /// Warnings about dropped or altered values.
     warnings: u64,
     /// The reason why the input had no records, if it had none.
     pub(super) empty_reason: Option<String>,
@@ -48,7 +43,7 @@ impl Summary {
     }
 
     pub(super) fn print(&self, mode: Mode, elapsed: Duration) {
-        let Summary { published, destinations, incomplete, errors, arrays, left_out, resent, warnings, .. } = *self;
+        let Summary { published, destinations, incomplete, errors, resent, warnings, .. } = *self;
         if let Some(why) = &self.empty_reason {
             return tell(format_args!("nothing to publish: {why}"));
         }
@@ -62,8 +57,6 @@ impl Summary {
             (incomplete, counted(incomplete, "event", "events") + " sent before subscriptions were synchronized"),
             (resent, counted(resent, "event", "events") + " resent and possibly duplicated"),
             (errors, counted(errors, "error", "errors")),
-            (arrays, counted(arrays, "array", "arrays") + " dropped"),
-            (left_out, counted(left_out, "value", "values") + " dropped"),
             (unshown, counted(unshown, "warning", "warnings") + " not shown"),
         ];
         for (number, what) in rest {

@@ -37,7 +37,7 @@ impl FilterList {
     pub(super) fn read(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
         let (mut reader, mut bytes) = (open_source(Some(file))?.text()?, Vec::new());
         reader.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes).context("cannot read the filters")?;
-        if matches!(without_mark(&bytes).trim_ascii_start(), [] | [b'[', ..]) {
+        if matches!(bytes.trim_ascii_start(), [] | [b'[', ..]) {
             reader.read_to_end(&mut bytes).context("cannot read the filters")?;
             match parse_array(&bytes) {
                 // A line can be an array too: a name and a filter.
@@ -125,14 +125,9 @@ fn parse_line(text: &str) -> Result<FilterLine, String> {
 }
 
 fn starts_array_of_objects(bytes: &[u8]) -> bool {
-    without_mark(bytes).iter().filter(|byte| !byte.is_ascii_whitespace()).take(2).eq(b"[{")
+    bytes.iter().filter(|byte| !byte.is_ascii_whitespace()).take(2).eq(b"[{")
 }
 
 fn parse_array(bytes: &[u8]) -> serde_json::Result<Vec<&RawValue>> {
-    serde_json::from_slice(without_mark(bytes))
-}
-
-/// Removes a byte order mark.
-fn without_mark(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+    serde_json::from_slice(bytes)
 }

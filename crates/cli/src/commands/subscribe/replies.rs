@@ -67,7 +67,9 @@ async fn try_answer(client: &Client, program: &str, request: &Delivery, document
         return Err(failed(&format!("ended with {}", output.status)));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    let read = event_text::read_event(&mut EventOptions::default().reader(), text.trim(), document)
+    let read = EventOptions::default()
+        .reader()
+        .read_as(text.trim(), document, None)
         .map_err(|error| failed("did not print a JSON object").because(&error))?;
     event_text::warn(&read.warnings);
     let receipt = client.reply(request, read.event).await.context("cannot send a reply")?;

@@ -4,21 +4,20 @@
 //! key. It predicts the next key from the previous record, confirms it with one comparison, and places the value by the
 //! key's rank among all names. Keys may be missing or in any order.
 //!
-//! The general path defines the result. This path accepts a record only if that result is an event without a warning,
-//! and declines all others, so it has no errors of its own.
+//! The general path defines the result. This path accepts a record only if that result is an event without a warning
+//! or a payload, and declines all others, so it has no errors of its own.
 
 mod keys;
 #[cfg(test)]
 mod tests;
-mod tokens;
 
 use super::array::{Canonical, push_json};
+use super::tokens::{any_value, peek, plain_number, plain_string_end};
 use super::{Flattener, JsonReader, Leaf, Strictness, Target};
 use crate::event::SortedEncoder;
-use crate::{Event, Limit, RawText, RawValue, Timestamp};
+use crate::{Event, Limit, RawText, RawValue, Timestamp, ValueRef};
 use keys::{KeyId, Keys, MAX_KEYS, ROOT, SHAPE};
 use std::fmt::Write;
-use tokens::{any_value, peek, plain_number, plain_string_end};
 
 /// Longer records take the general path, which bounds the buffers here.
 const MAX_RECORD_BYTES: usize = 64 << 10;
@@ -44,6 +43,9 @@ impl FastPath {
 
     /// Reads a record, or returns `None` if the general path must. Every call must pass the same `reader`.
     pub(super) fn read(&mut self, reader: &JsonReader, text: &str, target: Target) -> Option<Event> {
+        if text.len() > MAX_RECORD_BYTES {
+            return None;
+        }
         if self.pause > 0 {
             self.pause -= 1;
             return None;
@@ -128,7 +130,7 @@ impl Layout {
     fn read(&mut self, reader: &JsonReader, text: &str, target: Target) -> Option<Event> {
         self.members.clear();
         self.strings.clear();
-        let (b'{', start) = peek(text.as_bytes(), 0).filter(|_| text.len() <= MAX_RECORD_BYTES)? else { return None };
+        let (b'{', start) = peek(text.as_bytes(), 0)? else { return None };
         let end = self.object(reader, text, start, ROOT, 1)?;
         if peek(text.as_bytes(), end).is_some() {
             return None;
@@ -156,7 +158,11 @@ impl Layout {
             let (first, start) = peek(bytes, colon + 1)?;
             let common = match first {
                 _ if key.is_time => None,
-                b'-' | b'0'..=b'9' => plain_number(text, start),
+                b'-' | b'0'..=b'9' => match plain_number(text, start) {
+                    Some((ValueRef::Int(int), end)) => Some((Value::Int(int), end)),
+                    Some((ValueRef::Float(float), end)) => Some((Value::Float(float), end)),
+                    Some(_) | None => None,
+                },
                 b'"' => plain_string_end(bytes, start + 1)
                     .map(|end| (Value::Plain(start as u32 + 1, (end - start - 1) as u32), end + 1)),
                 _ => None,
@@ -190,14 +196,17 @@ impl Layout {
             }
             [b'[', ..] => {
                 let raw = any_value(text, at)?;
-                let array = Canonical::new(raw, depth, &reader.limits, None).ok().filter(|it| !it.is_altered())?;
+                let array = Canonical::new(raw, depth, &reader.limits, None)
+                    .ok()
+                    .filter(|it| !it.is_altered() && !it.is_rounded())?;
                 self.members.push((id, Value::Array));
                 (self.keys.array_of(id, reader)?, self.store(&array.text), at + raw.len())
             }
             _ => {
                 let (raw, mut walk) =
                     (any_value(text, at)?, Flattener::new(reader, None, Strictness::Lenient, Target::Event));
-                let value = match walk.leaf(key.name(), raw).ok()?.filter(|_| walk.fields.warnings.is_empty())? {
+                let leaf = walk.leaf(key.name(), raw).ok()?;
+                let value = match leaf.filter(|_| walk.fields.warnings.is_empty() && !walk.fields.needs_payload)? {
                     Leaf::Bool(value) => Value::Bool(value),
                     Leaf::Int(value) => Value::Int(value),
                     Leaf::Float(value) => Value::Float(value),

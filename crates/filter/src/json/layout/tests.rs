@@ -113,7 +113,8 @@ impl Generator {
             3 => Limits::default().lowered(Limit::Nesting, self.below(4)),
             _ => Limits::default(),
         };
-        JsonReader { times, strict: self.below(4) == 0, limits }
+        let strict = self.below(4) == 0;
+        JsonReader { times, requires_times: self.seed.is_multiple_of(5), strict, limits }
     }
 }
 
@@ -142,7 +143,7 @@ fn the_fast_paths_agree_with_the_general_ones() {
             if fast.fast_path.declined == 0 && fast.fast_path.layout.is_some() {
                 accepted += 1;
                 // Repeated warnings are suppressed above, so this checks that there are none at all.
-                assert_eq!(reader.read_in(&text, Strictness::Lenient, target).unwrap().warnings, [], "{text}");
+                assert_eq!(reader.read_in(&text, Strictness::Lenient, target, None).unwrap().warnings, [], "{text}");
             } else {
                 declined += 1;
             }

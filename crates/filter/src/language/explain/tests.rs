@@ -14,7 +14,7 @@ fn suggestion(text: &str) -> Filter {
 }
 
 fn event(json: &str) -> Event {
-    JsonReader::default().read(json).unwrap().0
+    JsonReader::default().read(json).unwrap()
 }
 
 #[test]

@@ -246,7 +246,7 @@ pub(crate) async fn call(
 
 fn read_reply(json: &str, as_document: bool, warnings: &mut Vec<String>) -> Result<Event, Problem> {
     let mut events = JsonEvents::new(JsonReader::default());
-    let read = if as_document { events.read_document(json) } else { events.read(json) }?;
+    let read = events.read_as(json, as_document, None)?;
     warnings.extend(read.warnings.iter().map(ToString::to_string));
     Ok(read.event)
 }

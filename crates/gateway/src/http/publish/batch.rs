@@ -100,7 +100,7 @@ pub(super) struct Published {
     incomplete: u64,
     /// The receipts of the first events.
     receipts: Vec<ReceiptJson>,
-    /// Records that were skipped, and values that were dropped or altered.
+    /// Records that were skipped, and values that filters do not see as written.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
 }
@@ -170,9 +170,11 @@ impl<'c> Batch<'c> {
         self.finish(added).await
     }
 
-    /// Publishes a record's event, and reports the values that it lacks.
+    /// Publishes a record's event, and reports the values that filters cannot see.
     pub(super) async fn add_record(&mut self, line: u64, parsed: Parsed) -> Result<(), Problem> {
-        self.refusals.add_values(self.caller, parsed.dropped, &parsed.warnings);
+        if !parsed.warnings.is_empty() && parsed.event.has_hidden_values() {
+            self.refusals.warn(self.caller, &parsed.warnings.join("; "));
+        }
         self.warn(parsed.warnings);
         self.add(line, parsed.event, None).await
     }

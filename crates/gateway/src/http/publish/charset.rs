@@ -5,69 +5,41 @@ use crate::http::header_text;
 use crate::problem::Problem;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
-
-/// The first byte of a gzip file. No JSON text starts with it.
-const GZIP: u8 = 0x1f;
-/// A byte that never occurs in UTF-8.
-const MALFORMED: u8 = 0xff;
-/// The most bytes of one character in UTF-8.
-const MAX_CHARACTER_BYTES: usize = 4;
+use enroute_input::{Decoder, NotText};
 
 /// An incremental decoder. A byte-order mark overrides the charset in the content type.
-pub(crate) struct CharsetDecoder {
-    decoder: Decoder,
-    is_at_start: bool,
-}
+pub(crate) struct CharsetDecoder(Decoder);
 
 impl CharsetDecoder {
     /// Selects the decoder from a request's headers.
     pub(crate) fn of(headers: &HeaderMap) -> Result<CharsetDecoder, Problem> {
-        let content_type = header_text(headers, CONTENT_TYPE);
-        let encoding = match charset(content_type) {
-            None => UTF_8,
-            Some(name) => Encoding::for_label(name.as_bytes()).ok_or_else(|| unsupported(name))?,
-        };
-        Ok(CharsetDecoder { decoder: encoding.new_decoder(), is_at_start: true })
+        Ok(CharsetDecoder(match charset(header_text(headers, CONTENT_TYPE)) {
+            None => Decoder::default(),
+            Some(name) => Decoder::of_charset(name).ok_or_else(|| unsupported(name))?,
+        }))
     }
 
-    /// Decodes the next chunk and appends it to `text`. The last chunk may be empty. A malformed sequence stays
-    /// malformed, so that only its own record is refused.
-    pub(super) fn decode(&mut self, mut bytes: &[u8], is_last: bool, text: &mut Vec<u8>) -> Result<(), Problem> {
-        if !bytes.is_empty() && std::mem::take(&mut self.is_at_start) && matches!(bytes, [GZIP] | [GZIP, 0x8b, ..]) {
-            return Err(compressed("gzip").hint("send it uncompressed, or publish with Content-Encoding: gzip"));
-        }
-        let mut length = text.len();
-        loop {
-            text.resize(text.len().max(length + bytes.len() + 2 * MAX_CHARACTER_BYTES), 0);
-            // The last byte is kept free for the mark.
-            let room = length..text.len() - 1;
-            let (result, read, written) =
-                self.decoder.decode_to_utf8_without_replacement(bytes, &mut text[room], is_last);
-            (bytes, length) = (&bytes[read..], length + written);
-            match result {
-                DecoderResult::InputEmpty => break,
-                DecoderResult::OutputFull => {}
-                DecoderResult::Malformed(..) => {
-                    text[length] = MALFORMED;
-                    length += 1;
-                }
-            }
-        }
-        text.truncate(length);
-        Ok(())
+    /// See [`Decoder::decode`].
+    pub(super) fn decode(&mut self, bytes: &[u8], is_last: bool, text: &mut Vec<u8>) -> Result<(), Problem> {
+        self.0.decode(bytes, is_last, text).map_err(not_text)
     }
 
     /// Decodes a whole body.
-    pub(crate) fn decode_all(mut self, bytes: &[u8]) -> Result<String, Problem> {
-        let mut text = Vec::new();
-        self.decode(bytes, true, &mut text)?;
-        String::from_utf8(text).map_err(|_| self.malformed())
+    pub(crate) fn decode_all(self, bytes: &[u8]) -> Result<String, Problem> {
+        self.0.decode_all(bytes).map_err(not_text)
     }
 
     pub(super) fn malformed(&self) -> Problem {
-        Problem::bad("not_text", format!("the text is not valid {}", self.decoder.encoding().name()))
-            .hint("save it as UTF-8, or name its charset in Content-Type")
+        not_text(self.0.malformed())
+    }
+}
+
+fn not_text(error: NotText) -> Problem {
+    match error {
+        NotText::Gzip => compressed("gzip").hint("send it uncompressed, or publish with Content-Encoding: gzip"),
+        NotText::UnmarkedUtf16 | NotText::Malformed(_) => {
+            Problem::bad("not_text", error.to_string()).hint("save it as UTF-8, or name its charset in Content-Type")
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
 use data_encoding::BASE64;
-use enroute_filter::{Timestamp, Value};
+use enroute_filter::{PayloadFields, Timestamp, Value};
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -60,7 +60,7 @@ pub(crate) fn from_json(text: &str) -> Result<Converted, Problem> {
                 attributes.push((name.to_owned(), string_value(name, &text)))
             }
             (name, Ok(serde_json::Value::Bool(_) | serde_json::Value::Number(_))) => {
-                attributes.push((name.to_owned(), payload::value(value.get())));
+                attributes.push((name.to_owned(), PayloadFields::exact_scalar(value.get())));
             }
             (name, _) => {
                 return Err(invalid(format!("{name} is not a valid attribute; put arrays and objects into data")));
@@ -103,7 +103,7 @@ fn unquote(text: &str) -> String {
 /// Infers the type of an extension attribute from its text, because headers are untyped.
 fn infer_value(name: &str, text: &str) -> Value {
     let is_standard = name == "time" || REQUIRED.contains(&name) || STRING_ATTRIBUTES.contains(&name);
-    if is_standard { string_value(name, text) } else { payload::value(text) }
+    if is_standard { string_value(name, text) } else { PayloadFields::exact_scalar(text) }
 }
 
 /// Returns a string, or the timestamp that it stands for if the attribute is `time`.

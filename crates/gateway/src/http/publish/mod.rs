@@ -207,7 +207,7 @@ pub(super) async fn read_single(
     };
     let read = read.await;
     records.discard().await;
-    read.map(|Parsed { event, warnings, .. }| (event, warnings))
+    read.map(|Parsed { event, warnings }| (event, warnings))
 }
 
 async fn read_binary_mode(headers: &HeaderMap, body: Body) -> Result<Converted, Problem> {

@@ -6,9 +6,7 @@ use crate::http::parameters::Parameters;
 use crate::payload::Converted;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
-use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning};
-
-const ARRAY_HINT: &str = "add the parameter document to send the whole record, or each=ARRAY to publish the elements";
+use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader};
 
 /// The format of the objects in a request body.
 pub(super) enum Reader {
@@ -25,10 +23,8 @@ pub(super) struct ObjectReader {
 /// The event of a record.
 pub(super) struct Parsed {
     pub(super) event: Event,
-    /// Describes dropped and altered values, unless an earlier record had the same warning.
+    /// Describes the values that filters do not see as written, unless an earlier record had the same warning.
     pub(super) warnings: Vec<String>,
-    /// The number of values that subscribers will not receive.
-    pub(super) dropped: usize,
 }
 
 impl Reader {
@@ -48,18 +44,11 @@ impl Reader {
         let Reader::Json { reader, payload } = self else {
             let Converted { event, warning } = cloud_events::from_json(json)?;
             let warnings = warning.iter().map(|warning| format!("line {line}: {warning}")).collect();
-            return Ok(Parsed { event, warnings, dropped: 0 });
+            return Ok(Parsed { event, warnings });
         };
-        let read = reader.read(json)?;
-        let describe = |warning: &JsonWarning| match warning {
-            JsonWarning::Array(_) => format!("line {line}: {warning}; {ARRAY_HINT}"),
-            _ => format!("line {line}: {warning}"),
-        };
-        let warnings = read.warnings.iter().map(describe).collect();
-        Ok(match payload {
-            true => Parsed { event: read.with_text(json.as_bytes())?, warnings, dropped: 0 },
-            false => Parsed { event: read.event, warnings, dropped: read.arrays + read.left_out },
-        })
+        let read = reader.read(json, payload.then_some(json.as_bytes()))?;
+        let warnings = read.warnings.iter().map(|warning| format!("line {line}: {warning}")).collect();
+        Ok(Parsed { event: read.event, warnings })
     }
 
     /// Returns the warnings about the body as a whole.
@@ -78,12 +67,12 @@ impl ObjectReader {
         Ok(ObjectReader { events, is_document: parameters.flag("document")? })
     }
 
-    fn read(&mut self, json: &str) -> Result<JsonEvent, JsonError> {
-        if self.is_document { self.events.read_document(json) } else { self.events.read(json) }
+    fn read(&mut self, json: &str, payload: Option<&[u8]>) -> Result<JsonEvent, JsonError> {
+        self.events.read_as(json, self.is_document, payload)
     }
 }
 
 /// Reads one event exactly as publishing it would.
 pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, Problem> {
-    ObjectReader::of(parameters)?.read(json).map(|read| read.event).map_err(Problem::from)
+    ObjectReader::of(parameters)?.read(json, None).map(|read| read.event).map_err(Problem::from)
 }

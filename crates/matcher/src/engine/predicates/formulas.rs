@@ -21,6 +21,7 @@
 
 use super::inputs::{Input, InputValues};
 use super::interner::Interner;
+use super::reads::Reads;
 use super::slots::{Aspect, NO_SLOT, Slots};
 use crate::engine::event::evaluator::Cost;
 use crate::engine::rows;
@@ -46,6 +47,7 @@ const NAME_BYTES: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Formulas {
     formulas: Interner<Formula>,
+    pub(crate) reads: Reads,
     tests: Interner<StoredTest>,
     outlines: Interner<Outline>,
     /// The inputs of each outline.
@@ -136,6 +138,9 @@ impl Formulas {
     /// Adds a reference to a test's formula, and decides how the test is evaluated.
     pub(crate) fn acquire(&mut self, test: &FormulaTest, promotion: Promotion, slots: &mut Slots) -> Evaluation {
         let number = self.formulas.acquire(test.formula());
+        if self.formulas.references(number) == 1 {
+            self.reads.add(test.formula());
+        }
         let known = self.attributes.get(&number).map(|computed| computed.attribute);
         if known.is_none() && !self.is_due(test, promotion, self.formulas.references(number) as usize) {
             let stored = StoredTest { test: test.clone(), formula: number, cost: Cost::of(test) };
@@ -217,6 +222,9 @@ impl Formulas {
 
     /// Drops a reference to a formula. Call this after releasing the slot of its computed attribute.
     pub(crate) fn release(&mut self, number: u32, slots: &mut Slots) {
+        if self.formulas.references(number) == 1 {
+            self.reads.remove(&self.formulas[number]);
+        }
         if self.formulas.release(number)
             && let Some(ComputedAttribute { attribute, source }) = self.attributes.remove(&number)
         {

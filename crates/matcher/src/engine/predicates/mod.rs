@@ -6,6 +6,7 @@ pub(super) mod elements;
 pub(super) mod formulas;
 pub(super) mod inputs;
 mod interner;
+mod reads;
 pub(super) mod sets;
 pub(super) mod slots;
 pub(super) mod translate;

@@ -162,6 +162,11 @@ impl Slots {
         found.map(|&(_, number)| number)
     }
 
+    /// Iterates over the names of the attributes in use.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.attributes.iter().filter(|attribute| attribute.users > 0).map(|attribute| &*attribute.name)
+    }
+
     /// A quick check that rejects most unknown names, as long as few names are known.
     #[inline]
     pub(crate) fn may_know(&self, name: RawText<'_>) -> bool {

@@ -99,7 +99,7 @@ fn measure(form: &Form, value: fn(usize) -> String, count: usize) -> Result<Meas
         let numbers: [usize; TAGS] = std::array::from_fn(|position| random.below(count / TAGS) * TAGS + position);
         let [before, after] = form.around;
         let text = format!("{before}{}{after}", numbers.map(|number| fill(form.element, number)).join(","));
-        let (event, _) = JsonReader::default().read(&text).map_err(|error| error.to_string())?;
+        let event = JsonReader::default().read(&text).map_err(|error| error.to_string())?;
         index.matches(&event, &mut scratch, &mut found);
         let has_wanted = numbers[..wanted].iter().all(|&number| found.contains(&SubscriptionId(number as u64)));
         if !has_wanted || (found.len() > wanted && !is_substring) {

@@ -102,7 +102,7 @@ fn queries(records: &str) -> Result<Vec<Query>, Failure> {
         queries.push((Filter::parse(&filter)?, Query { label, filter, matches: 0 }));
     }
     for line in records.lines() {
-        let event = reader.read(line)?.0;
+        let event = reader.read(line)?;
         for (filter, query) in &mut queries {
             query.matches += usize::from(filter.matches(&event));
         }

@@ -76,7 +76,7 @@ impl EnrouteSite {
         for batch in records.chunks(MAX_IN_FLIGHT) {
             let mut receipts = Vec::new();
             for record in batch {
-                let (event, _) = reader.read(record)?;
+                let event = reader.read(record)?;
                 keys.push(Key::of(event.as_bytes()));
                 receipts.push(self.publisher.publish_as_nowait(mode, event).await?);
             }

@@ -57,7 +57,7 @@ impl Flights {
     fn parse() -> Flights {
         let text = json_lines();
         let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
-        let read = |line| reader.read(line).expect("each line of the stream is an event").0;
+        let read = |line| reader.read(line).expect("each line of the stream is an event");
         let events: Arc<[Event]> = text.lines().map(read).collect();
         let mut attributes: BTreeMap<&str, (Kind, Vec<usize>)> = BTreeMap::new();
         for (number, event) in events.iter().enumerate() {

@@ -69,7 +69,6 @@ pub(super) struct Converter {
 struct Object {
     json: String,
     members: usize,
-    dropped: Dropped,
 }
 
 impl Converter {
@@ -79,19 +78,17 @@ impl Converter {
     }
 
     pub(super) fn convert(&mut self, number: u64, record: LogRecord, origin: &Origin) -> Result<Parsed, Problem> {
-        let Object { json, members, dropped } = Object::of(record, origin)?;
+        let Object { json, members } = Object::of(record, origin)?;
         check_size("record with its resource", json.len())?;
         self.check_memory(members, json.len())?;
         let may_be_flat = members <= Limit::Attributes.default_maximum();
         let read = match may_be_flat.then(|| self.events.read(&json)) {
-            Some(Ok(read)) if read.arrays + read.left_out == 0 => read,
+            Some(Ok(read)) if read.event.payload().is_empty() => read,
             // A document keeps what attributes cannot hold, such as a long stack trace.
             Some(Ok(_) | Err(_)) | None => self.events.read_document(&json)?,
         };
-        let repeated = dropped.first.map(|name| format!("dropped a further value of {name:?}"));
-        let warnings = read.warnings.iter().map(ToString::to_string).chain(repeated);
-        let warnings = warnings.map(|warning| format!("record {number}: {warning}")).collect();
-        Ok(Parsed { event: read.event, warnings, dropped: dropped.count })
+        let warnings = read.warnings.iter().map(|warning| format!("record {number}: {warning}")).collect();
+        Ok(Parsed { event: read.event, warnings })
     }
 
     /// Refuses an object whose reading would take the process beyond `memory_limit`.
@@ -127,12 +124,12 @@ impl Object {
                 members.add((Cow::Borrowed(&**name), Cow::Borrowed(&**json)), prefix);
             }
         }
-        let Members { values, dropped } = members;
+        let values = members.values;
         let members = values.len();
         let mut json = Vec::new();
         write_object(values, &mut json, |value, json| json.extend_from_slice(&value));
         // All its parts were written from strings.
-        Ok(Object { json: String::from_utf8(json).unwrap_or_default(), members, dropped })
+        Ok(Object { json: String::from_utf8(json).unwrap_or_default(), members })
     }
 }
 
@@ -140,24 +137,18 @@ impl Object {
 #[derive(Default)]
 struct Members<'p> {
     values: BTreeMap<Cow<'p, str>, Cow<'p, [u8]>>,
-    dropped: Dropped,
-}
-
-/// The values whose names were taken even with their prefix.
-#[derive(Default)]
-struct Dropped {
-    count: usize,
-    first: Option<String>,
+    /// The number of names that were taken even with their prefix.
+    repeats: usize,
 }
 
 impl<'p> Members<'p> {
-    /// A name gets the prefix if it is reserved, or already has another value.
+    /// A name gets the prefix if it is reserved, or already has another value. If that is taken too, it gets a number.
     fn add(&mut self, (name, json): Field<'p>, prefix: &str) {
         let mut place = |name: Cow<'p, str>| *self.values.entry(name).or_insert_with(|| json.clone()) == json;
-        let is_placed = (!is_reserved(&name) && place(name.clone())) || place(format!("{prefix}.{name}").into());
-        if !is_placed {
-            self.dropped.count += 1;
-            self.dropped.first.get_or_insert_with(|| name.into_owned());
+        let mut is_placed = (!is_reserved(&name) && place(name.clone())) || place(format!("{prefix}.{name}").into());
+        while !is_placed {
+            self.repeats += 1;
+            is_placed = place(format!("{prefix}.{name}_{}", self.repeats).into());
         }
     }
 }

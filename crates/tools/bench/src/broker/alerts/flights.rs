@@ -50,7 +50,7 @@ pub(super) fn draw_alerts(count: usize, flights: &[Value]) -> BTreeMap<usize, Al
 }
 
 pub(super) fn events(flights: &[Value]) -> Result<Vec<Event>, Failure> {
-    flights.iter().map(|flight| Ok(JsonReader::default().read(&flight.to_string())?.0)).collect()
+    flights.iter().map(|flight| Ok(JsonReader::default().read(&flight.to_string())?)).collect()
 }
 
 pub(super) fn matches(alerts: &BTreeMap<usize, Alert>, flights: &[Value]) -> Matches {

@@ -1,13 +1,12 @@
 //! Reads the most common JSON tokens. A function returns `None` for any other text, whether that is valid or not.
 
-use super::Value;
+use super::digits::{MAX_EXACT_DIGITS, is_whole};
+use crate::ValueRef;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// Any number of up to this many digits fits in an `i64`.
 const MAX_INTEGER_DIGITS: usize = 18;
-/// Any number of up to this many digits is exact as an `f64`.
-const MAX_EXACT_DIGITS: usize = 15;
 const POWERS_OF_TEN: [f64; MAX_EXACT_DIGITS] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14];
 
@@ -43,9 +42,10 @@ pub(super) fn plain_string_end(bytes: &[u8], mut at: usize) -> Option<usize> {
     (bytes[at] == b'"').then_some(at)
 }
 
-/// Reads a short integer or a decimal fraction without an exponent, and returns it with the offset of its end.
+/// Reads a short integer or a decimal fraction without an exponent, and returns it with the offset of its end. It
+/// declines a fraction that a float would round.
 #[inline(always)]
-pub(super) fn plain_number(text: &str, start: usize) -> Option<(Value, usize)> {
+pub(super) fn plain_number(text: &str, start: usize) -> Option<(ValueRef<'static>, usize)> {
     let bytes = text.as_bytes();
     let is_negative = bytes[start] == b'-';
     let first = start + usize::from(is_negative);
@@ -56,19 +56,20 @@ pub(super) fn plain_number(text: &str, start: usize) -> Option<(Value, usize)> {
     match bytes.get(point)? {
         b'.' => {}
         b'e' | b'E' => return None,
-        _ => return Some((Value::Int(if is_negative { -(whole as i64) } else { whole as i64 }), point)),
+        _ => return Some((ValueRef::Int(if is_negative { -(whole as i64) } else { whole as i64 }), point)),
     }
     let (mantissa, end) = digits(bytes, point + 1, whole);
     if end == point + 1 || matches!(bytes.get(end)?, b'e' | b'E') {
         return None;
     }
     if end - first - 1 > MAX_EXACT_DIGITS {
-        return Some((Value::Float(text[start..end].parse().ok()?), end));
+        let float = text[start..end].parse().ok()?;
+        return is_whole(&text[start..end], float).then_some((ValueRef::Float(float), end));
     }
     // Both operands are exact, so the quotient is correctly rounded (Clinger: How to Read Floating Point Numbers
     // Accurately, PLDI 1990).
     let float = mantissa as i64 as f64 / POWERS_OF_TEN[end - point - 1];
-    Some((Value::Float(if is_negative { -float } else { float }), end))
+    Some((ValueRef::Float(if is_negative { -float } else { float }), end))
 }
 
 /// Appends the digits at `at` to `number`, which wraps, and returns it with the offset of their end.
