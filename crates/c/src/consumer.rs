@@ -5,7 +5,7 @@ use crate::pointers::{handle, into_handle, optional_text, required, take_handle,
 use crate::poll::Prefetcher;
 use crate::{enroute_client, enroute_code, enroute_event};
 use ::enroute_client::consumer::{Consumer, ConsumerBuilder, Retry};
-use ::enroute_client::{Answers, ClientError, Filter};
+use ::enroute_client::{Answers, ClientError, DurableOptions, Filter};
 use futures::StreamExt;
 use std::ffi::{c_char, c_int};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -88,7 +88,8 @@ unsafe fn optional_filter(filter: *const c_char) -> Result<Option<Filter>, Failu
 
 /// Attaches to the durable subscription `name` as its only consumer, replacing any other. With a filter, the call
 /// creates the subscription if needed; with NULL, it must exist. The broker stores matching events until you
-/// acknowledge them, also while no consumer is attached.
+/// acknowledge them, also while no consumer is attached. The filter may widen the stored one, and any other change
+/// needs enroute_durable_update().
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `name` is a string, `filter` is a string or NULL, and `consumer` is
@@ -145,6 +146,28 @@ pub unsafe extern "C" fn enroute_durable_shared(
         let attached = runtime.block_on_connect(enroute_consumer::start(builder, max_in_flight, key))?;
         // SAFETY: as the caller promises.
         unsafe { into_handle(consumer, attached) }
+    })
+}
+
+/// Changes the filter of a durable subscription. Without `force`, the broker refuses a filter that could discard
+/// waiting events or take events from attached consumers.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` and `filter` are strings.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_durable_update(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+    force: bool,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter) = unsafe { (&handle(client)?.client, text(name)?, text(filter)?) };
+        let filter: Filter = filter.parse()?;
+        let subscription = runtime.block_on_connect(client.durable_handle(name))?.force(force);
+        runtime.block_on_connect(subscription.update(Some(filter), DurableOptions::default()))?;
+        Ok(())
     })
 }
 

@@ -497,7 +497,7 @@ class Client(BaseClient):
             name: The subscription's name.
             filter: Creates the subscription or changes its filter. Without it, the subscription must exist.
             params: The values of the filter's parameters.
-            force: Whether to change the filter even if that discards waiting events.
+            force: Whether to narrow or replace the stored filter, even if that discards waiting events.
         """
         consumer = block(self._native.durable(name, optional_filter(filter, params), force))
         return Subscription(self, consumer, Delivery, "durable")

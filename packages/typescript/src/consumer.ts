@@ -27,7 +27,7 @@ export interface ConsumerOptions extends ReceiveOptions {
 export interface DurableOptions extends ConsumerOptions {
   /** The most unacknowledged events. Default: 16 for shared consumers and groups, otherwise 4,096. */
   maxInFlight?: number;
-  /** Accepts a change of the filter or the key that discards waiting events or affects other consumers. */
+  /** Narrows or replaces the stored filter, or changes the key, even if that discards waiting events. */
   force?: boolean;
 }
 

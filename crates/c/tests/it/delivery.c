@@ -94,6 +94,13 @@ static void only_consumer(const char *address) {
     enroute_consumer_close(consumer);
     assert(enroute_ack(third, WAIT) == ENROUTE_CLOSED);
 
+    assert(enroute_durable(client, "d", "d > 1", &consumer) == ENROUTE_REFUSED);
+    SAME(enroute_error_kind(), "filter_change");
+    assert(enroute_durable_update(client, "d", "d > 1", false) == ENROUTE_REFUSED);
+    OK(enroute_durable_update(client, "d", "d > 1", true));
+    OK(enroute_durable(client, "d", "d > 1", &consumer));
+    enroute_consumer_close(consumer);
+
     OK(enroute_durable(client, "d", NULL, &consumer));
     enroute_event *again = receive(consumer, "{\"d\":2}");
     SAME(enroute_event_id(again), enroute_event_id(second));

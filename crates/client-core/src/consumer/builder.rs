@@ -103,7 +103,8 @@ impl ConsumerBuilder {
     /// Unless it is [shared](Self::shared), this consumer replaces all others, and receives and acknowledges events in
     /// order. It connects to the subscription's home, the broker that stores it, and never fails over to another.
     ///
-    /// The broker refuses a new filter that could discard waiting events. [`DurableHandle::force`] overrides that.
+    /// A filter may widen that of an existing subscription. Any other change needs [`DurableHandle::update`] or
+    /// [`DurableHandle::force`].
     pub fn durable(mut self, name: &str) -> Self {
         self.options.durable = Some(name.into());
         self

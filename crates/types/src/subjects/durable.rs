@@ -86,7 +86,8 @@ pub enum StartPosition {
 pub enum FilterChange {
     /// No change: a different filter is refused.
     Never,
-    /// A change that discards no waiting event and takes none from other consumers.
+    /// A change that discards no waiting event and takes none from other consumers. An attachment may only
+    /// widen the filter.
     #[default]
     Safe,
     /// Any change. Waiting events that the new filter does not match are discarded.

@@ -46,7 +46,7 @@ impl Durables {
         let harm = match change {
             _ if **current == *filter => return Ok(()),
             _ if only_guards_unseen(filter, current) => return Ok(()),
-            FilterChange::Never => "this request may not change it".to_owned(),
+            FilterChange::Never => "a consumer may not narrow or replace it; update the subscription".to_owned(),
             _ if filter_covers(filter, current) => return Ok(()),
             _ if *waiting > 0 => format!("the new filter could discard waiting events (backlog: {waiting})"),
             _ if details.needs_count || details.backfill.is_some() => {
@@ -115,7 +115,10 @@ impl Durables {
             }
             settings.key = key;
         }
-        if existing.is_some() {
+        if let Some(existing) = existing {
+            // A mistyped filter would miss later events without a gap. Rolling deployments rely on widening.
+            let misses_events = existing.filter != filter && !filter_covers(&filter, &existing.filter);
+            let change = if misses_events && change == FilterChange::Safe { FilterChange::Never } else { change };
             self.check_change(client, name, &filter, &settings, change, lower.journal)?;
         }
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {

@@ -54,7 +54,7 @@ pub(crate) struct Options {
     /// Each event is acknowledged once its line is written. `enroute durable` manages these subscriptions.
     #[arg(long, value_name = "NAME", value_parser = values::name, help_heading = DURABLE)]
     pub(super) durable: Option<String>,
-    /// Change the subscription's filter or key even if that discards waiting events or affects other consumers
+    /// Narrow or replace the subscription's filter, or change its key, even if that discards waiting events
     #[arg(long, help_heading = DURABLE)]
     pub(super) force_filter: bool,
     /// Use the connected broker without looking for the subscription's home. This can create a second subscription

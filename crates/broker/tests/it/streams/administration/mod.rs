@@ -198,16 +198,25 @@ fn a_filter_that_could_discard_the_backlog_needs_force() {
 }
 
 #[test]
-fn a_filter_may_always_widen_but_changes_freely_only_while_unused() {
+fn a_consumer_may_only_widen_a_filter_and_an_update_changes_it_while_unused() {
     let mut home = Home::new();
     home.create("n > 5");
     home.share(1, 8, None);
     let with =
         |text| move |it: &mut Attachment| (it.filter, it.shared) = (Some(parse(text)), Some(ConsumerLimits::default()));
     assert_eq!(rejection(&home.attach_with(2, with("n < 0"))), Some(RejectionKind::FilterChange));
+    let narrow = || DurableCommand::Update {
+        filter: Some(parse("n > 7")),
+        options: DurableOptions::default(),
+        change: FilterChange::Safe,
+    };
+    assert_eq!(rejection(&home.call_as(2, narrow())), Some(RejectionKind::FilterChange));
     home.detach(1);
-    assert_eq!(rejection(&home.attach_with(2, with("n > 7"))), None);
-    home.detach(2);
+    for mistyped in ["n > 7", "m > 5"] {
+        assert_eq!(rejection(&home.attach_with(2, with(mistyped))), Some(RejectionKind::FilterChange));
+    }
+    assert_eq!(home.show().filter, "n > 5");
+    assert_eq!(rejection(&home.call_as(2, narrow())), None);
     home.publish([6, 8]);
     assert_eq!(rejection(&home.attach_with(3, with("n > 0"))), None);
     assert_eq!((home.received(3), home.show().waiting), (vec![6, 8], 2));
