@@ -31,12 +31,18 @@ impl FilterSet {
     ///
     /// # Errors
     /// [`ClientError::Refused`] if a name lacks the prefix, or if a filter is refused. Other filters may then be stored,
-    /// but none is removed.
+    /// but none is removed. The call also fails if it would remove a name in which the prefix ends within a word, as
+    /// `acme` does in `acme2/1`.
     pub async fn replace(&self, prefix: &str, filters: Vec<(String, Filter)>) -> Result<ReplaceReport, ClientError> {
         let mut wanted: BTreeMap<_, _> =
             filters.into_iter().map(|(name, filter)| checked(prefix, name, filter)).collect::<Result<_, _>>()?;
         let total = wanted.len() as u64;
         let surplus = self.compare(prefix, &mut wanted).await?;
+        if let Some(name) = surplus.iter().find(|name| ends_within_word(prefix, name)) {
+            return Err(ClientError::invalid(format_args!(
+                "the prefix {prefix:?} would also remove {name:?}; end the prefix with its separator, such as '/'"
+            )));
+        }
         let stored = wanted.len() as u64;
         let mut report = self.put_many(wanted.clone().into_iter().collect()).await?;
         self.check_refusals(&report.refused, surplus.len()).await?;
@@ -107,6 +113,11 @@ fn checked(prefix: &str, name: String, filter: Filter) -> Result<(String, Filter
     Err(error_of(named.refused(reason)))
 }
 
+fn ends_within_word(prefix: &str, name: &str) -> bool {
+    let continues_word = name.strip_prefix(prefix).is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
+    continues_word && prefix.ends_with(char::is_alphanumeric)
+}
+
 /// The client's quota of filters, if that is the cause. Removals need not make room under the limits of a whole broker.
 fn quota_of(refusal: &Refusal) -> Option<u64> {
     match refusal {
@@ -119,4 +130,19 @@ fn quota_of(refusal: &Refusal) -> Option<u64> {
 fn error_of(RefusedFilter { name, reason, .. }: RefusedFilter) -> ClientError {
     let named = reason.rejection().map(|it| it.kind.refusal(format_args!("filter {name:?}: {}", it.message)));
     named.unwrap_or(reason).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_selects_whole_words() {
+        for (prefix, name) in [("acme", "acme2/1"), ("acme/1", "acme/17"), ("zoë", "zoëy")] {
+            assert!(ends_within_word(prefix, name), "{prefix} in {name}");
+        }
+        for (prefix, name) in [("acme", "acme"), ("acme", "acme/1"), ("acme/", "acme/1"), ("", "acme")] {
+            assert!(!ends_within_word(prefix, name), "{prefix} in {name}");
+        }
+    }
 }

@@ -251,6 +251,9 @@ async fn a_restricted_client_adopts_a_set_replaces_it_at_its_limit_and_fails_a_n
     unlimited.put("z", filter("n = 2")).await.unwrap();
     assert!(own.replace("a", vec![("a2".into(), filter("n = 1"))]).await.is_err());
     assert!(unlimited.remove("z").await.unwrap());
+    unlimited.put("zz", filter("n = 2")).await.unwrap();
+    assert!(unlimited.replace("z", Vec::new()).await.unwrap_err().to_string().contains("would also remove"));
+    assert_eq!(unlimited.replace("zz", Vec::new()).await.unwrap().removed, 1);
     assert_eq!(own.list("", None, 9).await.unwrap().filters.len(), 2, "a failed call has removed a filter");
     assert_eq!(own.replace("", list("bc")).await.map(|it| (it.stored, it.removed)).unwrap(), (1, 1));
 
