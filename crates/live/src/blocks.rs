@@ -11,10 +11,14 @@
 //! | block | format (1), hashes of the key's definition and of the other options, the five fields of `Losses` (8 each), entries |
 //! | removal | 0, length (4), key |
 //! | row or tombstone | 1 or 2, length (4), key, event id (24), published and heard (8 each), length (4), event |
+//! | definition | 0, length (4), 6, the bytes that `definition.rs` describes |
+//!
+//! A definition has the form of the removal of a key that no row has, so a replica of release 0.1.7 ignores it.
 
+use crate::definition;
+use crate::key::DEFINITION;
 use crate::latest::Latest;
 use crate::message::{put_slice, read_slice};
-use crate::options::millis;
 use crate::retained::retained_topic;
 use crate::rows::StoredRow;
 use crate::{Counters, Key, TableOptions};
@@ -85,7 +89,11 @@ pub(crate) struct Blocks {
     stored: VecDeque<Summary>,
     bytes: usize,
     key_hash: u64,
+    /// The hash of the other options. While loading, it is that of the last block.
     options_hash: u64,
+    /// The encoded options, and the block that has them.
+    definition: Vec<u8>,
+    definition_block: Option<u64>,
     losses: Losses,
     /// The sources whose events the table waits for, and how many of those the operator has accepted as lost.
     delays: u64,
@@ -98,16 +106,13 @@ impl Blocks {
     pub(crate) fn new(options: &TableOptions) -> Blocks {
         let key: String = options.key.split_whitespace().collect();
         let key_hash = xxh3_64(key.as_bytes()) ^ u64::from(options.key_expressions.is_empty());
-        let mut others = options.scope.to_bytes().to_vec();
-        put_slice(&mut others, options.order.as_deref().unwrap_or_default().as_bytes());
-        others.put_u64(options.expire_after.map_or(0, millis));
-        others.extend(options.delete_when.iter().flat_map(|condition| condition.to_bytes()));
-        let options_hash = xxh3_64(&others);
         Blocks {
             stored: VecDeque::new(),
             bytes: 0,
             key_hash,
-            options_hash,
+            options_hash: definition::hash(options),
+            definition: Vec::new(),
+            definition_block: None,
             losses: Losses::default(),
             delays: 0,
             accepted_delays: 0,
@@ -122,17 +127,45 @@ impl Blocks {
         if field()? != self.key_hash {
             return Err("its stored rows have another key; restore that key, or give the table a new name".into());
         }
-        self.has_header = field()? == self.options_hash;
-        let (earlier, total) = (field()? + u64::from(!self.has_header), field()?);
+        self.options_hash = field()?;
+        let (earlier, total) = (field()?, field()?);
         self.losses = Losses { earlier, total, is_partial: field()? != 0, noticed_at: field()?, accepted: field()? };
         let mut summary = Summary { number, keys: Vec::new(), bytes: block.len() + BLOCK_OVERHEAD };
         while !rest.is_empty() {
-            load_entry(&mut rest, epoch, &mut summary, latest).ok_or_else(unreadable)?;
+            let kind = rest.try_get_u8().map_err(|_| unreadable())?;
+            match (kind, read_slice(&mut rest).ok_or_else(unreadable)?) {
+                (REMOVAL, [DEFINITION, definition @ ..]) => {
+                    summary.bytes -= definition.len();
+                    self.definition = definition.to_vec();
+                    self.definition_block = Some(number);
+                }
+                (kind, key) => load_entry(kind, key, &mut rest, epoch, &mut summary, latest).ok_or_else(unreadable)?,
+            }
         }
         summary.keys.shrink_to_fit();
         self.bytes += summary.bytes;
         self.stored.push_back(summary);
         Ok(())
+    }
+
+    /// Whether the loaded rows were stored under other options than these, apart from the limits.
+    pub(crate) fn has_other_options(&self, options: &TableOptions) -> bool {
+        self.options_hash != definition::hash(options)
+    }
+
+    /// The options under which the loaded rows were stored, unless release 0.1.7 has chosen them.
+    pub(crate) fn stored_options(&self, others: &TableOptions) -> Option<TableOptions> {
+        definition::decode(&self.definition, others).filter(|options| !self.has_other_options(options))
+    }
+
+    /// Sets the options that apply after loading. A change counts as a loss.
+    pub(crate) fn define(&mut self, options: &TableOptions) {
+        self.losses.earlier += u64::from(self.has_other_options(options));
+        let definition = definition::encode(options);
+        self.has_header = self.definition == definition && !self.has_other_options(options);
+        self.definition_block = self.definition_block.filter(|_| self.has_header);
+        self.options_hash = definition::hash(options);
+        self.definition = definition;
     }
 
     /// Accepts the loaded losses unless the last was noticed after a time. Returns whether the table is still partial.
@@ -188,6 +221,9 @@ impl Blocks {
         // No unacknowledged event repeats the retained messages of the first save, so a part of it is incomplete.
         self.losses.is_partial |= self.stored.is_empty() && latest.rows.len() > 0;
         self.begin_block(latest, &mut out);
+        if self.definition_block.is_none() {
+            self.write_definition(&mut out);
+        }
         for key in latest.unsaved.as_mut().map(std::mem::take).unwrap_or_default() {
             self.write(key, 0, latest, epochs, &mut out);
         }
@@ -200,6 +236,9 @@ impl Blocks {
             (self.bytes, budget) = (self.bytes - oldest.bytes, budget.saturating_sub(oldest.bytes));
             for key in oldest.keys {
                 self.write(key, oldest.number, latest, epochs, &mut out);
+            }
+            if self.definition_block == Some(oldest.number) {
+                self.write_definition(&mut out);
             }
             if let Some(last) = out.last_mut() {
                 last.keep_from = oldest.number + 1;
@@ -222,6 +261,14 @@ impl Blocks {
         self.stored.push_back(Summary { number, keys: Vec::new(), bytes: BLOCK_OVERHEAD });
         (self.bytes, self.has_header) = (self.bytes + BLOCK_OVERHEAD, true);
         out.push(Block { number, keep_from: 0, bytes });
+    }
+
+    /// The definition does not count as outdated data, because a large one would keep the compaction running.
+    fn write_definition(&mut self, out: &mut [Block]) {
+        let Some(block) = out.last_mut() else { return };
+        block.bytes.put_u8(REMOVAL);
+        put_slice(&mut block.bytes, &[&[DEFINITION], &self.definition[..]].concat());
+        self.definition_block = Some(block.number);
     }
 
     /// Appends the state of a key if it is in the block `from`. A state that is not stored yet is in block 0.
@@ -253,8 +300,14 @@ impl Blocks {
     }
 }
 
-fn load_entry(bytes: &mut &[u8], epoch: i64, summary: &mut Summary, latest: &mut Latest) -> Option<()> {
-    let (kind, key) = (bytes.try_get_u8().ok()?, read_slice(bytes)?);
+fn load_entry(
+    kind: u8,
+    key: &[u8],
+    bytes: &mut &[u8],
+    epoch: i64,
+    summary: &mut Summary,
+    latest: &mut Latest,
+) -> Option<()> {
     let (rows, others) = match kind {
         ROW | REMOVAL => (&mut latest.rows, &mut latest.tombstones),
         TOMBSTONE => (&mut latest.tombstones, &mut latest.rows),

@@ -10,6 +10,8 @@ const STRING: u8 = 3;
 const TIME: u8 = 4;
 /// The key of a cleared topic's tombstone, which no row can have.
 const TOPIC: u8 = 5;
+/// The key that holds a stored table's definition, which no row can have either.
+pub(crate) const DEFINITION: u8 = 6;
 
 /// The longest key that is computed or read from a payload. Readers may receive the key as an attribute.
 const MAX_DERIVED_BYTES: usize = 32 << 10;

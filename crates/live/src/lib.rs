@@ -35,6 +35,7 @@
 
 mod blocks;
 mod change;
+mod definition;
 mod key;
 mod key_map;
 mod latest;
@@ -52,6 +53,8 @@ mod views;
 #[doc(hidden)]
 pub use blocks::Block;
 pub use change::{Change, Counters, LeaveReason, Row, Warning};
+#[doc(hidden)]
+pub use definition::UnconfirmedChange;
 pub use key::Key;
 pub use message::{Ask, Entry, Page, PageId, ReaderId, Reply, Request};
 pub use options::{Query, TableOptions, check_table_name};

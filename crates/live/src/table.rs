@@ -1,6 +1,7 @@
 //! A table: the latest event of each key, and a view for each reader.
 
 use crate::blocks::{Block, Blocks, Epochs};
+use crate::definition::{self, UnconfirmedChange};
 use crate::key;
 use crate::latest::Latest;
 use crate::message::{Addressed, UNREADABLE};
@@ -304,10 +305,57 @@ impl Table {
         blocks.load(number, block, *epoch, &mut self.contents.latest)
     }
 
+    /// Returns to the stored definition if the new one would delete loaded rows, unless `confirmed` is its code. Call
+    /// this before [`Table::finish_loading`].
+    ///
+    /// # Errors
+    /// The change needs a confirmation, and the earlier definition is not stored.
+    pub fn protect_rows(&mut self, confirmed: Option<&str>) -> Result<Option<UnconfirmedChange>, UnconfirmedChange> {
+        let Some((blocks, _)) = &self.stored else { return Ok(None) };
+        let earlier = blocks.stored_options(&self.options);
+        let rows = match &earlier {
+            Some(earlier) if definition::encode(earlier) == definition::encode(&self.options) => 0,
+            Some(earlier) => self.rows_at_risk(|row| self.keeps(earlier, row)).max(self.excess_rows(earlier)),
+            None if blocks.has_other_options(&self.options) => self.rows_at_risk(|_| true),
+            None => 0,
+        };
+        let change = UnconfirmedChange { rows, code: definition::code(&self.options) };
+        if rows == 0 || confirmed == Some(&change.code) {
+            return Ok(None);
+        }
+        let Some(earlier) = earlier else { return Err(change) };
+        self.options = earlier;
+        Ok(Some(change))
+    }
+
+    fn keeps(&self, options: &TableOptions, row: &StoredRow) -> bool {
+        let has_expired = options.expire_after.is_some_and(|after| row.heard <= self.contents.clock() - span(after));
+        options.scope.matches(&row.event) && !options.deletes(&row.event) && !has_expired
+    }
+
+    /// The number of rows that the options would delete, among those that would otherwise stay.
+    fn rows_at_risk(&self, would_stay: impl Fn(&StoredRow) -> bool) -> usize {
+        self.contents.latest.rows.iter().filter(|(_, row)| !self.keeps(&self.options, row) && would_stay(row)).count()
+    }
+
+    /// The number of rows that fit the earlier limits, but not the present ones.
+    fn excess_rows(&self, earlier: &TableOptions) -> usize {
+        let latest = &self.contents.latest;
+        let row_bytes = latest.bytes() / (latest.rows.len() + latest.tombstones.len()).max(1);
+        let room = |options: &TableOptions| options.max_rows.min(options.max_bytes / row_bytes.max(1));
+        latest.rows.len().min(room(earlier)).saturating_sub(room(&self.options))
+    }
+
+    /// The options that apply.
+    pub fn options(&self) -> &TableOptions {
+        &self.options
+    }
+
     /// Applies the options, which may have changed, to the loaded rows. Losses up to a time are no longer reported.
     pub fn finish_loading(&mut self, accepted_until: Option<Duration>) {
         let (latest, options) = (&mut self.contents.latest, &self.options);
         let Some((blocks, _)) = &mut self.stored else { return };
+        blocks.define(options);
         latest.counters.is_partial = blocks.accept_losses(accepted_until.map(millis));
         latest.remove_where(|event| !options.scope.matches(event));
         for (key, row) in latest.rows.iter().filter(|(_, row)| options.deletes(&row.event)).cloned().collect::<Vec<_>>()

@@ -201,6 +201,7 @@ struct TableSection {
     store: bool,
     #[serde(default, deserialize_with = "text_or_time")]
     accept_losses_until: Option<String>,
+    confirm_change: Option<String>,
     order: Option<String>,
     #[serde(default, deserialize_with = "text_or_time")]
     since: Option<String>,
@@ -236,6 +237,9 @@ impl TableSection {
         let table = TableArguments { key, key_by, delete_when: None, expire_after, order, since, max_rows, max_size };
         let options = match self.accepted_until()? {
             Some(_) if !self.store => Err("`accept_losses_until` needs `store = true`".to_owned()),
+            _ if self.confirm_change.is_some() && !self.store => {
+                Err("`confirm_change` needs `store = true`".to_owned())
+            }
             _ => check_table_name(&name).and_then(|()| table.define(scope, delete_when, self.max_readers)),
         };
         options.map_err(|error| format!("in the table {name:?}: {error}"))
@@ -255,6 +259,7 @@ impl TableSection {
     fn storage(&self, joined: impl Future<Output = bool> + Send + 'static, reads_retained: bool) -> Option<Storage> {
         self.store.then_some(Storage {
             accepted_until: self.accepted_until().ok().flatten(),
+            confirmed_change: self.confirm_change.clone(),
             joined: joined.boxed().shared(),
             reads_retained,
             compress: |block| read_all(DeflateEncoder::new(block, Compression::new(2))),

@@ -239,3 +239,34 @@ fn evicted_rows_are_a_problem_only_in_a_stored_table() {
     let problems = status["health"]["problems"].as_array().unwrap();
     assert_eq!(Vec::from_iter(problems.iter().map(|problem| &problem["kind"])), ["rows_evicted"]);
 }
+
+#[test]
+fn a_mistyped_scope_deletes_no_row_until_it_is_confirmed() {
+    let scratch = TempDir::new("stored-mistyped");
+    let count = |broker: &Broker| rows(&broker.run(&SNAPSHOT, "").stdout).len();
+    let publish = |broker: &Broker, key: usize| {
+        count(broker);
+        broker.run(&["pub", "--durable"], format!(r#"{{"k":{key}}}"#)).succeeds();
+        until("the new row", || count(broker), |rows| *rows == key);
+        wait_until_saved(broker);
+    };
+    let broker = start(&scratch, "data", KEYS);
+    publish(&broker, 1);
+    broker.running.kill();
+
+    let mistyped = KEYS.replace("k > 0", "j > 0");
+    let broker = start(&scratch, "data", &mistyped);
+    publish(&broker, 2);
+    let problem = until("the problem", || broker.status()["health"]["problems"][0].clone(), Value::is_object);
+    assert_eq!(problem["kind"], "table_change_unconfirmed");
+    let setting = problem["remedy"].as_str().unwrap().split('`').nth(1).unwrap();
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", KEYS);
+    assert_eq!(rows(&broker.run(&SNAPSHOT, "").succeeds().stdout).len(), 2);
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", &format!("{mistyped}{setting}"));
+    assert!(rows(&broker.run(&SNAPSHOT, "").fails("the result is incomplete").stdout).is_empty());
+    assert_eq!(broker.status()["health"]["problems"], json!([]));
+}

@@ -7,7 +7,7 @@ use crate::memory::Charge;
 use crate::{Client, ClientError, ConnectionStatus};
 use enroute_filter::{Event, Filter};
 use enroute_live::{Table, TableOptions};
-use enroute_types::{Command, EventId, Reply};
+use enroute_types::{Command, EventId, Problem, Reply};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -85,9 +85,9 @@ impl Intake {
     ) -> Result<Intake, ClientError> {
         let (age, has_earlier_runs) = broker_age(client).await?;
         let started = Instant::now();
-        let mut table = Table::stored(options.clone(), rand::random(), age);
-        let (mut feed, is_new) = StoredFeed::open(client, name, &options, storage, &mut table, started).await?;
         let since = options.since.unwrap_or_default();
+        let mut table = Table::stored(options, rand::random(), age);
+        let (mut feed, is_new) = StoredFeed::open(client, name, storage, &mut table, started).await?;
         if is_new && has_earlier_runs && since < age {
             table.set_horizon(since);
         }
@@ -102,6 +102,14 @@ impl Intake {
         }
         let feed = Feed::Stored(Box::new(feed));
         Ok(Intake { covered, ..Intake::new(client, table, feed, started) })
+    }
+
+    /// The problem of a stored table whose configured definition needs a confirmation.
+    pub(super) fn unconfirmed_change(&self) -> Option<Problem> {
+        match &self.feed {
+            Feed::Subscription(_) => None,
+            Feed::Stored(feed) => feed.unconfirmed_change.clone(),
+        }
     }
 
     /// Waits until [`Intake::update`] has something to do, and fails when the events have ended. Cancel safe.

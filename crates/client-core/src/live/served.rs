@@ -32,6 +32,7 @@ pub struct ServedTable {
     state: watch::Receiver<(TableStats, Option<ClientError>)>,
     refusals: Arc<Refusals>,
     evictions: Arc<Evictions>,
+    unconfirmed_change: Option<Problem>,
     task: AbortHandle,
 }
 
@@ -87,6 +88,7 @@ fn start(
         let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
         let refusals = Arc::<Refusals>::default();
         let evictions = Arc::<Evictions>::default();
+        let unconfirmed_change = intake.unconfirmed_change();
         let mut task = TableTask {
             name,
             refusals: Arc::clone(&refusals),
@@ -109,7 +111,8 @@ fn start(
                 }
             }
         };
-        Ok(ServedTable { state, refusals, evictions, task: tokio::spawn(run.in_current_span()).abort_handle() })
+        let task = tokio::spawn(run.in_current_span()).abort_handle();
+        Ok(ServedTable { state, refusals, evictions, unconfirmed_change, task })
     })
 }
 
@@ -124,7 +127,8 @@ impl ServedTable {
     pub fn problem_source(&self) -> Box<dyn Fn() -> Vec<Problem> + Send + Sync> {
         let refusals = Arc::clone(&self.refusals);
         let evictions = Arc::clone(&self.evictions);
-        Box::new(move || refusals.problem().into_iter().chain(evictions.problem()).collect())
+        let change = self.unconfirmed_change.clone();
+        Box::new(move || [refusals.problem(), evictions.problem(), change.clone()].into_iter().flatten().collect())
     }
 
     /// The same for the number of rows that it has evicted, if it is stored.

@@ -16,10 +16,10 @@ use crate::consumer::{AckHandle, Consumer, Message};
 use crate::{Client, ClientError, DurableHandle};
 use bytes::Bytes;
 use enroute_filter::{Filter, Test};
-use enroute_live::{Block, Table, TableOptions};
+use enroute_live::{Block, Table, UnconfirmedChange};
 use enroute_types::{
-    ASK_ATTRIBUTE, Command, DurableInfo, DurableOptions, Refusal, Reply, StartPosition, StateBytes, StateCommand,
-    TABLE_ATTRIBUTE, TABLE_SUBSCRIPTION_PREFIX, guard_tables,
+    ASK_ATTRIBUTE, Command, DurableInfo, DurableOptions, Problem, Refusal, Reply, StartPosition, StateBytes,
+    StateCommand, TABLE_ATTRIBUTE, TABLE_SUBSCRIPTION_PREFIX, guard_tables,
 };
 use futures::future::{BoxFuture, OptionFuture, Shared};
 use std::io;
@@ -47,6 +47,8 @@ const SMALL_TABLE_BYTES: usize = 4 << 20;
 pub struct Storage {
     /// The time since 1970 up to which losses are no longer reported.
     pub accepted_until: Option<Duration>,
+    /// The code of a definition that may delete stored rows.
+    pub confirmed_change: Option<String>,
     /// Waits until the broker has joined its network, and returns false if that takes too long.
     pub joined: Shared<BoxFuture<'static, bool>>,
     /// Whether a new table starts with the retained messages, which makes its broker keep them.
@@ -67,7 +69,7 @@ impl Storage {
 struct Store {
     handle: DurableHandle,
     storage: Storage,
-    /// See [`TableOptions::clearings`].
+    /// See [`TableOptions::clearings`](enroute_live::TableOptions::clearings).
     clearings: Option<Filter>,
 }
 
@@ -130,6 +132,8 @@ pub(super) struct StoredFeed {
     recovery: Option<Recovery>,
     lag: Option<Lag>,
     is_full: bool,
+    /// Set if the table runs with its stored definition instead of the configured one.
+    pub(super) unconfirmed_change: Option<Problem>,
 }
 
 impl StoredFeed {
@@ -137,17 +141,19 @@ impl StoredFeed {
     pub(super) async fn open(
         client: &Client,
         name: &str,
-        options: &TableOptions,
         storage: Storage,
         table: &mut Table,
         started: Instant,
     ) -> Result<(StoredFeed, bool), ClientError> {
         let handle = client.durable_handle_here(&format!("{}{name}", Storage::PREFIX)).await?.force(true);
-        let store = Store { handle, storage, clearings: options.clearings() };
+        let mut store = Store { handle, storage, clearings: None };
         let (exists, is_new) = match store.load(table).await {
             Err(ClientError::Refused(Refusal::UnknownName { .. })) => (false, true),
             loaded => (true, !loaded?),
         };
+        let unconfirmed_change = protect_rows(name, table, &store.storage)?;
+        let options = table.options().clone();
+        store.clearings = options.clearings();
         table.finish_loading(store.storage.accepted_until);
         // Unlike `Start`, this position reports a gap for the events that retention has deleted.
         let history = options.since.filter(|_| is_new).map(StartPosition::Ago);
@@ -193,6 +199,7 @@ impl StoredFeed {
             recovery: None,
             lag: None,
             is_full: false,
+            unconfirmed_change,
         };
         Ok((feed, is_new))
     }
@@ -327,6 +334,30 @@ impl StoredFeed {
         if self.backlog_at_save == 0 || info.waiting == 0 {
             (self.is_caught_up, self.history) = (true, None);
             table.set_caught_up();
+        }
+    }
+}
+
+/// Returns the problem of a table that keeps its stored definition, because the configured one would delete rows.
+fn protect_rows(name: &str, table: &mut Table, storage: &Storage) -> Result<Option<Problem>, ClientError> {
+    let total = table.stats().rows;
+    let describe = |UnconfirmedChange { rows, code }| {
+        let cause = format!("the new definition of the stored table '{name}' would delete {rows} of its {total} rows");
+        let remedy =
+            format!("correct the definition, or add `confirm_change = \"{code}\"` to it, and restart the broker");
+        (cause, remedy)
+    };
+    match table.protect_rows(storage.confirmed_change.as_deref()) {
+        Ok(None) => Ok(None),
+        Ok(Some(change)) => {
+            let (cause, remedy) = describe(change);
+            let cause = format!("{cause}, so the previous one still applies");
+            tracing::warn!("{cause}: {remedy}");
+            Ok(Some(Problem::new("table_change_unconfirmed", cause, remedy)))
+        }
+        Err(change) => {
+            let (cause, remedy) = describe(change);
+            Err(ClientError::invalid(format_args!("{cause}: {remedy}")))
         }
     }
 }

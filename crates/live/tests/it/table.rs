@@ -540,6 +540,82 @@ fn stored_blocks_stay_small_and_survive_a_crash_after_any_of_them() {
 }
 
 #[test]
+fn a_definition_that_would_delete_rows_applies_only_with_its_code() {
+    let within = |scope: &str| TableOptions::new(scope.parse().unwrap(), "k");
+    let first = || within("k > 0").delete_when("gone".parse().unwrap()).expire_after(Duration::from_secs(3_600));
+    let start = |options, blocks: &BTreeMap<u64, Vec<u8>>, confirmed: Option<&str>| {
+        let mut table = Table::stored(options, 1, Duration::from_secs(60));
+        blocks.iter().for_each(|(number, block)| table.load(*number, block).unwrap());
+        let change = table.protect_rows(confirmed).unwrap();
+        table.finish_loading(None);
+        table.set_gaps(0, Duration::ZERO);
+        (table, change)
+    };
+    let save = |table: &mut Table, blocks: &mut BTreeMap<u64, Vec<u8>>| {
+        for block in table.take_blocks() {
+            blocks.insert(block.number, block.bytes);
+            blocks.retain(|number, _| *number >= block.keep_from);
+        }
+    };
+    let mut blocks = BTreeMap::new();
+    let (mut table, _) = start(first(), &blocks, None);
+    save(&mut table, &mut blocks);
+    for sequence in 0..100 {
+        let event = Event::builder().attribute("k", sequence as i64 % 10 + 1).build().unwrap();
+        table.put(id(sequence), &event, Duration::from_secs(30));
+        save(&mut table, &mut blocks);
+    }
+    assert!(!blocks.contains_key(&1), "compaction has moved the definition");
+
+    for (mistyped, rows) in [
+        (within("j > 0"), 10),
+        (within("k > 3"), 3),
+        (first().delete_when("k = 1".parse().unwrap()), 1),
+        (first().expire_after(Duration::from_secs(1)), 10),
+        (first().max_rows(6), 4),
+        (first().max_bytes(1), 10),
+    ] {
+        let (mut table, change) = start(mistyped.clone(), &blocks, Some("another code"));
+        let change = change.unwrap();
+        assert_eq!((change.rows, table.stats().rows, table.stats().lost), (rows, 10, 0));
+        table.put(
+            id(100),
+            &Event::builder().attribute("k", 2).attribute("gone", true).build().unwrap(),
+            Duration::ZERO,
+        );
+        assert_eq!(table.stats().rows, 9, "the earlier definition applies");
+        let mut later = blocks.clone();
+        save(&mut table, &mut later);
+        assert!(start(mistyped.clone(), &later, None).1.is_some());
+        let (corrected, none) = start(first(), &later, None);
+        assert_eq!((corrected.stats().rows, corrected.stats().lost, none), (9, 0, None));
+
+        let (mut confirmed, none) = start(mistyped, &blocks, Some(&change.code));
+        confirmed.set_caught_up();
+        confirmed.serve();
+        assert_eq!((confirmed.stats().rows, none), (10 - rows, None));
+    }
+    assert_eq!(start(within("k > -1").max_rows(10), &blocks, None).1, None);
+}
+
+#[test]
+fn without_a_stored_definition_a_change_that_deletes_rows_is_an_error() {
+    let mut pair = stored(options(), &[], None);
+    pair.table.take_blocks();
+    pair.put(r#"{"k":1}"#);
+    // Like those of release 0.1.7, these blocks have no definition.
+    let blocks = pair.table.take_blocks();
+    let protect = |options| {
+        let mut table = Table::stored(options, 1, Duration::ZERO);
+        blocks.iter().for_each(|block| table.load(block.number, &block.bytes).unwrap());
+        table.protect_rows(None).map_err(|change| change.rows)
+    };
+    assert_eq!(protect(options()), Ok(None));
+    assert_eq!(protect(TableOptions::new("k > 0".parse().unwrap(), "k")), Ok(None));
+    assert_eq!(protect(TableOptions::new("k > 1".parse().unwrap(), "k")), Err(1));
+}
+
+#[test]
 fn an_accepted_delay_hides_neither_a_loss_nor_a_later_delay() {
     let lost = |table: &mut Table, delays, gaps| {
         table.set_delays(delays, Duration::from_secs(5));

@@ -103,6 +103,7 @@ impl Health {
         "slow_link",
         "starting",
         "storage_failed",
+        "table_change_unconfirmed",
         "tables_shorten_retention",
         "two_homes",
         "uplink_backlog",
