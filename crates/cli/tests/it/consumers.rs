@@ -145,6 +145,17 @@ fn fail_on_gap_ends_a_plain_subscription_with_its_connection() {
     subscriber.end().fails("events may be missing");
 }
 
+#[cfg(unix)]
+#[test]
+fn a_plain_subscriber_that_has_lost_its_connection_fails_at_its_end() {
+    let broker = Broker::start(&[]);
+    let mut subscriber = broker.subscriber(&["TRUE"]);
+    broker.running.kill();
+    subscriber.wait_for_message("trying again");
+    subscriber.interrupt();
+    subscriber.end().fails("events may be missing");
+}
+
 #[test]
 fn commands_have_their_usual_long_names() {
     assert_eq!(run(&["version"], "").stdout, run(&["--version"], "").stdout);

@@ -1,5 +1,6 @@
 //! Reports every way in which events fail to reach `sub`.
 
+use super::Options;
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
@@ -9,11 +10,13 @@ use std::future::pending;
 pub(super) struct Losses {
     client: Client,
     fail_on_gap: bool,
-    /// Whether events that are published while the client is disconnected still reach it.
-    survives_reconnects: bool,
+    /// Whether a lost connection is a failure, because the events that are published meanwhile do not reach the client.
+    needs_connection: bool,
     /// The name of the durable subscription, which repeats a gap until a later event is acknowledged.
     durable: Option<String>,
-    gaps: u64,
+    /// Whether there was a gap whose events will not follow, and one whose events may.
+    has_loss: bool,
+    has_delay: bool,
     /// The sources that were reported as unreachable, and not yet as complete.
     delayed: Vec<BrokerId>,
     /// The number of dropped events in the last warning.
@@ -21,9 +24,19 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    pub(super) fn new(client: Client, fail_on_gap: bool, is_replay: bool, durable: Option<String>) -> Losses {
-        let survives_reconnects = is_replay || durable.is_some();
-        Losses { client, fail_on_gap, survives_reconnects, durable, gaps: 0, delayed: Vec::new(), dropped: 0 }
+    pub(super) fn new(client: Client, options: &Options) -> Losses {
+        let survives_reconnects = options.is_replay() || options.durable.is_some();
+        Losses {
+            client,
+            fail_on_gap: options.fail_on_gap,
+            // The other members of a group get the events meanwhile.
+            needs_connection: !survives_reconnects && (options.group.is_none() || options.fail_on_gap),
+            durable: options.durable.clone(),
+            has_loss: false,
+            has_delay: false,
+            delayed: Vec::new(),
+            dropped: 0,
+        }
     }
 
     /// Warns of losses as they happen. With `--fail-on-gap`, it returns after the first.
@@ -32,7 +45,7 @@ impl Losses {
         loop {
             // A slow reader loses events all the time, so the count is printed only when it has doubled.
             let threshold = self.dropped.saturating_mul(2);
-            let (client, watches_connection) = (self.client.clone(), self.fail_on_gap && !self.survives_reconnects);
+            let (client, watches_connection) = (self.client.clone(), self.fail_on_gap && self.needs_connection);
             let interrupted = async { connection.wait_for(|status| status.interruptions() > 0).await.is_ok() };
             tokio::select! {
                 Some(gap) = client.next_gap() => self.report(gap),
@@ -41,10 +54,7 @@ impl Losses {
                     tell(format_args!("broker {source} is complete again: none of its events is delayed any more"));
                 }
                 true = async { dropped.wait_for(|&count| count > threshold).await.is_ok() } => self.report_dropped(),
-                true = interrupted, if watches_connection => {
-                    return Failure::new("the connection was lost, so events may be missing")
-                        .hint("--durable and --since continue after a reconnect without a gap");
-                }
+                true = interrupted, if watches_connection => return connection_lost(),
                 else => pending().await,
             }
             if self.fail_on_gap {
@@ -53,18 +63,25 @@ impl Losses {
         }
     }
 
-    /// Prints the warnings that are still due at exit. `must_be_complete` makes a gap a failure.
+    /// Prints the warnings that are still due at exit, and fails after a loss. `must_be_complete` makes a delay a
+    /// failure too.
     pub(super) fn finish(&mut self, must_be_complete: bool) -> Result<(), Failure> {
         while let Some(gap) = self.client.try_next_gap() {
             self.report(gap);
         }
         self.report_dropped();
-        let has_failed = (self.gaps > 0 && must_be_complete) || (self.fail_on_gap && self.gaps + self.dropped > 0);
-        if has_failed { Err(self.incomplete()) } else { Ok(()) }
+        if self.has_loss || self.dropped > 0 || (self.has_delay && (must_be_complete || self.fail_on_gap)) {
+            return Err(self.incomplete());
+        }
+        if self.needs_connection && self.client.connection().borrow().interruptions() > 0 {
+            return Err(connection_lost());
+        }
+        Ok(())
     }
 
     fn report(&mut self, gap: Gap) {
-        self.gaps += 1;
+        self.has_loss |= !gap.is_unreachable();
+        self.has_delay |= gap.is_unreachable();
         if gap.is_unreachable() && !self.delayed.contains(&gap.until.origin) {
             self.delayed.push(gap.until.origin);
         }
@@ -82,8 +99,7 @@ impl Losses {
 
     fn incomplete(&self) -> Failure {
         let failure = Failure::new("the output may be incomplete: see the gaps above");
-        let has_loss = self.gaps > self.delayed.len() as u64;
-        match self.durable.as_ref().filter(|_| has_loss && self.fail_on_gap) {
+        match self.durable.as_ref().filter(|_| self.has_loss && self.fail_on_gap) {
             Some(name) => failure.hint(format!(
                 "the subscription repeats this gap until a newer event is acknowledged: run without --fail-on-gap \
                  until one has arrived, or discard the gap and the backlog with `enroute durable purge {name}`"
@@ -91,4 +107,9 @@ impl Losses {
             None => failure,
         }
     }
+}
+
+fn connection_lost() -> Failure {
+    Failure::new("the connection was lost, so events may be missing")
+        .hint("--durable and --since continue after a reconnect without a gap")
 }

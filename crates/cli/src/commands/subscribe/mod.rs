@@ -64,7 +64,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     let start = start_of_replay(options, resume_file.as_ref())?;
     let (client, handle) = interrupts.interruptible(connect_before(until, connect(options))).await?;
     let acks = Acks::default();
-    let mut losses = Losses::new(client.clone(), options.fail_on_gap, start.is_some(), options.durable.clone());
+    let mut losses = Losses::new(client.clone(), options);
     let mut subscriber = Subscriber {
         options,
         client: client.clone(),

@@ -113,7 +113,7 @@ pub(crate) struct Options {
     /// Exit after the history of a replay, or the backlog of a durable subscription. The exit code is 1 after a gap
     #[arg(long, help_heading = EXIT)]
     pub(super) exit_when_caught_up: bool,
-    /// Exit with 1 as soon as events are lost, instead of printing a warning and continuing
+    /// Exit as soon as events are lost or delayed. Otherwise a loss gives a warning, and the exit code 1 at the end
     #[arg(long, help_heading = EXIT)]
     pub(super) fail_on_gap: bool,
 }
