@@ -79,6 +79,18 @@ pub(crate) async fn reader_gone() {
     std::future::pending().await
 }
 
+/// The number of unread bytes, if standard output is a pipe. Only Linux tells the writer.
+#[cfg(target_os = "linux")]
+pub(crate) fn bytes_in_output_pipe() -> Option<u64> {
+    let is_pipe = rustix::pipe::fcntl_getpipe_size(io::stdout()).is_ok();
+    rustix::io::ioctl_fionread(io::stdout()).ok().filter(|_| is_pipe)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn bytes_in_output_pipe() -> Option<u64> {
+    None
+}
+
 /// Options that create a directory that only its owner can access.
 #[cfg(feature = "gateway")]
 pub(crate) fn private_directory() -> std::fs::DirBuilder {

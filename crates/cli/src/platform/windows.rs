@@ -77,6 +77,10 @@ pub(crate) async fn reader_gone() {
     pending().await
 }
 
+pub(crate) fn bytes_in_output_pipe() -> Option<u64> {
+    None
+}
+
 /// A directory inherits its access rights from its parent.
 #[cfg(feature = "gateway")]
 pub(crate) fn private_directory() -> std::fs::DirBuilder {

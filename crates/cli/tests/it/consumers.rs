@@ -179,3 +179,31 @@ fn lines_that_were_never_written_use_no_attempts() {
     let info = broker.run(&["durable", "show", "jobs", "--json"], "").succeeds().json();
     assert_eq!((info["waiting"].as_u64(), info["dead_letters"].as_u64()), (Some(3), Some(0)));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn lines_that_stay_in_a_pipe_are_delivered_again() {
+    let scratch = TempDir::new("unread-lines");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let file = scratch.path("position");
+    for name in ["alone", "shared"] {
+        ok(&broker, &["durable", "create", name, "n > 0"]);
+    }
+    store(&broker, 1..=9);
+    let resumed = ["n > 0", "--since", "start", "--resume-file", &file];
+    for source in [&["--durable", "alone"][..], &["--durable", "shared", "--shared"], &resumed] {
+        let mut command = enroute(&[&["sub", "--broker", &broker.address, "--count", "9"], source].concat());
+        let mut subscriber = ProcessGuard::spawn(command.stdout(Stdio::piped())).unwrap();
+        let mut pipe = subscriber.stdout.take().unwrap();
+        let unread = lines(4..=9);
+        let content = || rustix::io::ioctl_fionread(&pipe).unwrap();
+        until("all lines", content, |bytes| *bytes == lines(1..=9).len() as u64);
+        pipe.read_exact(&mut vec![0; lines(1..=3).len()]).unwrap();
+        drop(pipe);
+        assert!(until("the exit", || subscriber.try_wait().unwrap(), Option::is_some).unwrap().success());
+        let drain = [&["sub", "--exit-when-caught-up"], source].concat();
+        let again = ok(&broker, &drain);
+        assert!(unread.lines().all(|line| again.contains(line)), "{source:?}: {again}");
+        assert_eq!(ok(&broker, &drain), "", "{source:?}");
+    }
+}

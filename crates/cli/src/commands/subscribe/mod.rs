@@ -3,6 +3,7 @@
 mod acks;
 mod losses;
 mod options;
+mod pipe;
 mod program;
 mod replies;
 mod resume;
@@ -20,18 +21,22 @@ use enroute_client::consumer::Consumer;
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
 use enroute_filter::{Filter, Limits};
 use losses::Losses;
+use pipe::Pipe;
 use program::Handler;
 use replies::Replies;
 use resume::ResumeFile;
 use source::{Source, backlog_drained};
 use std::cell::Cell;
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The fewest events that `--count` lets the broker send ahead.
 const MIN_PREFETCH: u16 = 16;
+/// The time that the reader of a pipe has for the last lines, after a signal or a timeout.
+const READER_GRACE: Duration = Duration::from_secs(2);
 
 /// One run of the command.
 struct Subscriber<'a> {
@@ -40,6 +45,8 @@ struct Subscriber<'a> {
     /// `None` until the broker has confirmed the subscription.
     source: Option<Source>,
     printer: Printer,
+    /// Present if the output is a pipe whose unread lines can be delivered again.
+    pipe: Option<Pipe>,
     acks: Acks,
     resume_file: Option<ResumeFile>,
     replies: Option<Replies>,
@@ -70,6 +77,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
         client: client.clone(),
         source: None,
         printer: Printer::start()?,
+        pipe: Pipe::of_output().filter(|_| options.durable.is_some() || resume_file.is_some()),
         acks: acks.clone(),
         resume_file,
         replies: options.reply.as_deref().map(|program| Replies::new(program, options.document)),
@@ -93,11 +101,14 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     if ended.is_none() && confirmed.get() < expected {
         tell(format_args!("timed out with {} of {expected} subscriptions confirmed", confirmed.get()));
     }
+    let has_reached_goal = matches!(ended, Some(Ok(())));
     let result = ended.unwrap_or_else(|| subscriber.timed_out());
     // Lines that were in a pipe when its reader left have not been read, so they are not acknowledged.
     let settled = match result {
         Err(Failure::BrokenPipe) => Ok(()),
-        _ => interrupts.interruptible(subscriber.end()).await,
+        _ => {
+            interrupts.interruptible(subscriber.end(if has_reached_goal { until } else { Some(Instant::now()) })).await
+        }
     };
     let complete = losses.finish(options.exit_when_caught_up);
     if matches!(settled, Err(Failure::Interrupted)) {
@@ -185,9 +196,11 @@ impl Subscriber<'_> {
                     self.acknowledge().await?;
                     self.printer.flush().await?;
                     let Some(source) = &mut self.source else { break };
+                    let pipe = self.pipe.as_ref().filter(|_| source.has_unacknowledged());
+                    let check_due = pipe.and_then(Pipe::next_check).map(|delay| Instant::now() + delay);
                     let next = tokio::select! {
                         next = source.next() => next?,
-                        () = passed(save_due) => continue,
+                        () = passed(save_due.or(check_due)) => continue,
                     };
                     let Some(delivery) = next else { break };
                     delivery
@@ -203,8 +216,9 @@ impl Subscriber<'_> {
         Ok(())
     }
 
-    /// Waits for running programs, and makes sure that finished work is not delivered again.
-    async fn end(&mut self) -> Result<(), Failure> {
+    /// Waits for running programs, and makes sure that finished work is not delivered again. The reader of a
+    /// pipe is awaited until shortly after `deadline`.
+    async fn end(&mut self, deadline: Option<Instant>) -> Result<(), Failure> {
         let handled = match &mut self.handler {
             Some(handler) => handler.finish().await,
             None => Ok(()),
@@ -212,40 +226,77 @@ impl Subscriber<'_> {
         if let Some(replies) = &mut self.replies {
             replies.finish().await;
         }
+        self.wait_for_reader(deadline).await?;
         self.acknowledge().await?;
         self.save_position().await?;
         handled.and(self.acks.settle(async || round_trip(&self.client).await).await)
     }
 
-    /// Acknowledges the printed events once their lines are written.
-    async fn acknowledge(&mut self) -> Result<(), Failure> {
-        if let Some(source) = self.source.as_mut().filter(|source| source.has_unacknowledged()) {
-            self.printer.finish().await?;
-            source.acknowledge(&self.acks)?;
+    /// Waits until the reader of a pipe has processed the last line, or has left.
+    async fn wait_for_reader(&mut self, deadline: Option<Instant>) -> Result<(), Failure> {
+        if self.pipe.is_none() {
+            return Ok(());
+        }
+        self.printer.finish().await?;
+        let mut give_up = pin!(async {
+            passed(deadline).await;
+            sleep(READER_GRACE).await; // sleep: limits the wait for a reader that has stopped
+        });
+        let mut gone = pin!(reader_gone());
+        while self.unprocessed_lines().await? > 0 {
+            self.acknowledge().await?;
+            let delay = self.pipe.as_ref().and_then(Pipe::next_check).unwrap_or_default();
+            tokio::select! {
+                () = &mut gone => break,
+                () = &mut give_up => break,
+                () = passed(Some(Instant::now() + delay)) => {}
+            }
         }
         Ok(())
     }
 
-    /// Saves the resume token once the lines that it covers are written.
-    async fn save_position(&mut self) -> Result<(), Failure> {
-        let Some(file) = &mut self.resume_file else { return Ok(()) };
-        if let Some(token) = self.source.as_ref().and_then(Source::resume_token) {
-            self.printer.finish().await?;
-            file.save(token)?;
+    /// Waits until all lines are written, and returns how many of the last ones their reader has not processed.
+    async fn unprocessed_lines(&mut self) -> Result<usize, Failure> {
+        self.printer.finish().await?;
+        Ok(self.pipe.as_mut().map_or(0, Pipe::check))
+    }
+
+    /// Acknowledges the events whose lines are processed.
+    async fn acknowledge(&mut self) -> Result<(), Failure> {
+        if !self.source.as_ref().is_some_and(Source::has_unacknowledged) {
+            return Ok(());
         }
+        let unprocessed = self.unprocessed_lines().await?;
+        self.source.as_mut().map_or(Ok(()), |source| source.acknowledge(unprocessed, &self.acks))
+    }
+
+    /// Saves the newest resume token whose lines are processed.
+    async fn save_position(&mut self) -> Result<(), Failure> {
+        if self.resume_file.is_none() {
+            return Ok(());
+        }
+        let unprocessed = self.unprocessed_lines().await?;
+        let Some(file) = &mut self.resume_file else { return Ok(()) };
         file.due = None;
-        Ok(())
+        self.source.as_ref().and_then(Source::resume_token).map_or(Ok(()), |token| file.advance(token, unprocessed))
     }
 
     async fn print(&mut self, delivery: &Delivery) -> Result<(), Failure> {
         self.remaining = self.remaining.map(|remaining| remaining - 1);
         if let Some(file) = &mut self.resume_file {
-            file.mark_changed();
+            file.add_line();
         }
         let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
         let published = self.source.as_ref().and_then(|source| source.published);
         let line = EventLine::new(delivery, self.options.durable.is_some(), redeliveries, published);
-        self.printer.line(|out| self.options.format().write(&line, out)).await
+        let write = |out: &mut Vec<u8>| {
+            let start = out.len();
+            self.options.format().write(&line, out);
+            if let Some(pipe) = &mut self.pipe {
+                pipe.add_line(out.len() - start + "\n".len());
+            }
+        };
+        self.printer.line(write).await
     }
 
     /// Fails if the programs of `--exec` or `--reply` have left work undone.

@@ -51,7 +51,8 @@ pub(crate) struct Options {
     /// Attach to this durable subscription, creating it if needed. The broker stores matching events while no consumer
     /// is connected
     ///
-    /// Each event is acknowledged once its line is written. `enroute durable` manages these subscriptions.
+    /// Each event is acknowledged once its line is written, or on Linux once it is read from a pipe. `enroute durable`
+    /// manages these subscriptions.
     #[arg(long, value_name = "NAME", value_parser = values::name, help_heading = DURABLE)]
     pub(super) durable: Option<String>,
     /// Narrow or replace the subscription's filter, or change its key, even if that discards waiting events
@@ -96,7 +97,7 @@ pub(crate) struct Options {
     pub(super) since: Option<Since>,
     /// Keep a resume token in this file, and resume from it if the file exists
     ///
-    /// The token covers only lines that have been written, and the file is replaced atomically. If the file does not
+    /// The token covers only lines that --durable would acknowledge, and the file is replaced atomically. If the file does not
     /// exist, the replay starts at --since, or now.
     #[arg(long, value_name = "FILE", help_heading = REPLAY)]
     pub(super) resume_file: Option<PathBuf>,

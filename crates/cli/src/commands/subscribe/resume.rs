@@ -2,24 +2,29 @@
 
 use crate::failure::Failure;
 use enroute_client::ResumeToken;
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time that a written line is not covered by the file. After a kill, these lines are printed again.
+/// The longest time that a processed line is not covered by the file. After a kill, these lines are printed again.
 const SAVE_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct ResumeFile {
     path: PathBuf,
     /// The time of the next save, if the position has changed.
     pub(super) due: Option<Instant>,
+    /// The number of printed lines.
+    lines: usize,
+    /// The tokens that wait until this number of lines is processed.
+    unsaved: VecDeque<(usize, ResumeToken)>,
 }
 
 impl ResumeFile {
     pub(super) fn new(path: PathBuf) -> ResumeFile {
-        ResumeFile { path, due: None }
+        ResumeFile { path, due: None, lines: 0, unsaved: VecDeque::new() }
     }
 
     /// Reads the token, if the file exists.
@@ -35,9 +40,20 @@ impl ResumeFile {
         }
     }
 
-    /// Schedules a save.
-    pub(super) fn mark_changed(&mut self) {
+    /// Counts a printed line, and schedules a save.
+    pub(super) fn add_line(&mut self) {
+        self.lines += 1;
         self.due.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+    }
+
+    /// Takes the token that covers all lines so far, and saves the newest one that covers none of the last `unprocessed`.
+    pub(super) fn advance(&mut self, token: &ResumeToken, unprocessed: usize) -> Result<(), Failure> {
+        self.unsaved.pop_back_if(|(lines, _)| *lines == self.lines);
+        self.unsaved.push_back((self.lines, token.clone()));
+        let ready = self.unsaved.partition_point(|(lines, _)| lines + unprocessed <= self.lines);
+        let newest = self.unsaved.drain(..ready).next_back();
+        self.due = (!self.unsaved.is_empty()).then(|| Instant::now() + SAVE_DELAY);
+        newest.map_or(Ok(()), |(_, token)| self.save(&token))
     }
 
     pub(super) fn save(&self, token: &ResumeToken) -> Result<(), Failure> {

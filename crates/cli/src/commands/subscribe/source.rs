@@ -23,7 +23,7 @@ const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Source {
     /// Dropped before `held`, so that a group does not give printed events to other members.
     pub(super) consumer: Consumer,
-    held: Vec<AckHandle>,
+    held: VecDeque<AckHandle>,
     /// The attribute of `--newest-by`, until the history has been read.
     newest_by: Option<String>,
     /// The newest events that are still to be printed.
@@ -34,9 +34,11 @@ pub(super) struct Source {
 }
 
 impl Drop for Source {
-    /// The events of a shared subscription are not at fault if their lines were not written, so they keep their attempts.
+    /// The events of a shared subscription are not at fault if their lines were not read, so they keep their attempts.
     fn drop(&mut self) {
-        self.held.extract_if(.., |handle| handle.can_nack()).for_each(AckHandle::release);
+        if self.held.front().is_some_and(AckHandle::can_nack) {
+            self.held.drain(..).for_each(AckHandle::release);
+        }
     }
 }
 
@@ -44,7 +46,7 @@ impl Source {
     pub(super) fn new(consumer: Consumer) -> Source {
         Source {
             consumer,
-            held: Vec::new(),
+            held: VecDeque::new(),
             newest_by: None,
             newest: VecDeque::new(),
             published: None,
@@ -139,31 +141,29 @@ impl Source {
         Ok(())
     }
 
-    /// Keeps the means to acknowledge a message until its line is written.
+    /// Keeps the means to acknowledge a message until its line is processed.
     fn hold(&mut self, message: Message) -> Delivery {
         self.published = message.publish_time();
         let (delivery, handle) = message.split();
-        if let Some(handle) = handle {
-            if handle.is_cumulative() {
-                self.held.clear();
-            }
-            self.held.push(handle);
-        }
+        self.held.extend(handle);
         delivery
     }
 
     /// The number of earlier deliveries of the last event.
     pub(super) fn redeliveries(&self) -> u8 {
-        self.held.last().and_then(AckHandle::redeliveries).unwrap_or(0)
+        self.held.back().and_then(AckHandle::redeliveries).unwrap_or(0)
     }
 
     pub(super) fn has_unacknowledged(&self) -> bool {
         !self.held.is_empty()
     }
 
-    /// Acknowledges all events so far, without waiting for the broker.
-    pub(super) fn acknowledge(&mut self, acks: &Acks) -> Result<(), Failure> {
-        for handle in self.held.drain(..) {
+    /// Acknowledges all events so far but the last `unprocessed`, without waiting for the broker.
+    pub(super) fn acknowledge(&mut self, unprocessed: usize, acks: &Acks) -> Result<(), Failure> {
+        let count = self.held.len().saturating_sub(unprocessed);
+        let is_cumulative = self.held.front().is_some_and(AckHandle::is_cumulative);
+        let implied = if is_cumulative { count.saturating_sub(1) } else { 0 };
+        for handle in self.held.drain(..count).skip(implied) {
             if let Some(confirmation) = handle.ack().map_err(|error| ended(Some(error)))? {
                 acks.track(confirmation);
             }
