@@ -47,7 +47,7 @@ pub(crate) struct Options {
     /// Print {"stale":true} when the table has not answered for this long
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "30s")]
     stale_after: Duration,
-    /// Exit after the current rows. The exit code is 1 if the table has missed events or evicted rows
+    /// Exit after the current rows of --since or --table. The exit code is 1 if the table has missed events or evicted rows
     #[arg(long, conflicts_with = "every")]
     exit_when_ready: bool,
     /// Exit after this time. The exit code is 1 if the result is not ready then
@@ -67,7 +67,15 @@ fn selected(text: &str) -> Result<String, String> {
 impl Options {
     fn source(&self) -> Result<Source, Failure> {
         match &self.scope {
-            Some(scope) => Ok(self.private.options(scope, None, &self.parameters)?.into()),
+            Some(scope) => {
+                let table = self.private.options(scope, None, &self.parameters)?;
+                if self.exit_when_ready && table.since.is_none() {
+                    return Err(Failure::usage(
+                        "--exit-when-ready needs --since or --table, because a new table is empty",
+                    ));
+                }
+                Ok(table.into())
+            }
             None => Ok(Source::named(self.table.clone().unwrap_or_default())),
         }
     }

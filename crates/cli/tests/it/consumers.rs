@@ -157,6 +157,28 @@ fn a_plain_subscriber_that_has_lost_its_connection_fails_at_its_end() {
 }
 
 #[test]
+fn commands_that_discard_a_backlog_print_its_size() {
+    let scratch = TempDir::new("discarding");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    ok(&broker, &["durable", "create", "all", "n > 0"]);
+    for (command, message) in [
+        (&["seek", "all", "end"][..], "discarded 5 events of 'all'"),
+        (&["update", "all", "n > 3", "--force"], "had 5 events, and now has 2"),
+        (&["delete", "all"], "discarded 4 events of 'all'"),
+    ] {
+        store(&broker, 1..=5);
+        let ended = broker.run(&[&["durable"], command].concat(), "").succeeds();
+        assert!(ended.stderr.contains(message), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_new_table_is_not_reported_as_ready_and_empty() {
+    let ended = run(&["live", "TRUE", "--key", "k", "--exit-when-ready"], "");
+    assert!(ended.code == Some(2) && ended.stderr.contains("needs --since or --table"), "{ended:?}");
+}
+
+#[test]
 fn commands_have_their_usual_long_names() {
     assert_eq!(run(&["version"], "").stdout, run(&["--version"], "").stdout);
     for (long, short) in [("publish", "pub"), ("subscribe", "sub"), ("serve", "run")] {

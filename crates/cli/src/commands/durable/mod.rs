@@ -172,8 +172,14 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
         }),
         DurableCommand::Update(options) => update(&options),
         DurableCommand::Seek { target, position, force } => target.run(async |handle| {
-            handle.force(force).seek(position.start()).await.map_err(|error| target.failed("seek", &error))?;
+            let before = backlog(&handle).await;
+            let handle = handle.force(force);
+            handle.seek(position.start()).await.map_err(|error| target.failed("seek", &error))?;
             tell(format_args!("moved '{}' to the new position", target.name));
+            match position {
+                Position::End => report_discarded(&target.name, before),
+                _ => report_shrunk(&handle, before).await,
+            }
             Ok(())
         }),
         DurableCommand::Peek { target, count, full, document } => {
@@ -181,7 +187,7 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
         }
         DurableCommand::Purge(target) => target.run(async |handle| {
             let events = handle.purge().await.map_err(|error| target.failed("purge", &error))?;
-            tell(format_args!("discarded {} of '{}'", counted(events, "event", "events"), target.name));
+            report_discarded(&target.name, Some(events));
             Ok(())
         }),
         DurableCommand::Redeliver(target) => target.run(async |handle| {
@@ -190,13 +196,45 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
             tell(format_args!("redelivering {} of '{}'", counted(events, "dead letter", "dead letters"), target.name));
             Ok(())
         }),
-        DurableCommand::Delete(target) => target.broker.with_client(async |client| {
-            let deleted = match target.here {
-                true => open(client, &target.name, true).await?.delete().await,
-                false => client.delete_durable(&target.name).await,
-            };
-            deleted.map_err(|error| target.failed("delete", &error))
-        }),
+        DurableCommand::Delete(target) => target.broker.with_client(async |client| delete(&target, client).await),
+    }
+}
+
+/// Of two homes, this takes the connected broker.
+async fn delete(target: &Target, client: &Client) -> Result<(), Failure> {
+    let local = open(client, &target.name, true).await?;
+    let mut before = backlog(&local).await;
+    if before.is_none()
+        && !target.here
+        && let Ok(home) = client.durable_handle(&target.name).await
+    {
+        before = backlog(&home).await;
+    }
+    let deleted = if target.here { local.delete().await } else { client.delete_durable(&target.name).await };
+    deleted.map_err(|error| target.failed("delete", &error))?;
+    report_discarded(&target.name, before);
+    Ok(())
+}
+
+/// The number of waiting events, if the client may see it.
+async fn backlog(handle: &DurableHandle) -> Option<u64> {
+    handle.show().await.ok().map(|info| info.waiting)
+}
+
+fn report_discarded(name: &str, events: Option<u64>) {
+    if let Some(events) = events {
+        tell(format_args!("discarded {} of '{name}'", counted(events, "event", "events")));
+    }
+}
+
+/// Publishers and consumers change the backlog too, so this gives both sizes instead of their difference.
+async fn report_shrunk(handle: &DurableHandle, before: Option<u64>) {
+    if let Some(before) = before
+        && let Some(after) = backlog(handle).await
+        && after < before
+    {
+        let events = counted(before, "event", "events");
+        tell(format_args!("the backlog of '{}' had {events}, and now has {after}", handle.name()));
     }
 }
 
@@ -210,7 +248,9 @@ fn create(create: &Create) -> Result<(), Failure> {
     let options = create.delivery.options()?;
     target.run(async |handle| {
         let failed = |error| target.failed("create", &error);
-        let (name, exists) = (&target.name, handle.show().await.is_ok());
+        let name = &target.name;
+        let before = backlog(&handle).await;
+        let exists = before.is_some();
         if exists && *force {
             let handle = handle.force(true);
             let subscribed = handle.update(Some(filter), options).await.map_err(failed)?;
@@ -218,6 +258,7 @@ fn create(create: &Create) -> Result<(), Failure> {
                 handle.seek(position.start()).await.map_err(failed)?;
             }
             report_done(&handle, &format!("updated '{name}'"), &subscribed);
+            report_shrunk(&handle, before).await;
             return Ok(());
         }
         let start = from.map(Position::start).unwrap_or_default();
@@ -252,9 +293,11 @@ fn update(update: &Update) -> Result<(), Failure> {
     }
     update.target.run(async |handle| {
         let handle = handle.force(update.force);
+        let before = if update.force { backlog(&handle).await } else { None };
         let subscribed =
             handle.update(filter, options).await.map_err(|error| update.target.failed("update", &error))?;
         report_done(&handle, &format!("updated '{}'", handle.name()), &subscribed);
+        report_shrunk(&handle, before).await;
         Ok(())
     })
 }

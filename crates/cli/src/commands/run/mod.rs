@@ -27,6 +27,8 @@ use tokio::task::JoinSet;
 const SHUTTING_DOWN: &str = "shutting down; interrupt again to stop immediately";
 const LOCAL_ONLY: &str =
     "only this machine can connect to the broker's port; for other machines, use --listen 0.0.0.0:PORT";
+const NOTHING_STORED: &str = "this broker stores nothing, and loses its queued events when it stops; for durable events \
+    and stored MQTT sessions, use --data-dir DIR";
 
 /// Options override environment variables, which override the configuration file.
 #[derive(Args)]
@@ -104,6 +106,9 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let reloader = Reloader::new(options, environment, &configuration);
         if is_local_only(&configuration.node) {
             tracing::info!("{LOCAL_ONLY}");
+        }
+        if configuration.node.data_dir.is_none() {
+            tracing::info!("{NOTHING_STORED}");
         }
         crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
