@@ -2,6 +2,7 @@
 
 use super::preamble::declared_delimiter;
 use super::rows::{Row, Rows};
+use super::source::MAX_SNIFF_BYTES;
 use super::{InputError, Text};
 
 /// Reads the value of `--delimiter`.
@@ -30,6 +31,26 @@ pub(super) fn detect(head: &[u8], known: &[u8]) -> Result<Option<u8>, InputError
     match fitting[..] {
         [only] => Ok(Some(only.delimiter)),
         _ => Err(unclear("the cells may be separated by", candidates.iter().map(|trial| trial.delimiter))),
+    }
+}
+
+/// Returns the delimiter of an input that is known to be CSV. If none fits, the header alone decides.
+pub(super) fn of_csv(head: &[u8]) -> Result<u8, InputError> {
+    let splits_header = |delimiter: &u8| {
+        let mut rows = Rows::new(Text::from_bytes(head), *delimiter);
+        rows.next(&mut || ()).unwrap_or(false) && rows.row.cells().len() > 1
+    };
+    match detect(head, b",;|")? {
+        Some(delimiter) => Ok(delimiter),
+        None if !splits_header(&b',')
+            && let Some(other) = b";|".iter().copied().find(splits_header) =>
+        {
+            Err(unclear(
+                "the first row does not fit the header; the cells may be separated by",
+                [other, b','].into_iter(),
+            ))
+        }
+        None => Ok(b','),
     }
 }
 
@@ -68,11 +89,15 @@ impl Trial {
         }
         let (width, has_names) = (rows.row.cells().len(), has_names(&rows.row));
         let splits_quotes = rows.row.cells().any(|cell| cell.contains(&b'"'));
-        let is_table = if advance(&mut rows) { rows.row.cells().len() == width } else { has_names };
+        // A long cell, or one with several lines, can reach beyond the start of the input.
+        let may_be_cut = has_names || head.len() == MAX_SNIFF_BYTES;
+        let fits = |rows: &Rows, may_be_cut| {
+            rows.row.cells().len() == width || may_be_cut && rows.is_last && rows.row.cells().len() < width
+        };
+        let is_table = if advance(&mut rows) { fits(&rows, may_be_cut) } else { has_names };
         let mut fits_all = is_table;
         while fits_all && advance(&mut rows) {
-            // The last row may be incomplete.
-            fits_all = rows.row.cells().len() == width || rows.is_last && rows.row.cells().len() < width;
+            fits_all = fits(&rows, true);
         }
         is_table.then_some(Trial { delimiter, fits_all, splits_quotes })
     }
@@ -119,6 +144,22 @@ mod tests {
                 expected,
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_first_row_may_reach_beyond_the_start_of_the_input() {
+        let long = format!("id;at:utc;trace;n\n1;2;{}", "x".repeat(MAX_SNIFF_BYTES));
+        for head in [&long[..MAX_SNIFF_BYTES], "id;trace;n\n1;\"a\nb, c\n"] {
+            assert_eq!(detect(head.as_bytes(), b",;|\t").ok(), Some(Some(b';')));
+        }
+    }
+
+    #[test]
+    fn a_short_first_row_does_not_turn_a_table_into_one_column() {
+        assert!(of_csv(b"a;b;c\n1;2\n").unwrap_err().hint.unwrap().contains("--delimiter ';'"));
+        for text in ["a,b,c\n1,2\n", "a\n1;2\n"] {
+            assert_eq!(of_csv(text.as_bytes()).ok(), Some(b','), "{text}");
         }
     }
 

@@ -85,7 +85,7 @@ impl Records {
             }
             Some(Format::Json) => None,
             _ if options.delimiter.is_some() => options.delimiter,
-            Some(Format::Csv) => Some(delimiter::detect(&head, b",;|")?.unwrap_or(b',')),
+            Some(Format::Csv) => Some(delimiter::of_csv(&head)?),
             Some(Format::Tsv) => Some(b'\t'),
             None if options.is_tsv_file
                 && let Some(tab) = delimiter::detect(&head, b"\t")? =>

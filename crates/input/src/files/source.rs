@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom}
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The most bytes that format detection reads.
-const MAX_SNIFF_BYTES: usize = 64 << 10;
+pub(super) const MAX_SNIFF_BYTES: usize = 64 << 10;
 
 /// A stream of bytes.
 pub type Reader = Box<dyn Read + Send>;

@@ -162,7 +162,9 @@ impl Table {
         self.json.clear();
         self.json.push('{');
         if row.cells().len() != columns.len() && !row.original.trim_ascii().is_empty() {
-            return Err(format!("the row has {} cells, but the header has {}", row.cells().len(), columns.len()));
+            let count = row.cells().len();
+            let cells = if count == 1 { "cell" } else { "cells" };
+            return Err(format!("the row has {count} {cells}, but the header has {}", columns.len()));
         }
         for (number, (cell, column)) in (1..).zip(row.cells().zip(columns)) {
             let cell = std::str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
