@@ -1,11 +1,12 @@
 //! Decides which event is the latest of its key, and when a row ends.
 
-use crate::order::compare;
+use crate::order::{compare, compare_digits};
 use crate::retained::{self, FROM_MAP, WatchedTopics, retained_topic};
 use crate::rows::{Rows, StoredRow};
 use crate::{Counters, Key, LeaveReason, TableOptions, key};
-use enroute_filter::{Event, Limits, Read};
+use enroute_filter::{Event, Limits, Read, ValueRef};
 use enroute_types::attribute::MQTT_RETAIN;
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 /// The tombstone of a deletion without an order keeps that of its row under this name. An event revives the key only if
@@ -70,7 +71,14 @@ impl Latest {
             heard = heard.max(old.heard);
             let (is_newer, has_moved) = (new.is_published_after(old), new.id.origin != old.id.origin);
             self.counters.is_unordered |= has_moved && options.order.is_none() && old.id.origin != FROM_MAP;
-            let rank = order.and_then(|(name, order)| Some(compare(order, old.event.expanded_at(name).get(name)?)));
+            let rank = order.and_then(|(name, order)| {
+                let rank = compare(order, old.event.expanded_at(name).get(name)?);
+                Some(rank.then_with(|| match seen.get(name) {
+                    // A tombstone has only the float.
+                    Some(ValueRef::Float(float)) if !was_deleted => compare_digits(name, float, &new.event, &old.event),
+                    _ => Ordering::Equal,
+                }))
+            });
             // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
             let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
             let is_stale =

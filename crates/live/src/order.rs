@@ -1,6 +1,6 @@
 //! The total order of the values that rank a key's events.
 
-use enroute_filter::{Number, Timestamp, TimestampError, ValueRef};
+use enroute_filter::{Event, Number, Timestamp, TimestampError, ValueRef};
 use std::cmp::Ordering;
 
 const DATE_BYTES: usize = "2026-03-01".len();
@@ -26,6 +26,24 @@ pub(crate) fn compare(left: ValueRef<'_>, right: ValueRef<'_>) -> Ordering {
         (ValueRef::String(left), ValueRef::Time(right)) => left.cmp(right.to_string().as_str()),
         _ => left.class().cmp(&right.class()).then_with(|| number(left).cmp(&number(right))),
     }
+}
+
+/// Compares the digits of an attribute that has the same float in both events.
+pub(crate) fn compare_digits(name: &str, float: f64, left: &Event, right: &Event) -> Ordering {
+    let [left, right] = [left, right].map(|event| event.rounded_numbers().remove(name));
+    if left.is_none() && right.is_none() {
+        return Ordering::Equal;
+    }
+    let [left, right] = [left, right].map(|digits| digits.unwrap_or_else(|| float.to_string()));
+    let order = magnitude(&left).zip(magnitude(&right)).map_or(Ordering::Equal, |(left, right)| left.cmp(&right));
+    if float < 0.0 { order.reverse() } else { order }
+}
+
+/// A key by which decimals without an exponent sort as their absolute values do.
+fn magnitude(number: &str) -> Option<(usize, &str, &str)> {
+    let digits = number.trim_start_matches('-');
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    (!digits.contains(['e', 'E'])).then(|| (whole.len(), whole, fraction.trim_end_matches('0')))
 }
 
 /// Splits a string into its leading time and the remainder. Any other value has no remainder.

@@ -100,6 +100,24 @@ fn keys_and_orders_compare_as_in_filters() {
 }
 
 #[test]
+fn versions_that_round_to_one_float_rank_by_their_digits() {
+    for (older, newer) in [
+        ("18446744073709551557", "18446744073709551558"),
+        ("-18446744073709551558", "-18446744073709551557"),
+        ("1700000000.12345678", "1700000000.123456781"),
+        ("1700000000.5", "1700000000.500000001"),
+    ] {
+        for arrivals in [[(older, 1), (newer, 2)], [(newer, 2), (older, 1)]] {
+            let mut pair = Pair::new(options().order("v"), Query::default().select(["n"]));
+            for (version, n) in arrivals {
+                pair.put(&format!(r#"{{"k":1,"v":{version},"n":{n}}}"#));
+            }
+            assert_eq!(pair.lines()[0], r#"{"change":"enter","key":1,"attributes":{"k":1,"n":2}}"#, "{arrivals:?}");
+        }
+    }
+}
+
+#[test]
 fn without_an_order_the_younger_event_wins_and_the_table_warns() {
     let mut pair = Pair::new(options(), Query::default());
     pair.put_from(1, 60, r#"{"k":1,"n":1}"#);
