@@ -303,7 +303,9 @@ fn integer(sign: &str, digits: &str, span: &Range<usize>) -> Result<Value, Parse
     let text = format!("{sign}{digits}");
     text.parse().map(Value::Int).map_err(|_| {
         let kind = ParseErrorKind::NumberOutOfRange(text);
-        ParseError::new(kind, span.clone(), format!("an integer from {} to {}, or a float", i64::MIN, i64::MAX))
+        let expected =
+            format!("an integer from {} to {}, or a float, which also matches its neighbours", i64::MIN, i64::MAX);
+        ParseError::new(kind, span.clone(), expected)
     })
 }
 
