@@ -313,8 +313,11 @@ impl Table {
     pub fn protect_rows(&mut self, confirmed: Option<&str>) -> Result<Option<UnconfirmedChange>, UnconfirmedChange> {
         let Some((blocks, _)) = &self.stored else { return Ok(None) };
         let earlier = blocks.stored_options(&self.options);
+        let lifetime = |options: &TableOptions| options.expire_after.map_or(u64::MAX, millis);
         let rows = match &earlier {
             Some(earlier) if definition::encode(earlier) == definition::encode(&self.options) => 0,
+            // A shorter expiry may take its rows only after the start.
+            Some(earlier) if lifetime(&self.options) < lifetime(earlier) => self.contents.latest.rows.len(),
             Some(earlier) => self.rows_at_risk(|row| self.keeps(earlier, row)).max(self.excess_rows(earlier)),
             None if blocks.has_other_options(&self.options) => self.rows_at_risk(|_| true),
             None => 0,

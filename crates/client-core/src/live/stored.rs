@@ -342,7 +342,7 @@ impl StoredFeed {
 fn protect_rows(name: &str, table: &mut Table, storage: &Storage) -> Result<Option<Problem>, ClientError> {
     let total = table.stats().rows;
     let describe = |UnconfirmedChange { rows, code }| {
-        let cause = format!("the new definition of the stored table '{name}' would delete {rows} of its {total} rows");
+        let cause = format!("the new definition of the stored table '{name}' can delete {rows} of its {total} rows");
         let remedy =
             format!("correct the definition, or add `confirm_change = \"{code}\"` to it, and restart the broker");
         (cause, remedy)

@@ -613,6 +613,7 @@ fn a_definition_that_would_delete_rows_applies_only_with_its_code() {
         confirmed.serve();
         assert_eq!((confirmed.stats().rows, none), (10 - rows, None));
     }
+    assert!(start(first().expire_after(Duration::from_secs(600)), &blocks, None).1.is_some());
     assert_eq!(start(within("k > -1").max_rows(10), &blocks, None).1, None);
 }
 
