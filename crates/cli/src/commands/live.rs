@@ -47,7 +47,7 @@ pub(crate) struct Options {
     /// Print {"stale":true} when the table has not answered for this long
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "30s")]
     stale_after: Duration,
-    /// Exit after the current rows of --since or --table. The exit code is 1 if the table has missed events or evicted rows
+    /// Exit after the current rows of --since or --table. The exit code is 1 if events were missed or rows evicted
     #[arg(long, conflicts_with = "every")]
     exit_when_ready: bool,
     /// Exit after this time. The exit code is 1 if the result is not ready then

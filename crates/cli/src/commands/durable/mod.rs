@@ -12,6 +12,7 @@ use crate::values::{self, Position};
 use clap::{Args, Subcommand};
 use enroute_client::{Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed};
 use enroute_filter::Filter;
+use enroute_types::TABLE_SUBSCRIPTION_PREFIX;
 use std::time::Duration;
 
 #[derive(Subcommand)]
@@ -213,6 +214,9 @@ async fn delete(target: &Target, client: &Client) -> Result<(), Failure> {
     let deleted = if target.here { local.delete().await } else { client.delete_durable(&target.name).await };
     deleted.map_err(|error| target.failed("delete", &error))?;
     report_discarded(&target.name, before);
+    if let Some(table) = target.name.strip_prefix(TABLE_SUBSCRIPTION_PREFIX) {
+        tell(format_args!("discarded the stored rows of the table '{table}'"));
+    }
     Ok(())
 }
 

@@ -27,8 +27,8 @@ use tokio::task::JoinSet;
 const SHUTTING_DOWN: &str = "shutting down; interrupt again to stop immediately";
 const LOCAL_ONLY: &str =
     "only this machine can connect to the broker's port; for other machines, use --listen 0.0.0.0:PORT";
-const NOTHING_STORED: &str = "this broker stores nothing, and loses its queued events when it stops; for durable events \
-    and stored MQTT sessions, use --data-dir DIR";
+const NOTHING_STORED: &str = "this broker stores nothing, and loses its queued events when it stops; for durable \
+    events and stored MQTT sessions, use --data-dir DIR";
 
 /// Options override environment variables, which override the configuration file.
 #[derive(Args)]

@@ -99,10 +99,10 @@ impl Losses {
 
     fn incomplete(&self) -> Failure {
         let failure = Failure::new("the output may be incomplete: see the gaps above");
-        match self.durable.as_ref().filter(|_| self.has_loss && self.fail_on_gap) {
+        match self.durable.as_ref().filter(|_| self.has_loss) {
             Some(name) => failure.hint(format!(
-                "the subscription repeats this gap until a newer event is acknowledged: run without --fail-on-gap \
-                 until one has arrived, or discard the gap and the backlog with `enroute durable purge {name}`"
+                "the subscription repeats this gap until a newer event is acknowledged: consume one without \
+                 --fail-on-gap, or discard the gap and the backlog with `enroute durable purge {name}`"
             )),
             None => failure,
         }

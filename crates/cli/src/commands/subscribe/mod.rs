@@ -226,13 +226,13 @@ impl Subscriber<'_> {
         if let Some(replies) = &mut self.replies {
             replies.finish().await;
         }
-        self.wait_for_reader(deadline).await?;
+        let read = self.wait_for_reader(deadline).await;
         self.acknowledge().await?;
         self.save_position().await?;
-        handled.and(self.acks.settle(async || round_trip(&self.client).await).await)
+        handled.and(self.acks.settle(async || round_trip(&self.client).await).await).and(read)
     }
 
-    /// Waits until the reader of a pipe has processed the last line, or has left.
+    /// Waits until the reader of a pipe has processed the last line.
     async fn wait_for_reader(&mut self, deadline: Option<Instant>) -> Result<(), Failure> {
         if self.pipe.is_none() {
             return Ok(());
@@ -245,9 +245,12 @@ impl Subscriber<'_> {
         let mut gone = pin!(reader_gone());
         while self.unprocessed_lines().await? > 0 {
             self.acknowledge().await?;
+            if self.resume_file.as_ref().and_then(|file| file.due).is_some_and(|due| due <= Instant::now()) {
+                self.save_position().await?;
+            }
             let delay = self.pipe.as_ref().and_then(Pipe::next_check).unwrap_or_default();
             tokio::select! {
-                () = &mut gone => break,
+                () = &mut gone => return Err(Failure::BrokenPipe),
                 () = &mut give_up => break,
                 () = passed(Some(Instant::now() + delay)) => {}
             }

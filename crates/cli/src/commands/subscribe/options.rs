@@ -97,8 +97,8 @@ pub(crate) struct Options {
     pub(super) since: Option<Since>,
     /// Keep a resume token in this file, and resume from it if the file exists
     ///
-    /// The token covers only lines that --durable would acknowledge, and the file is replaced atomically. If the file does not
-    /// exist, the replay starts at --since, or now.
+    /// The token covers only lines that --durable would acknowledge, and the file is replaced atomically. If the file
+    /// does not exist, the replay starts at --since, or now.
     #[arg(long, value_name = "FILE", help_heading = REPLAY)]
     pub(super) resume_file: Option<PathBuf>,
     /// From the history, print only the newest event for each value of this attribute. See also `enroute live`

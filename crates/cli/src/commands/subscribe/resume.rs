@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time that a processed line is not covered by the file. After a kill, these lines are printed again.
+/// The interval at which a token is taken. After a kill, the lines since the last saved one are printed again.
 const SAVE_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct ResumeFile {
@@ -46,7 +46,7 @@ impl ResumeFile {
         self.due.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
     }
 
-    /// Takes the token that covers all lines so far, and saves the newest one that covers none of the last `unprocessed`.
+    /// Takes the token of all lines so far, and saves the newest one that covers none of the last `unprocessed`.
     pub(super) fn advance(&mut self, token: &ResumeToken, unprocessed: usize) -> Result<(), Failure> {
         self.unsaved.pop_back_if(|(lines, _)| *lines == self.lines);
         self.unsaved.push_back((self.lines, token.clone()));

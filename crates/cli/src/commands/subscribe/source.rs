@@ -7,6 +7,7 @@ use crate::commands::durable::refused;
 use crate::connection::report_subscribed;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
+use crate::table::counted;
 use enroute_client::consumer::{AckHandle, Consumer, ConsumerBuilder, Message, PublishTime};
 use enroute_client::{Client, ClientError, Delivery, DurableHandle, DurableInfo, Refusal, ResumeToken};
 use enroute_filter::Filter;
@@ -247,7 +248,11 @@ fn describe_change(name: &str, filter: &Filter, before: Result<DurableInfo, Clie
             Some(format!("created the durable subscription '{name}'"))
         }
         Ok(before) if before.filter != filter.to_string() => {
-            Some(format!("changed the filter of '{name}' from {} to {filter}", before.filter))
+            let backlog = counted(before.waiting, "event", "events");
+            Some(format!(
+                "changed the filter of '{name}' from {} to {filter}; its backlog had {backlog}",
+                before.filter
+            ))
         }
         Ok(_) | Err(_) => None,
     }
