@@ -563,7 +563,7 @@ fn a_definition_that_would_delete_rows_applies_only_with_its_code() {
     let first = || within("k > 0").delete_when("gone".parse().unwrap()).expire_after(Duration::from_secs(3_600));
     let start = |options, blocks: &BTreeMap<u64, Vec<u8>>, confirmed: Option<&str>| {
         let mut table = Table::stored(options, 1, Duration::from_secs(60));
-        blocks.iter().for_each(|(number, block)| table.load(*number, block).unwrap());
+        blocks.iter().try_for_each(|(number, block)| table.load(*number, block)).unwrap();
         let change = table.protect_rows(confirmed).unwrap();
         table.finish_loading(None);
         table.set_gaps(0, Duration::ZERO);
@@ -626,7 +626,7 @@ fn without_a_stored_definition_a_change_that_deletes_rows_is_an_error() {
     let blocks = pair.table.take_blocks();
     let protect = |options| {
         let mut table = Table::stored(options, 1, Duration::ZERO);
-        blocks.iter().for_each(|block| table.load(block.number, &block.bytes).unwrap());
+        blocks.iter().try_for_each(|block| table.load(block.number, &block.bytes)).unwrap();
         table.protect_rows(None).map_err(|change| change.rows)
     };
     assert_eq!(protect(options()), Ok(None));
