@@ -36,8 +36,9 @@ pub(super) fn is_whole(decimal: &str, nearest: f64) -> bool {
         return true;
     }
     let digits = significant_digits(decimal);
-    // At a power of two, the shortest form of a float is not always its rounded one.
-    digits == significant_digits(&format!("{nearest:e}"))
+    // At a power of two, the shortest form of a float is not always its rounded one. This is the form of the output,
+    // which differs from that of `Display` at a tie.
+    digits == significant_digits(&serde_json::Value::from(nearest).to_string())
         || digits.len() <= MAX_FLOAT_DIGITS
             && digits == significant_digits(&format!("{nearest:.0$e}", digits.len().saturating_sub(1)))
 }
@@ -56,7 +57,7 @@ fn is_within_half_a_digit(decimal: &str, nearest: f64) -> bool {
         let (mantissa, shift) = (bits & ((1 << 52) - 1) | 1 << 52, 1075_u32.checked_sub((bits >> 52) as u32)?);
         let unit = 1_u128.checked_shl(shift)?;
         let scaled = u128::from(mantissa).checked_mul(10_u128.checked_pow(fraction.len().try_into().ok()?)?)?;
-        Some(scaled.abs_diff(u128::from(written).checked_mul(unit)?) <= unit / 2)
+        Some(scaled.abs_diff(u128::from(written).checked_mul(unit)?) < unit / 2)
     };
     is_within() == Some(true)
 }
@@ -86,9 +87,9 @@ mod tests {
     fn a_number_is_whole_if_its_float_gives_its_digits() {
         let whole = "0 -0.0 0e5 1.10 1e3 0.1 0.10000000000000001 0.1000000000000000000000 10.357019999999999 5e-324
             0.1000000000000000055511151231257827021181583404541015625 9223372036854775807 1.7976931348623157e308
-            9223372036854775808.0 5.684341886080802e-14";
+            9223372036854775808.0 5.684341886080802e-14 644736167387639.8";
         let rounded = "9223372036854775808 18446744073709551557 12345678901234567.89 1.000000000000000001 1e-400 3e-324
-            9007199254740993.0 0.30000000000000001 -9.999999999999999999";
+            9007199254740993.0 0.30000000000000001 -9.999999999999999999 -644736167387639.7";
         for (numbers, is_rounded) in [(whole, false), (rounded, true)] {
             for number in numbers.split_whitespace() {
                 assert_eq!(matches!(read(number), Reading::Rounded(_)), is_rounded, "{number}");
@@ -108,12 +109,12 @@ mod tests {
             let nearest: f64 = decimal.parse().unwrap();
             let is_printed =
                 format!("0{nearest:.0$}", fraction.len()).trim_start_matches('0') == decimal.trim_start_matches('0');
-            // Printing rounds a tie to the even digit, whereas the test accepts both.
+            // The test leaves a tie to printing, which rounds it to the even digit.
             let is_tie =
                 format!("{nearest:.60}").trim_end_matches('0').split_once('.').unwrap().1.len() == fraction.len() + 1;
-            // It leaves the floats without a fraction to printing.
-            let is_printed = is_printed && nearest < 2_f64.powi(53);
-            assert!(is_tie || is_within_half_a_digit(&decimal, nearest) == is_printed, "{decimal}");
+            // The same holds for the floats without a fraction.
+            let is_printed = is_printed && !is_tie && nearest < 2_f64.powi(52);
+            assert_eq!(is_within_half_a_digit(&decimal, nearest), is_printed, "{decimal}");
             accepted += u32::from(is_printed);
         }
         assert!((2_000..18_000).contains(&accepted), "{accepted}");
