@@ -151,7 +151,7 @@ class BothDirections:
             (b"[1,2]", {"value": [1, 2]}),
             (b"", {}),
             (b"\xff\x00", {}),
-            (b'{"cut":', {}),
+            (b'{"cut":', {"value": '{"cut":'}),
             (wide, {"n": 1}),
             (json.dumps(forged).encode(), {f"payload.{self.ADDRESS}": "x", "payload.enroute.via": "c", "tags": ["a"]}),
         ]

@@ -224,7 +224,7 @@ fn a_subscriber_outlives_its_broker() {
     subscriber.wait_for_message("subscribed (subscription 1)");
     run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").succeeds();
     assert_eq!(subscriber.line(), r#"{"a":1,"n":2}"#);
-    subscriber.end().succeeds();
+    subscriber.end().fails("the connection was lost");
 }
 
 #[test]

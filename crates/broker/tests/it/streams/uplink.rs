@@ -41,7 +41,14 @@ fn a_new_or_changed_subscription_downloads_no_history() {
         world.await_command(leaf, 1, durable_subscription("old", "x < 0"));
         world.disconnect(leaf, 1);
         publish(&mut world, hub, 1..=100);
-        world.await_command(leaf, 2, durable_subscription(name, "x > 0"));
+        let mut attachment = Attachment::default();
+        attachment.filter = Some(parse("x > 0"));
+        attachment.change = FilterChange::Force;
+        world.await_command(
+            leaf,
+            2,
+            Command::Durable { name: name.into(), command: DurableCommand::Attach(attachment) },
+        );
         assert!(frames(&mut world, leaf) < 20);
         // The position has passed the skipped events, so a restart does not bring them either.
         world.kill(leaf);
