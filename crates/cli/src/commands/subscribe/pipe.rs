@@ -10,6 +10,8 @@ use std::time::Duration;
 /// Nothing announces that a pipe was read. The interval between two checks doubles while the reader pauses.
 const SHORTEST_POLL: Duration = Duration::from_millis(1);
 const LONGEST_POLL: Duration = Duration::from_millis(100);
+/// The time in which a waiting reader takes new lines. The runtime's timers are too coarse for it.
+const WAKE_TIME: Duration = Duration::from_micros(50);
 
 #[derive(Default)]
 pub(super) struct Pipe {
@@ -36,7 +38,12 @@ impl Pipe {
 
     /// Returns how many of the last lines are not processed yet. All lines must have been written.
     pub(super) fn check(&mut self) -> usize {
-        self.on_content(bytes_in_output_pipe().unwrap_or(u64::MAX))
+        let content = || bytes_in_output_pipe().unwrap_or(u64::MAX);
+        // A shared consumer gets no further events until it acknowledges, so a whole poll would limit its rate.
+        if self.idle_checks == 0 && content() > 0 {
+            std::thread::sleep(WAKE_TIME); // sleep: lets the reader run
+        }
+        self.on_content(content())
     }
 
     fn on_content(&mut self, bytes: u64) -> usize {
