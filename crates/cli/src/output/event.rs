@@ -3,7 +3,7 @@
 use data_encoding::BASE64;
 use enroute_client::consumer::PublishTime;
 use enroute_client::{Delivery, EventId};
-use enroute_filter::Event;
+use enroute_filter::{Event, Limits};
 use std::io::Write;
 use std::sync::Arc;
 
@@ -49,7 +49,10 @@ impl EventFormat {
             let _ = write!(out, r#","tries":{}"#, line.tries);
         }
         out.extend_from_slice(if self.document { br#","document":"# } else { br#","attributes":"# });
-        self.write_content(line.event, out);
+        // The payload follows, so the fields that only a large document has would appear twice.
+        let omits_fields = self.full && !self.document && line.event.is_expandable();
+        let stored = omits_fields.then(|| line.event.with_payload(&[], &Limits::default()).ok()).flatten();
+        self.write_content(stored.as_ref().unwrap_or(line.event), out);
         let payload = line.event.payload();
         if let Ok(text) = std::str::from_utf8(&payload) {
             out.extend_from_slice(br#","payload":"#);
@@ -85,5 +88,26 @@ impl EventLine<'_> {
         let names = &*delivery.subscriptions;
         let (subscriptions, matched) = names.split_at_checked(1).filter(|_| is_durable).unwrap_or((names, &[]));
         EventLine { id: delivery.id, event: &delivery.event, subscriptions, matched, tries, published }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_types::BrokerId;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn the_full_form_has_a_long_value_only_in_its_payload() {
+        let record = json!({"n": 1, "trace": "x".repeat(70_000)});
+        let event = Event::from_document(&record.to_string()).unwrap();
+        let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
+        let line = EventLine { id, event: &event, subscriptions: &[], matched: &[], tries: 0, published: None };
+        let print = |full| -> Value {
+            serde_json::from_str(&EventFormat { full, age: false, document: false }.text(&line)).unwrap()
+        };
+        assert_eq!(print(false), record);
+        assert_eq!(print(true)["attributes"], json!({"n": 1}));
+        assert_eq!(print(true)["payload"], record.to_string());
     }
 }
