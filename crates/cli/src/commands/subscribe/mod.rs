@@ -251,7 +251,10 @@ impl Subscriber<'_> {
             let delay = self.pipe.as_ref().and_then(Pipe::next_check).unwrap_or_default();
             tokio::select! {
                 () = &mut gone => return Err(Failure::BrokenPipe),
-                () = &mut give_up => break,
+                () = &mut give_up => {
+                    tell("warning: the last lines are still in the pipe, so their events will be delivered again");
+                    break;
+                }
                 () = passed(Some(Instant::now() + delay)) => {}
             }
         }
@@ -288,6 +291,9 @@ impl Subscriber<'_> {
         self.remaining = self.remaining.map(|remaining| remaining - 1);
         if let Some(file) = &mut self.resume_file {
             file.add_line();
+            if let Some(token) = self.source.as_ref().and_then(Source::resume_token).filter(|_| self.pipe.is_some()) {
+                file.sample(token);
+            }
         }
         let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
         let published = self.source.as_ref().and_then(|source| source.published);
