@@ -100,7 +100,7 @@ mod tests {
     async fn the_file_follows_a_reader_through_a_burst() {
         let after = |sequence: u64| -> ResumeToken {
             let id = EventId { origin: BrokerId(1), incarnation: 1, sequence };
-            crate::values::since(&id.to_string()).unwrap().token()
+            ResumeToken::at(std::time::UNIX_EPOCH).after(id)
         };
         let scratch = TempDir::new("resume-burst");
         let mut file = ResumeFile::new(scratch.join("position"));
