@@ -131,7 +131,8 @@ fn each_way_in_and_out_keeps_every_value() {
         documents.extend(peek("&document", "document"));
         plain.extend(print(&["sub", "--durable", "plain"], attributes.len() - plain.len()));
     }
-    let executed = print(&["sub", "--durable", "jobs", "--shared", "--exec", "cat"], count);
+    // The long lines of concurrent programs would interleave.
+    let executed = print(&["sub", "--durable", "jobs", "--shared", "--max-in-flight", "1", "--exec", "cat"], count);
     let replayed = print(&["sub", "record_number >= 0", "--since", "start", "--document"], count);
     let ways_out = [attributes, documents, plain, executed, replayed];
     let leaves = |json: &String| {
