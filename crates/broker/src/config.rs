@@ -122,8 +122,10 @@ pub struct Config {
     pub retention: RetentionPolicy,
     /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
     pub retention_size: Option<u64>,
-    /// The age limit of the log, if it has one. An absent source is expected for that long, and for at least seven
+    /// The age limit of the log's history, if it has one. An absent source is expected for that long, and for at least seven
     /// days.
+    pub history_age: Option<Duration>,
+    /// The age at which the driver erases waiting events too, if it does. The broker reports a backlog that nears it.
     pub retention_age: Option<Duration>,
     /// The map of retained messages.
     pub retained: RetainedConfig,
@@ -203,6 +205,7 @@ impl Default for Config {
             limits: Limits::default(),
             retention: RetentionPolicy::default(),
             retention_size: None,
+            history_age: None,
             retention_age: None,
             retained: RetainedConfig::default(),
             keep_unwanted_local: false,
@@ -231,7 +234,7 @@ pub struct ArchiveConfig {
     /// The size limit, in bytes.
     pub retention_size: u64,
     /// The age limit.
-    pub retention_age: Duration,
+    pub history_age: Duration,
 }
 
 /// The brokers among which an MQTT client id has one session and one connection.

@@ -8,7 +8,7 @@ mod readers;
 use crate::broker::Broker;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
-use crate::durable::Pressure;
+use crate::durable::{Due, Pressure};
 use crate::envelope::is_control;
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use crate::mqtt::sessions::{Layers, PeerKind};
@@ -85,10 +85,13 @@ impl Broker {
             Input::KeepForbiddenLocal(bound) => self.net.interest.keep_forbidden_local(bound),
             Input::Confined(is_confined) => self.net.interest.set_confined(is_confined),
             Input::Membership(change) => self.streams.on_membership(*change, &mut self.net),
-            Input::RetentionDue { upto, is_over_size } => {
-                self.on_retention_due(upto, if is_over_size { Pressure::Size } else { Pressure::Age })
+            Input::RetentionDue { upto, is_over_size, keeping } => {
+                let pressure = if is_over_size { Pressure::Size } else { Pressure::Age };
+                self.on_retention_due(Due { upto, pressure, keeping })
             }
-            Input::RoomNeeded { upto } => self.on_retention_due(upto, Pressure::Disk),
+            Input::RoomNeeded { upto, keeping } => {
+                self.on_retention_due(Due { upto, pressure: Pressure::Disk, keeping })
+            }
             Input::LogGap { after, until } => self.on_log_gap(after, until),
             Input::LogFormat(format) => self.streams.on_log_format(format, &mut self.net),
             Input::LogCopy(ends) => {
@@ -125,9 +128,9 @@ impl Broker {
         self.streams.durables.run_slice(&mut self.streams.journal, &mut self.net)
     }
 
-    fn on_retention_due(&mut self, upto: Position, pressure: Pressure) {
+    fn on_retention_due(&mut self, due: Due) {
         if !self.retained.holds_back_retention(&self.streams, &self.net.cx) {
-            self.streams.on_retention_due(upto, pressure, &mut self.net);
+            self.streams.on_retention_due(due, &mut self.net);
         }
     }
 

@@ -11,6 +11,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The terms on which a broker copies the waiting events out of a part of the log that is due. The default keeps none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Keeping {
+    /// The bytes that all backlogs together may take before the largest loses events.
+    pub budget: u64,
+    /// The bytes that the disk can take until the part is deleted.
+    pub room: u64,
+    /// The size of the part.
+    pub segment_bytes: u64,
+    /// The events that are too old to be kept.
+    pub erasure: Erasure,
+    /// Whether all replicas of the log can read the copies. If not, a part with waiting events stays.
+    pub may_copy: bool,
+}
+
+/// The events that an age limit deletes even if they wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Erasure {
+    /// There is no such limit.
+    #[default]
+    Nothing,
+    /// The copies of the events that were stored before this running time.
+    Before(Time),
+    /// All events up to the end of the part that is due.
+    Everything,
+}
+
 /// Something that has happened to a broker.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -173,12 +200,16 @@ pub enum Input {
         upto: Position,
         /// Whether the log exceeds its size limit, and not only its age limit.
         is_over_size: bool,
+        /// The terms on which its waiting events are kept.
+        keeping: Keeping,
     },
     /// The disk is nearly full. As [`Input::RetentionDue`], but under either policy the broker releases the oldest part
-    /// only if no reader needs it.
+    /// only if no reader loses an event.
     RoomNeeded {
         /// The end of that part.
         upto: Position,
+        /// The terms on which its waiting events are kept.
+        keeping: Keeping,
     },
     /// Entries of the log are lost, through damage or a restore from a backup. The driver reports each loss after
     /// [`Input::Recovered`]. The broker records it in the log and ignores repetitions.

@@ -139,7 +139,10 @@ pub use envelope::{
     is_control, is_housekeeping, is_recoverable, is_statement, is_urgent, restore_tests, without_event,
     without_retained,
 };
-pub use io::{After, Fetched, Input, Interested, LeafInvitation, LogEntry, Membership, Neighbour, Notice, Recovered};
+pub use io::{
+    After, Erasure, Fetched, Input, Interested, Keeping, LeafInvitation, LogEntry, Membership, Neighbour, Notice,
+    Recovered,
+};
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub use memory::{MemoryReserve, StoredMemory};
 pub use output::ReadFilter;

@@ -19,8 +19,8 @@ use std::path::Path;
 impl LogFiles {
     /// Copies the log, which may be open, to an empty location, and returns the [check](LogFiles::check) of the copy.
     ///
-    /// The copy has every entry that was committed before the call, unless retention deletes it meanwhile. Damage in
-    /// the original shows in the report.
+    /// The copy has every entry that was committed before the call, unless retention deletes it meanwhile. It then
+    /// also has the entries that were committed before that deletion. Damage in the original shows in the report.
     ///
     /// # Errors
     /// As [`LogFiles::check`].
@@ -37,12 +37,23 @@ impl LogFiles {
         if numbers.windows(2).any(|pair| pair[0] + 1 != pair[1]) {
             numbers = segment::numbers(&self.dir)?;
         }
-        while !self.copy_segments(&numbers, target, on_read)? {
+        let mut copied = Vec::new();
+        let mut next = 0;
+        // The owner saves what it still needs into the newest segment before it deletes one.
+        while self.copy_segments(&numbers, next, &mut copied, target, on_read)? {
             let listed = segment::numbers(&self.dir)?;
             if listed == numbers {
                 return Err(Error::io("read", &self.dir)(io::ErrorKind::NotFound.into()));
             }
+            // The copy of the last segment may be incomplete by now.
+            if let Some(last) = copied.pop() {
+                remove(&segment::path(&target.dir, last))?;
+                next = last;
+            }
             numbers = listed;
+            if numbers.first().is_some_and(|first| next < *first) {
+                remove_all(&mut copied, target)?;
+            }
         }
         sync_directory(&target.dir).map_err(Error::io("sync", &target.dir))?;
         if let Some((before, after)) = before.zip(self.read_state()?) {
@@ -54,28 +65,40 @@ impl LogFiles {
         target.check()
     }
 
-    /// Returns false if retention has deleted all of these segments, so that newer ones have to be copied.
-    fn copy_segments(&self, numbers: &[u64], target: &LogFiles, on_read: &mut dyn FnMut(u64)) -> Result<bool, Error> {
-        let mut copied = Vec::new();
-        for &number in numbers {
+    /// Copies the segments from the number `next` on. Returns whether retention has deleted one before it was read.
+    fn copy_segments(
+        &self,
+        numbers: &[u64],
+        next: u64,
+        copied: &mut Vec<u64>,
+        target: &LogFiles,
+        on_read: &mut dyn FnMut(u64),
+    ) -> Result<bool, Error> {
+        let mut was_overtaken = false;
+        for &number in numbers.iter().filter(|number| next <= **number) {
             let (from, to) = (segment::path(&self.dir, number), segment::path(&target.dir, number));
             let outcome = copy_segment(&from, &to, numbers.last() == Some(&number));
             on_read(number);
             if from.try_exists().map_err(Error::io("read", &from))? {
                 outcome?;
-                copied.push(to);
+                copied.push(number);
             } else {
-                if to.exists() {
-                    copied.push(to);
-                }
+                copied.extend(to.exists().then_some(number));
                 // Retention deletes from the front, so the earlier segments are gone too.
-                for path in copied.drain(..) {
-                    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
-                }
+                remove_all(copied, target)?;
+                was_overtaken = true;
             }
         }
-        Ok(numbers.is_empty() || !copied.is_empty())
+        Ok(was_overtaken)
     }
+}
+
+fn remove(path: &Path) -> Result<(), Error> {
+    fs::remove_file(path).map_err(Error::io("remove", path))
+}
+
+fn remove_all(copied: &mut Vec<u64>, target: &LogFiles) -> Result<(), Error> {
+    copied.drain(..).try_for_each(|number| remove(&segment::path(&target.dir, number)))
 }
 
 fn copy_segment(from: &Path, to: &Path, is_last: bool) -> Result<(), Error> {

@@ -182,6 +182,11 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
         "the upload is not confirmed",
         "the events stay in the leaf's log, and it sends them when it can",
     ),
+    "upload_lost": (
+        RefusedError,
+        "some events were deleted before their upload",
+        "the hubs have all other events, and the next call succeeds",
+    ),
     "no_responders": (
         NoRespondersError,
         "no responders",

@@ -192,7 +192,7 @@ impl Plan {
                 mqtt = "127.0.0.1:0"
                 limits = { max_session_expiry = (retention.clone()) }
             };
-            settings.extend([("retention_age".into(), retention.into()), ("gateway".into(), gateway.into())]);
+            settings.extend([("history_age".into(), retention.into()), ("gateway".into(), gateway.into())]);
         }
         settings
     }
@@ -201,7 +201,7 @@ impl Plan {
     pub(super) fn config(&self, broker: usize) -> Config {
         let mut config = Config { leaf: broker >= HUBS, name: super::name(broker), ..Config::default() };
         config.retained.is_kept_from_start = true;
-        config.retention_age = Some(RETENTION);
+        config.history_age = Some(RETENTION);
         config.archive = (self.archive && broker < HUBS).then(Default::default);
         if broker >= HUBS {
             config.keep_alive = KEEP_ALIVE;

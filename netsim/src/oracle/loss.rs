@@ -14,6 +14,7 @@
 //! event that the log still has.
 
 use super::archive::{ARCHIVED_TAG, archived_run, take_number};
+use super::bundles::BUNDLE_TAG;
 use super::undetectable::Undetectable;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -31,7 +32,7 @@ pub(crate) enum Cause {
     Evicted,
     /// Damage, or a restore from `enroute backup`.
     Detectable,
-    /// Retention under the policy `refuse`.
+    /// Retention under the policy `refuse`, or while the backlogs are well within their budget.
     Released,
     /// A restore from a plain copy, at this moment of the oracle.
     PlainRestore(u64),
@@ -56,6 +57,8 @@ pub(crate) struct Losses {
     entries: BTreeMap<Position, (LogEntry, Cause)>,
     /// Each convergence judges every missing event again, so the checks must not scan all losses.
     index: BTreeSet<(Subject, Position)>,
+    /// The released entries that [bundles](super::bundles) have kept, since the last loss of another kind.
+    carried: Vec<Position>,
 }
 
 /// A key of the index of lost entries.
@@ -82,6 +85,11 @@ impl Losses {
     /// Records lost entries. An entry that a plain restore has hidden before keeps that cause, because readers may have
     /// passed its position meanwhile.
     pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = LogEntry>, cause: Cause) {
+        for at in self.carried.extract_if(.., |_| cause != Cause::Released) {
+            if let Some((_, known @ Cause::Released)) = self.entries.get_mut(&at) {
+                *known = Cause::Evicted;
+            }
+        }
         for entry in entries {
             let hidden = self.cause(entry.at).filter(|known| matches!(known, Cause::PlainRestore(_)));
             if let Some((replaced, _)) = self.entries.get(&entry.at) {
@@ -92,6 +100,10 @@ impl Losses {
             self.index.extend(Subject::all_of(&entry.bytes).map(|subject| (subject, entry.at)));
             self.entries.insert(entry.at, (entry, hidden.unwrap_or(cause)));
         }
+    }
+
+    pub(crate) fn note_carried(&mut self, positions: Vec<Position>) {
+        self.carried.extend(positions);
     }
 
     /// Changes the cause of the losses after a position, because a restore has replaced the log's record of them.
@@ -187,7 +199,7 @@ pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     const RETAINED_TAG: u8 = 22;
     /// The same for the copy that a filter set queues after the event itself.
     const SET_MESSAGE_TAG: u8 = 38;
-    ends_with(entry, event) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG, ..])
+    ends_with(entry, event) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG | BUNDLE_TAG, ..])
 }
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
@@ -211,7 +223,7 @@ fn stores_for(entry: &[u8], event: &Event, name: &str) -> bool {
 
 /// Whether an entry records a gap. The first byte of an entry is its kind.
 fn records_gap(entry: &[u8]) -> bool {
-    const GAP_TAGS: [u8; 3] = [3, 13, 14];
+    const GAP_TAGS: [u8; 4] = [3, 13, 14, 44];
     entry.first().is_some_and(|tag| GAP_TAGS.contains(tag))
 }
 
@@ -359,7 +371,8 @@ impl Log<'_> {
     pub(crate) fn deleted_dead_letters(&self, name: &str) -> u64 {
         const DEAD_LETTER_TAG: u8 = 17;
         let deleted = self.losses.entries().filter(|entry| !self.losses.is_damaged(entry.at));
-        deleted.filter(|entry| subscription_in(&entry.bytes, DEAD_LETTER_TAG) == Some(name.as_bytes())).count() as u64
+        let own = deleted.filter(|entry| subscription_in(&entry.bytes, DEAD_LETTER_TAG) == Some(name.as_bytes()));
+        own.filter(|entry| !self.carries(entry.at)).count() as u64
     }
 
     /// Whether eviction or damage has taken an entry with an event. A lost tail does not count: it is fetched again.

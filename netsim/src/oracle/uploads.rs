@@ -3,8 +3,9 @@
 //! An event is **uploaded** when it is in the committed log of each core broker whose durable subscription is owed it,
 //! and in the committed archive of the leaf's proxy.
 //!
-//! 1. Under `refuse` or disk pressure, a leaf deletes only uploaded events. No gap excuses a violation.
-//! 2. Under `evict`, a leaf that deletes any other event raises the alarm.
+//! 1. Under `refuse`, disk pressure or an ample [budget](super::bundles), a leaf deletes only uploaded events. No gap
+//!    excuses a violation.
+//! 2. Otherwise, a leaf that deletes any other event raises the alarm.
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
 //!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
 //!    until it has asked its proxy again, which it must do within a minute.
@@ -21,6 +22,7 @@
 //! - Nothing is promised for the events from before a restore or damage, for those of a retired leaf, or in a network
 //!   with a clone.
 
+use super::bundles::has_copy;
 use super::durable::DurableId;
 use super::reliable::ReliableEvent;
 use crate::World;
@@ -141,7 +143,7 @@ impl World {
         if has_alarm && may_evict {
             return;
         }
-        if let Some(missing) = self.missing_upload(host, self.events_among(host, deleted), Asker::Retention) {
+        if let Some(missing) = self.missing_upload(host, self.events_deleted_with(host, deleted), Asker::Retention) {
             let verb = if may_evict { "evicts without an alarm" } else { "deletes an event too early:" };
             self.complain(format!("leaf {name} {verb} {missing}"));
         }
@@ -168,7 +170,7 @@ impl World {
         }
         let mut passed_over = BTreeSet::new();
         let mut has_missed_event = false;
-        for (number, event) in self.events_among(leaf, deleted) {
+        for (number, event) in self.events_deleted_with(leaf, deleted) {
             let proxies = self.proxies_since(leaf, event.time);
             let is_absent = |host: &usize| {
                 !self.net.is_leaf(*host)
@@ -274,8 +276,14 @@ impl World {
         self.oracle.reliable.acknowledged().filter(move |(_, event)| {
             event.host == leaf
                 && event.is_durable
-                && event.id.is_some_and(|id| entries.iter().any(|entry| entry.at == id.into()))
+                && event.id.is_some_and(|id| entries.iter().any(|it| it.at == id.into() || has_copy(it, id.into())))
         })
+    }
+
+    /// Those of deleted entries, unless the leaf has carried them.
+    fn events_deleted_with(&self, leaf: usize, deleted: &[LogEntry]) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        let is_carried = move |event: &ReliableEvent| event.id.is_some_and(|id| self.log(leaf).carries(id.into()));
+        self.events_among(leaf, deleted).filter(move |(_, event)| !is_carried(event))
     }
 
     /// The stored subscriptions that are owed an event.

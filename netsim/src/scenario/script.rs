@@ -243,11 +243,12 @@ impl Script {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.consume_by_key(client, &name, filter, &key))
             }
-            Step::SetRetention { segments, disk_segments, age_ms, policy, .. } => {
+            Step::SetRetention { segments, disk_segments, age_ms, backlog_bytes, policy, .. } => {
                 let retention = Retention {
                     max_segments: segments,
                     disk_segments,
                     max_age: age_ms.map(Duration::from_millis),
+                    budget: backlog_bytes.unwrap_or(0),
                     policy,
                 };
                 simulator_only(move |world| world.set_retention(broker, retention))

@@ -385,7 +385,10 @@ pub enum Step {
         disk_segments: Option<NonZeroUsize>,
         /// The age limit, in milliseconds of running time. Default: no limit.
         age_ms: Option<u64>,
-        /// The treatment of unacknowledged events. Default: `evict`.
+        /// The bytes of waiting events that outlive their segments. Default: none do.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        backlog_bytes: Option<u64>,
+        /// The treatment of the other unacknowledged events. Default: `evict`.
         #[serde(default)]
         policy: RetentionPolicy,
     },

@@ -9,7 +9,7 @@ use super::schedule::{DISK_RETRY_DELAY, Schedule, Task};
 use super::subscriptions::{SubscriptionStore, Waiting};
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
-use crate::journal::{Entry, Journal, LogRecord, OnCommit};
+use crate::journal::{Entry, Journal, LogRecord, OnCommit, Weight, entry_size};
 use crate::{After, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ struct Tally {
     open: BTreeSet<Position>,
     /// The subscription's `added` at the start.
     added: u64,
-    found: u64,
+    found: Weight,
     oldest: Option<Time>,
 }
 
@@ -62,7 +62,7 @@ impl Count {
     ) {
         for Waiting { name, .. } in subscriptions.backlogs_with(entry, journal, cx) {
             if let Some(tally) = self.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
-                tally.found += 1;
+                tally.found.add(entry_size(&entry.record, entry.event.as_ref()));
                 tally.oldest.get_or_insert(entry.stored);
             }
         }
@@ -122,7 +122,10 @@ impl Counting {
             if subscription.details.needs_count {
                 let (open, oldest) = (consumers.open_upto(&name, end), consumers.oldest(&name));
                 after = after.min(subscription.cursor());
-                tallies.insert(name, Tally { is_moved, open, added: subscription.added, found: 0, oldest });
+                tallies.insert(
+                    name,
+                    Tally { is_moved, open, added: subscription.added, found: Weight::default(), oldest },
+                );
             }
         }
         self.is_running = !tallies.is_empty();
@@ -153,7 +156,7 @@ impl Counting {
                 continue;
             };
             let open = tally.open.iter().filter(|at| !subscription.acked.has(**at)).count() as u64;
-            let waiting = tally.found + open + (subscription.added - tally.added);
+            let waiting = tally.found.events + open + (subscription.added - tally.added);
             let oldest = tally.oldest.or(Some(cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
@@ -164,6 +167,9 @@ impl Counting {
                 None => cx.counters_ext.discarded += shrinkage,
             }
             journal.append(&LogRecord::Counted { name: name.clone(), waiting, oldest }, None, OnCommit::Nothing, cx);
+            if let Some(weights) = journal.weights_mut(&name).filter(|_| tally.found.events > 0) {
+                weights.backlog = tally.found;
+            }
             if count.lost.is_none() {
                 journal.note_complete_count(&name);
             }

@@ -1,4 +1,4 @@
-//! Commands that read the log: peek, seek and redelivery of dead letters.
+//! Commands that read the log: peek, seek, and the redelivery or purge of dead letters.
 
 use super::requests::Caller;
 use super::scan::{Outcome, Scan};
@@ -38,6 +38,8 @@ pub(super) struct Locate {
     found: Option<Found>,
     /// The end of the last range that the log did not have.
     lost: Option<Position>,
+    /// Whether the scan begins with the subscription's carried events.
+    reads_bundles: bool,
 }
 
 /// The entry at a start position.
@@ -58,9 +60,19 @@ pub(super) enum Located {
     Seek { force: bool },
 }
 
+/// What becomes of dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Redeliver,
+    Discard,
+}
+
 #[derive(Debug)]
 pub(super) struct Redeliver {
     caller: Caller,
+    fate: Fate,
+    /// The last position of the scan.
+    end: Position,
     events: u64,
     refusal: Option<Refusal>,
 }
@@ -116,10 +128,10 @@ impl Peek {
 }
 
 impl Redeliver {
-    pub(super) fn scan(caller: Caller, journal: &Journal) -> Result<Scan<Redeliver>, Refusal> {
+    pub(super) fn scan(caller: Caller, fate: Fate, journal: &Journal) -> Result<Scan<Redeliver>, Refusal> {
         let (details, end) = (&journal.check_durable(&caller.name)?.details, journal.last_appended());
         let after = After::Position(if details.dead_letters == 0 { end } else { details.redelivered_upto });
-        Ok(Scan { after, end, task: Redeliver { caller, events: 0, refusal: None } })
+        Ok(Scan { after, end, task: Redeliver { caller, fate, end, events: 0, refusal: None } })
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -141,7 +153,7 @@ impl Redeliver {
         if *name != self.caller.name || entry.at <= subscription.details.redelivered_upto {
             return true;
         }
-        let is_wanted = subscription.filter.matches(event);
+        let is_wanted = self.fate == Fate::Redeliver && subscription.filter.matches(event);
         if let Err(refusal) = journal.check_storage(event.as_bytes().len(), cx) {
             self.refusal = Some(refusal);
             return false;
@@ -153,16 +165,32 @@ impl Redeliver {
             journal.carry_unknown_age(id, entry.at, cx);
             stores.append_for(vec![name.clone()], &record, Incoming { id, age, event }, journal, cx);
         } else {
+            self.events += u64::from(self.fate == Fate::Discard);
             cx.counters_ext.discarded += 1;
             journal.append(&record, None, OnCommit::Nothing, cx);
         }
         true
     }
 
-    /// The number of events that have been redelivered, unless some could not be.
-    pub(super) fn finish(self, outcome: Outcome) -> Result<u64, Refusal> {
-        self.refusal.map_or_else(|| check_outcome(outcome), Err).map(|()| self.events)
+    /// The number of events that have been redelivered or discarded, unless some could not be.
+    pub(super) fn finish(self, outcome: Outcome, journal: &mut Journal, cx: &mut Context) -> Result<u64, Refusal> {
+        self.refusal.map_or_else(|| check_outcome(outcome), Err)?;
+        let name = self.caller.name;
+        let subscription = journal.ledger().subscriptions.get(&name);
+        // The count still includes the dead letters that damage has taken, unless the scan has ended before new ones.
+        let ended = subscription.filter(|it| it.weights.last_dead_letter.is_none_or(|last| last <= self.end));
+        for _ in 0..ended.map_or(0, |it| it.details.dead_letters) {
+            let id = cx.own_id(self.end);
+            let record = LogRecord::Redelivered { name: name.clone(), id, age: Duration::ZERO, from: self.end };
+            journal.append(&record, None, OnCommit::Nothing, cx);
+        }
+        Ok(self.events)
     }
+}
+
+/// The cursor of a subscription, if it may have carried events.
+fn carried_after(name: &str, journal: &Journal) -> Option<Position> {
+    Some(journal.ledger().subscriptions.get(name)?.cursor()).filter(|cursor| *cursor < journal.evicted_upto())
 }
 
 impl Locate {
@@ -180,7 +208,17 @@ impl Locate {
             StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
             _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
         };
-        Ok(Scan { after, end, task: Locate { caller, start, action, end, found: None, lost: None } })
+        let reaches_bundles = |cursor: &Position| match after {
+            After::Ran(since) => journal.ledger().bundles().any(|it| *cursor < it.last && since <= it.stored),
+            After::Position(after) => after < journal.evicted_upto(),
+        };
+        let carried = carried_after(&caller.name, journal).filter(reaches_bundles);
+        let task = Locate { caller, start, action, end, found: None, lost: None, reads_bundles: carried.is_some() };
+        Ok(Scan { after: carried.map_or(after, After::Position), end, task })
+    }
+
+    pub(super) fn reads_bundles(&self) -> bool {
+        self.reads_bundles
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -202,6 +240,10 @@ impl Locate {
             StartPosition::Event(wanted) => wanted,
             StartPosition::Ago(ago) if age > ago => return true,
             _ => {
+                // The history around the carried events is gone.
+                if self.reads_bundles {
+                    self.lost = self.lost.or(Some(before(entry.at).min(journal.evicted_upto())));
+                }
                 self.found = Some(Found { at: entry.at, age, is_in_sequence: true });
                 return false;
             }
@@ -230,10 +272,26 @@ impl Locate {
         !is_in_sequence
     }
 
-    /// The move to the position that was found.
+    /// The move to the position that was found, unless it would discard carried events after that.
     pub(super) fn seek(&self, readers: &Readers, journal: &Journal, cx: &Context) -> Result<Seek, Refusal> {
+        let seek = self.choose_seek(readers, journal, cx)?;
+        // A backfill replaces the copies from other brokers, which may have deleted such old events.
+        if let Seek::Network { after, .. } = seek
+            && journal.ledger().carried.after(after).iter().any(|bundle| bundle.has_remote_events)
+        {
+            return Err(RejectionKind::InUse.refusal(format_args!(
+                "the durable subscription '{}' has events of other brokers that have waited for longer than the log \
+                 keeps its history, and this seek could lose them; consume or purge its backlog first",
+                self.caller.name
+            )));
+        }
+        Ok(seek)
+    }
+
+    fn choose_seek(&self, readers: &Readers, journal: &Journal, cx: &Context) -> Result<Seek, Refusal> {
         let ledger = journal.ledger();
-        let after = self.found.map_or(self.end, |found| before(found.at)).max(ledger.evicted_upto);
+        let oldest = carried_after(&self.caller.name, journal).unwrap_or(ledger.evicted_upto);
+        let after = self.found.map_or(self.end, |found| before(found.at)).max(oldest);
         let complete_after = ledger.subscriptions.get(&self.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
         let measured_at = cx.uptime().since(Time(0)) + ledger.downtime;

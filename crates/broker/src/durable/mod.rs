@@ -23,7 +23,7 @@
 //! | [`Consumers`](consumers::Consumers) | the attached clients, their open events and their reads |
 //! | [`Backfills`](backfills::Backfills) | the replays for subscriptions that start in the past |
 //! | [`Counting`](counting::Counting) | the backlogs whose size is unknown |
-//! | [`Retention`](retention::Retention) | the sweep of the oldest segment, the subscriptions that keep it, and the [carrying] of sets |
+//! | [`Retention`](retention::Retention) | the sweep of the oldest segment, the subscriptions that keep it, and the [carrying] of backlogs |
 //!
 //! Consumers append dead letters, and backfills append older events. Such an event can reach five of the lower owners, so
 //! those are lent together, as [`Stores`](stores::Stores).
@@ -39,6 +39,8 @@
 //! - A leaf's feed turns its messages into such arrivals and into gaps. Its state is in the layers below.
 
 mod backfills;
+mod backlog_problems;
+mod budget;
 mod carrying;
 mod consumers;
 mod counting;
@@ -62,10 +64,10 @@ mod subscriptions;
 mod sweep;
 mod tables;
 
+pub(crate) use budget::{Due, Pressure};
 pub(crate) use consumers::StoredEvent;
 pub(crate) use dispatch::{Arrival, Durables};
 pub(crate) use homes::announce_home;
 pub(crate) use lower::{Lower, is_catching_up};
 pub(crate) use memory::check_subscriber_memory;
 pub(crate) use retained::Urgency;
-pub(crate) use retention::Pressure;

@@ -1,22 +1,23 @@
 //! Retention, as far as it concerns unacknowledged events.
 //!
-//! The driver decides when the oldest segment exceeds a limit. Before it may delete the segment, the core **sweeps**
-//! it: it reads the segment and counts each subscription's unacknowledged events. Under [`RetentionPolicy::Evict`]
-//! those are recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses
-//! publishers. Either way, the cursors of subscriptions that had nothing in the segment move past it, so they see no
-//! false gap. The messages of a filter set with a worker are [carried](super::carrying) instead, by a second scan.
+//! The driver decides when the oldest segment exceeds a limit. Before it may delete the segment, the core
+//! [sweeps](super::sweep) it. Waiting entries are [carried](super::carrying) into the newest segment, as far as the
+//! [budget](super::budget) allows. Under [`RetentionPolicy::Evict`] the others are recorded as lost. Under
+//! [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses publishers. Either way, the cursors of
+//! subscriptions that keep nothing from the segment move past it, so they see no false gap.
 
-use super::carrying::{Copier, full_sets, sets_to_carry};
+use super::budget::{Due, Plan, full_sets};
+use super::carrying::Debt;
 use super::consumers::Consumers;
 use super::homes::Homes;
 use super::lower::Lower;
 use super::scan::Scan;
 use super::sessions::SessionStore;
 use super::sets::FilterSets;
-use super::sweep::{Blocker, Kept, Sweep, losses_of};
+use super::sweep::{Blocker, Sweep};
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
-use crate::journal::{Entry, Eviction, Journal, Subscription};
+use crate::journal::{Eviction, Journal, Subscription};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::ANY_TIME;
@@ -35,23 +36,16 @@ const EVICTION_ALERT_TIME: Duration = Duration::from_secs(3_600);
 
 const UNSENT_EVICTION: &str = "retention deleted durable events that this leaf may not have sent yet";
 
-/// The reason why the driver wants to delete a segment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Pressure {
-    #[default]
-    Age,
-    Size,
-    /// The disk is nearly full, although the log is within its limits. That evicts nothing under either policy.
-    Disk,
-}
-
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     is_sweeping: bool,
     /// The result of the last sweep, if that has kept the oldest segment.
     kept: Option<Kept>,
-    pressure: Pressure,
+    /// The driver's last request.
+    due: Option<Due>,
+    /// The entry of the last deletion that lists new bundles. Their originals must stay until it is stored.
+    listed_at: Position,
     /// Whether the log exceeds its size limit and nothing may be deleted.
     is_full: bool,
     last_eviction: Option<LastEviction>,
@@ -59,9 +53,16 @@ pub(super) struct Retention {
     holdup: Option<Holdup>,
     /// The last time at which it deleted such events, and the reason then.
     last_unsent_eviction: Option<(Time, Holdup)>,
-    copier: Copier,
+    debt: Debt,
     /// See [`full_sets`].
     full_sets: BTreeSet<Arc<str>>,
+}
+
+/// The reasons for which a segment stays.
+#[derive(Debug)]
+struct Kept {
+    blockers: Vec<Blocker>,
+    swept_at: Time,
 }
 
 #[derive(Debug)]
@@ -69,15 +70,6 @@ struct LastEviction {
     at: Time,
     /// A subscription that lost events then.
     name: Arc<str>,
-}
-
-/// The answer to the driver's report that a segment exceeds a limit.
-pub(super) enum Decision {
-    /// Another sweep is running, or the segment is not stored yet.
-    Wait,
-    /// The last sweep still holds, or copying has to wait, so the segment stays.
-    Keep,
-    Sweep(Scan<Sweep>),
 }
 
 impl Retention {
@@ -108,11 +100,16 @@ impl Retention {
         journal.set_blocked(self.holds_back_sources());
     }
 
-    /// The end of the segment that makes the log full, if a set that keeps it can now be carried.
-    pub(super) fn segment_to_review(&self, consumers: &Consumers, journal: &Journal, cx: &Context) -> Option<Position> {
-        let Kept { upto, blockers, .. } = self.kept.as_ref().filter(|_| self.is_full)?;
-        let sets = sets_to_carry(*upto, consumers, journal, cx);
-        blockers.iter().any(|blocker| sets.contains(&blocker.name)).then_some(*upto)
+    /// The request that has made the log full, if a set that keeps its segment can now be carried.
+    pub(super) fn request_to_review(&self, consumers: &Consumers, journal: &Journal, cx: &Context) -> Option<Due> {
+        let Kept { blockers, .. } = self.kept.as_ref().filter(|_| self.is_full)?;
+        self.due.filter(|due| blockers.iter().any(|it| due.carries_whole(&it.name, consumers, journal, cx)))
+    }
+
+    /// The bytes that the backlogs may take, if the log has a limit. A small disk shows only in the driver's requests.
+    pub(super) fn budget(&self, cx: &Context) -> Option<u64> {
+        let requested = self.due.map(|due| due.keeping.budget).filter(|budget| *budget > 0);
+        requested.or(cx.config.retention_size.map(|bytes| bytes / 2))
     }
 
     /// Notes what a leaf waits for before it may delete the segment that ends at `upto`.
@@ -170,111 +167,94 @@ impl Retention {
         self.check_room(event.as_bytes().len(), journal, cx)
     }
 
-    /// Decides on the segment that ends at `upto`. Consumers open none of its events while a sweep counts them for
-    /// eviction.
-    pub(super) fn on_due(
+    /// Takes a request of the driver. Returns whether its segment is stored, and no sweep has dealt with it or is running.
+    pub(super) fn admit(&mut self, due: Due, journal: &mut Journal, cx: &mut Context) -> bool {
+        self.due = Some(due);
+        if self.is_sweeping || due.upto.max(self.listed_at) > journal.last_stored() {
+            return false;
+        }
+        // A restart can come between the record of a deletion and the deletion itself.
+        if due.upto <= journal.evicted_upto() {
+            cx.out.push(Output::Release { upto: due.upto });
+            return false;
+        }
+        true
+    }
+
+    /// Begins a sweep, unless the last one still holds or copying has to wait.
+    pub(super) fn begin_sweep(
         &mut self,
-        upto: Position,
-        pressure: Pressure,
+        plan: Plan,
         is_needed_elsewhere: bool,
         consumers: &mut Consumers,
+        sessions: &SessionStore,
         journal: &mut Journal,
         cx: &mut Context,
-    ) -> Decision {
-        let is_over_size = pressure == Pressure::Size;
-        let policy = if pressure == Pressure::Disk { RetentionPolicy::Refuse } else { cx.config.retention };
-        self.pressure = pressure;
-        if self.is_sweeping || upto > journal.last_stored() {
-            return Decision::Wait;
-        }
-        self.kept.take_if(|_| policy == RetentionPolicy::Evict);
-        let sets = match is_over_size {
-            // The eviction is on record already, and must not take what it has carried.
-            _ if upto <= journal.evicted_upto() => journal.carried_backlogs().into_keys().collect(),
-            true => sets_to_carry(upto, consumers, journal, cx),
-            false => BTreeSet::new(),
-        };
+    ) -> Option<Scan<Box<Sweep>>> {
+        self.kept.take_if(|_| plan.policy == RetentionPolicy::Evict);
         let subscriptions = &journal.ledger().subscriptions;
         let still_blocks = |Blocker { name, last }: &Blocker| {
             // A change of the filter can end a backlog without moving the cursor.
             let has_backlog = |it: &Subscription| it.waiting > 0 || it.details.needs_count;
-            !sets.contains(name) && subscriptions.get(name).is_some_and(|it| it.cursor() < *last && has_backlog(it))
+            plan.backlogs.contains_key(name)
+                && subscriptions.get(name).is_some_and(|it| it.cursor() < *last && has_backlog(it))
         };
-        if let Some(Kept { blockers, swept_at, .. }) = &mut self.kept {
+        if let Some(Kept { blockers, swept_at }) = &mut self.kept {
             blockers.retain(still_blocks);
             let is_kept = (is_needed_elsewhere || !blockers.is_empty()) && cx.now < *swept_at + SWEEP_INTERVAL;
             journal.set_blocked(self.holds_back_sources());
             if is_kept {
-                self.set_full(is_over_size, journal, cx);
-                return Decision::Keep;
+                self.set_full(plan.due.would_refuse(cx), journal, cx);
+                return None;
             }
         }
-        if !sets.is_empty() {
-            // The workers' output does not wait for the copies.
+        let is_in_debt = self.budget(cx).is_some_and(|budget| self.debt.exceeds(budget, journal, cx));
+        if plan.may_copy_any(sessions, journal) {
+            // Publishers do not wait for the copies.
             if self.kept.take_if(|kept| kept.blockers.is_empty() && !is_needed_elsewhere).is_some() {
                 self.set_full(false, journal, cx);
             }
-            if self.kept.is_none() && self.copier.must_wait(journal, cx) {
-                return Decision::Keep;
+            if self.kept.is_none() && is_in_debt {
+                return None;
             }
         }
         self.is_sweeping = true;
-        if policy == RetentionPolicy::Evict {
-            consumers.pause_upto(upto);
-        }
-        Decision::Sweep(Sweep::scan(upto, policy, sets, consumers, journal))
-    }
-
-    /// Carries the messages among some entries of a swept segment. Returns `None` if the disk has no room.
-    pub(super) fn carry(
-        &mut self,
-        sweep: &mut Sweep,
-        entries: Vec<Entry>,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) -> Option<()> {
-        self.copier.copy(entries, &mut sweep.carried, journal, cx)
+        Some(Sweep::scan(plan, consumers, journal))
     }
 
     /// Allows the next sweep.
-    pub(super) fn end_sweep(&mut self) {
+    pub(super) fn end_sweep(&mut self, sweep: &Sweep) {
         self.is_sweeping = false;
+        self.debt.add(&sweep.copies.bundles);
     }
 
-    /// Keeps or evicts the segment of a complete sweep.
-    pub(super) fn apply_sweep(
+    /// Returns whether a segment stays for what its sweep has counted, and records that.
+    pub(super) fn keep(
         &mut self,
         sweep: &Sweep,
         is_needed_elsewhere: bool,
-        consumers: &mut Consumers,
-        sessions: &mut SessionStore,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) {
-        let losses = losses_of(sweep, lower.journal, &net.cx);
-        self.kept = sweep.kept(&losses, is_needed_elsewhere, &net.cx);
-        if self.kept.is_some() {
-            // Under `evict`, the next reminder deletes the segment.
-            let is_full = self.pressure == Pressure::Size && net.cx.config.retention == RetentionPolicy::Refuse;
-            self.set_full(is_full, lower.journal, &mut net.cx);
-        } else {
-            sweep.keep_gaps(consumers, lower.journal, &mut net.cx);
-            let losses = losses.into_iter().map(|loss| loss.eviction).collect();
-            self.evict(sweep, losses, consumers, sessions, lower, net);
-        }
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> bool {
+        let blockers = sweep.blockers(journal);
+        let is_kept = sweep.plan.policy == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere);
+        self.kept = is_kept.then_some(Kept { blockers, swept_at: cx.now });
+        self.set_full(is_kept && sweep.plan.due.would_refuse(cx), journal, cx);
+        is_kept
     }
 
-    /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
-    fn evict(
+    /// Records the deletion of a swept segment. Returns whether the driver may delete it before that record is stored,
+    /// because the disk may need the room.
+    pub(super) fn evict(
         &mut self,
-        &Sweep { upto, ref carried, .. }: &Sweep,
-        losses: Vec<Eviction>,
+        sweep: &Sweep,
         consumers: &mut Consumers,
-        sessions: &mut SessionStore,
         lower: &mut Lower,
         net: &mut Network,
-    ) {
-        for Eviction { name, events, expired, dead_letters, gap } in &losses {
+    ) -> bool {
+        sweep.keep_gaps(consumers, lower.journal, &mut net.cx);
+        let deletion = sweep.conclude(lower.journal, &net.cx);
+        for Eviction { name, events, expired, dead_letters, gap } in &deletion.losses {
             net.cx.counters_ext.evicted += events;
             net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
@@ -290,23 +270,17 @@ impl Retention {
                 )));
             }
         }
-        if net.interest.uplink.is_some()
-            && lower.journal.ledger().publishes
-            && lower.sources.has_unstored_events(upto, lower.journal, &net.cx)
-        {
+        if sweep.loses_unsent(lower.sources.uploaded(), lower.journal) {
             self.last_unsent_eviction = Some((net.cx.now, lower.sources.holdup(lower.pacer, net)));
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
+            lower.journal.record_lost_upload(false, &mut net.cx);
         }
-        sessions.evict_queued(upto, lower.journal, &mut net.cx);
-        let mut spared = carried.sets.clone();
-        if lower.journal.ledger().subscriptions.is_empty() {
-            lower.journal.note_evicted(upto);
-        } else if upto > lower.journal.ledger().evicted_upto {
-            spared = lower.journal.append_eviction(upto, losses, carried.clone(), &mut net.cx);
+        consumers.discard_deleted(&deletion, net.cx.now);
+        lower.journal.append_deletion(deletion, &mut net.cx);
+        if !sweep.copies.bundles.is_empty() {
+            self.listed_at = lower.journal.last_appended();
         }
-        consumers.discard_all_upto(upto, &spared, net.cx.now);
-        net.cx.out.push(Output::Release { upto });
-        self.set_full(false, lower.journal, &mut net.cx);
+        sweep.copies.bundles.is_empty()
     }
 
     fn set_full(&mut self, is_full: bool, journal: &mut Journal, cx: &mut Context) {
@@ -324,7 +298,7 @@ impl Retention {
             Problem::new(
                 "events_evicted",
                 format!("retention deleted unacknowledged events or dead letters, most recently of the durable subscription '{name}'"),
-                "run or add consumers, raise retention_size or retention_age, or set retention_policy = \"refuse\"",
+                "run or add consumers, raise retention_size, raise or remove retention_age, or set retention_policy = \"refuse\"",
             )
         });
         let full = self.is_full.then(|| {
@@ -337,7 +311,8 @@ impl Retention {
         });
         let unsent = self.last_unsent_eviction.as_ref().filter(|(at, _)| cx.now < *at + EVICTION_ALERT_TIME);
         let unsent = unsent.map(|(_, Holdup { cause, remedy })| {
-            let prevention = "raise retention_size or retention_age, or set retention_policy = \"refuse\"";
+            let prevention =
+                "raise retention_size, raise or remove retention_age, or set retention_policy = \"refuse\"";
             let cause = format!("{UNSENT_EVICTION} (the cause at that time: {cause})");
             Problem::new("events_evicted", cause, format!("{remedy}; to keep events for longer, {prevention}"))
         });
@@ -361,19 +336,14 @@ pub(super) fn update_remote_homes(homes: &Homes, sources: &Sources, journal: &mu
     });
 }
 
-/// Whether a stored session or another broker may still need events up to a position.
-pub(super) fn is_needed_elsewhere(
-    upto: Position,
-    sessions: &SessionStore,
-    homes: &Homes,
-    lower: &mut Lower,
-    net: &Network,
-) -> bool {
+/// Whether another broker may still need events of this core broker up to a position. Those are not carried, because a
+/// source cannot know which of them are wanted.
+pub(super) fn is_needed_by_readers(upto: Position, homes: &Homes, lower: &mut Lower, net: &Network) -> bool {
     update_remote_homes(homes, lower.sources, lower.journal, net);
     let ledger = lower.journal.ledger();
     let is_behind = |at: &Position| *at < upto && !lower.journal.has_nothing_published(*at, upto);
-    // The proxy of a leaf knows the homes, and includes them in its answer.
-    let has_absent_home = net.interest.uplink.is_none() && ledger.remote_homes.values().any(is_behind);
-    sessions.has_queued_upto(upto)
-        || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.journal, net))
+    // The proxy of a leaf knows the readers and the homes, and includes them in its answer.
+    net.interest.uplink.is_none()
+        && ledger.publishes
+        && (ledger.remote_homes.values().any(is_behind) || lower.sources.has_reader_before(upto, lower.journal, net))
 }

@@ -8,7 +8,7 @@ use super::sets::{FilterSets, Hit, messages};
 use super::subscriptions::SubscriptionStore;
 use crate::EventId;
 use crate::context::Context;
-use crate::journal::{Journal, LogRecord, OnCommit};
+use crate::journal::{Journal, LogRecord, OnCommit, entry_size};
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::ANY_TIME;
 use enroute_filter::Event;
@@ -59,6 +59,7 @@ impl Stores<'_> {
         net: &mut Network,
     ) {
         journal.record_scope(event, net);
+        let is_uploadable = net.interest.is_uploadable(event);
         let cx = &mut net.cx;
         journal.begin_incarnation(cx);
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
@@ -70,6 +71,9 @@ impl Stores<'_> {
         if journal.failure().is_none() {
             self.adoptions.collect_appended(journal);
             let at = journal.last_appended();
+            if is_uploadable {
+                journal.count_uploadable(at, event);
+            }
             self.sessions.offer_published(at, event, journal, cx);
             let hits = self.sets.matches(event, ANY_TIME);
             self.append_messages(&hits, Incoming { id: cx.own_id(at), age: Duration::ZERO, event }, journal, cx);
@@ -85,7 +89,7 @@ impl Stores<'_> {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        journal.count_waiting(&names, cx);
+        journal.count_waiting(&names, entry_size(record, Some(event)), cx);
         journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), record.matched(), names), cx);
         self.adoptions.collect_appended(journal);
     }

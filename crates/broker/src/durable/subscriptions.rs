@@ -8,7 +8,7 @@ use super::sets::FilterSets;
 use crate::common::invariants::{Checked, ensure};
 use crate::common::{Batch, Expense, FilterIndex};
 use crate::context::{Context, Waiter};
-use crate::journal::{BackfillRange, Entry, Journal};
+use crate::journal::{BackfillRange, Entry, Journal, event_size};
 use crate::overlay::interest::Network;
 use crate::streams::leaf::Wanted;
 use crate::{BrokerId, Time};
@@ -101,7 +101,7 @@ impl SubscriptionStore {
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
     pub(super) fn add_to_backlog(&mut self, event: &Event, journal: &mut Journal, cx: &Context) -> Vec<Arc<str>> {
         let names = self.filters.matches(event);
-        journal.count_waiting(&names, cx);
+        journal.count_waiting(&names, event_size(event), cx);
         names
     }
 

@@ -1,116 +1,147 @@
-//! The scan that finds what each subscription would lose with a segment. [`retention`](super::retention) acts on it.
+//! The sweep of a segment. Its first scan counts what the [plan](super::budget) takes from each subscription, and its
+//! second one [copies](super::carrying) the rest. [`retention`](super::retention) acts on the result.
 
+use super::budget::{Cut, Plan};
+use super::carrying::Copies;
 use super::consumers::Consumers;
 use super::scan::Scan;
 use super::subscriptions::{SubscriptionStore, Waiting};
 use crate::common::is_expired;
 use crate::context::Context;
-use crate::envelope::Stream;
-use crate::journal::{Carried, Entry, Eviction, Journal, LogRecord, Subscription};
+use crate::envelope::{PositionKind, Stream};
+use crate::journal::{Deletion, Entry, Eviction, Journal, LogRecord, Subscription, Weight, before, entry_size};
 use crate::streams::gaps::{Cause, report};
-use crate::{After, Gap, Position, RetentionPolicy, Time};
+use crate::{After, Gap, Position, RetentionPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The reasons for which a segment stays.
-#[derive(Debug)]
-pub(super) struct Kept {
-    pub(super) upto: Position,
-    pub(super) blockers: Vec<Blocker>,
-    pub(super) swept_at: Time,
-}
 
 /// A subscription that keeps a segment.
 #[derive(Debug)]
 pub(super) struct Blocker {
     pub(super) name: Arc<str>,
-    /// Its last unacknowledged event in that segment.
+    /// The last event that it would lose.
     pub(super) last: Position,
 }
 
-/// One scan of a segment.
+/// See the [module documentation](self).
 #[derive(Debug)]
 pub(super) struct Sweep {
-    pub(super) upto: Position,
-    policy: RetentionPolicy,
+    pub(super) plan: Plan,
     /// The last entry that had been appended at the start.
     started: Position,
-    tallies: BTreeMap<Arc<str>, Tally>,
-    /// The losses and the open delays that are recorded in the segment.
-    gaps: Vec<StoredGap>,
-    has_unreadable: bool,
-    pub(super) carried: Carried,
+    /// The journal's appended bytes then.
+    pub(super) appended_bytes: u64,
+    backlogs: BTreeMap<Arc<str>, Tally>,
+    dead_letters: BTreeMap<Arc<str>, Tally>,
+    /// The losses and the open delays that are recorded in the segment, by their entries.
+    gaps: BTreeMap<Position, Gap>,
+    pub(super) copies: Copies,
 }
 
+/// The entries that one owner loses.
 #[derive(Debug, Default)]
 struct Tally {
+    /// The owner had nothing up to here at the start.
+    after: Position,
+    /// It loses everything up to here.
+    upto: Position,
+    /// The bytes that it has yet to lose.
+    excess: u64,
     /// The events that were open at the start. They count only if they still are unacknowledged at the end.
     open: BTreeSet<Position>,
     found: u64,
     /// The last of the events that were found.
     last: Option<Position>,
     expired: u64,
-    dead_letters: u64,
+    /// All entries that it loses, including the open and the expired ones.
+    weight: Weight,
+    has_unreadable: bool,
 }
 
-/// A gap of all subscriptions, with the position of its entry.
-#[derive(Clone, Copy, Debug)]
-struct StoredGap {
-    at: Position,
-    gap: Gap,
-}
-
-/// The effect that deleting a segment has on one subscription.
-pub(super) struct Loss {
-    pub(super) eviction: Eviction,
-    /// Its last unacknowledged event in the segment.
-    last: Option<Position>,
-}
-
-impl Sweep {
-    /// The scan of the segment that ends at `upto`. It does not count the messages of the `sets` that will be carried.
-    pub(super) fn scan(
-        upto: Position,
-        policy: RetentionPolicy,
-        sets: BTreeSet<Arc<str>>,
-        consumers: &Consumers,
-        journal: &Journal,
-    ) -> Scan<Sweep> {
-        let (last_missing, evicted) = (journal.ledger().last_missing, journal.evicted_upto());
-        let may_lose = |it: &Subscription| {
-            let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
-            it.cursor() < upto && has_backlog || it.details.dead_letters > 0
-        };
-        let mut tallies = BTreeMap::new();
-        let mut after = upto;
-        let in_bundles = journal.carried_backlogs();
-        for (name, subscription) in journal.ledger().subscriptions.iter().filter(|(_, it)| may_lose(it)) {
-            let (mut tally, cursor) = (Tally::default(), subscription.cursor());
-            if !sets.contains(name) {
-                tally.open = consumers.open_upto(name, upto);
-                after = after.min(if in_bundles.contains_key(name) { cursor } else { cursor.max(evicted) });
-            } else if cursor < last_missing {
-                after = after.min(cursor.max(evicted));
-            }
-            if subscription.details.dead_letters > 0 {
-                after = after.min(subscription.details.redelivered_upto.max(evicted));
-            }
-            tallies.insert(name.clone(), tally);
-        }
-        let sweep = Sweep {
-            upto,
-            policy,
-            started: journal.last_appended(),
-            tallies,
-            gaps: Vec::new(),
-            has_unreadable: false,
-            carried: Carried { sets, bundles: Vec::new() },
-        };
-        Scan { after: After::Position(after), end: upto, task: sweep }
+impl Tally {
+    fn new(cut: &Cut) -> Tally {
+        Tally { after: cut.after, upto: cut.upto, excess: cut.bytes, ..Tally::default() }
     }
 
-    pub(super) fn note_unreadable(&mut self) {
-        self.has_unreadable = true;
+    /// Whether the owner may lose an entry after a position.
+    fn continues_after(&self, at: Position) -> bool {
+        self.excess > 0 || at < self.upto
+    }
+
+    /// Returns whether the owner loses its next entry, and counts it if so.
+    fn take(&mut self, entry: &Entry) -> bool {
+        let is_lost = self.excess > 0 || entry.at <= self.upto;
+        if is_lost {
+            let bytes = entry_size(&entry.record, entry.event.as_ref());
+            self.upto = self.upto.max(entry.at);
+            self.excess = self.excess.saturating_sub(bytes);
+            self.weight.add(bytes);
+        }
+        is_lost
+    }
+
+    /// The number of unacknowledged events that a subscription loses, and the last of them.
+    fn events(&self, subscription: &Subscription) -> (u64, Option<Position>) {
+        let open = self.open.range(..=self.upto).copied().filter(|at| !subscription.acked.has(*at));
+        let found = if Some(subscription.cursor()) < self.last { self.found } else { 0 };
+        (open.clone().count() as u64 + found, self.last.max(open.max()))
+    }
+}
+
+/// The first scan.
+impl Sweep {
+    /// Begins a sweep. Under `evict`, the subscriptions that lose events open none of them meanwhile.
+    pub(super) fn scan(plan: Plan, consumers: &mut Consumers, journal: &Journal) -> Scan<Box<Sweep>> {
+        let upto = plan.due.upto;
+        let mut backlogs = BTreeMap::new();
+        for (name, cut) in &plan.backlogs {
+            backlogs.insert(name.clone(), Tally { open: consumers.open_upto(name, upto), ..Tally::new(cut) });
+            if plan.policy == RetentionPolicy::Evict {
+                consumers.pause(name, upto);
+            }
+        }
+        let sweep = Sweep {
+            started: journal.last_appended(),
+            appended_bytes: journal.appended_bytes(),
+            backlogs,
+            dead_letters: plan.dead_letters.iter().map(|(name, cut)| (name.clone(), Tally::new(cut))).collect(),
+            gaps: BTreeMap::new(),
+            copies: Copies::default(),
+            plan,
+        };
+        Scan { after: After::Position(sweep.skip(Position::default())), end: upto, task: Box::new(sweep) }
+    }
+
+    pub(super) fn upto(&self) -> Position {
+        self.plan.due.upto
+    }
+
+    fn tallies_mut(&mut self) -> impl Iterator<Item = &mut Tally> {
+        self.backlogs.values_mut().chain(self.dead_letters.values_mut())
+    }
+
+    /// The position after which the scan continues, when it has visited the entries up to `at`.
+    pub(super) fn skip(&self, at: Position) -> Position {
+        let unfinished = self.backlogs.values().chain(self.dead_letters.values()).filter(|it| it.continues_after(at));
+        unfinished.map(|tally| tally.after.max(at)).min().unwrap_or(self.upto())
+    }
+
+    /// Notes that the entries after one position and up to another are unreadable.
+    pub(super) fn note_unreadable(&mut self, after: Position, lost: Position) {
+        let lost = lost.min(self.upto());
+        for tally in self.tallies_mut().filter(|tally| tally.continues_after(after) && tally.after < lost) {
+            tally.has_unreadable = true;
+            tally.upto = tally.upto.max(lost);
+        }
+    }
+
+    /// Remembers the gap that an entry records, if it has one that still applies.
+    pub(super) fn note_gap(&mut self, entry: &Entry, journal: &Journal) {
+        if let LogRecord::GapForAll(gap) = entry.record
+            && !journal.is_past_delay(gap)
+        {
+            self.gaps.insert(entry.at, gap);
+        }
     }
 
     pub(super) fn visit(
@@ -120,88 +151,149 @@ impl Sweep {
         journal: &Journal,
         cx: &Context,
     ) {
-        match &entry.record {
-            LogRecord::GapForAll(gap) if journal.is_past_delay(*gap) => {}
-            LogRecord::GapForAll(gap) => self.gaps.push(StoredGap { at: entry.at, gap: *gap }),
-            record if let Some((name, ..)) = record.as_dead_letter() => {
-                let subscription = journal.ledger().subscriptions.get(name);
-                let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
-                if let Some(tally) = self.tallies.get_mut(name) {
-                    tally.dead_letters += u64::from(is_pending);
-                }
+        self.note_gap(entry, journal);
+        if let Some((name, ..)) = entry.record.as_dead_letter() {
+            if let Some(tally) = self.dead_letters.get_mut(name).filter(|tally| tally.after < entry.at) {
+                tally.take(entry);
             }
-            _ => {
-                for Waiting { name, age } in subscriptions.backlogs_with(entry, journal, cx) {
-                    if self.carried.sets.contains(&name) {
-                        continue;
-                    }
-                    let Some(tally) = self.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
-                        continue;
-                    };
-                    match entry.event.as_ref().is_some_and(|event| is_expired(event, age)) {
-                        true => tally.expired += 1,
-                        false => (tally.found, tally.last) = (tally.found + 1, Some(entry.at)),
-                    }
-                }
+            return;
+        }
+        for Waiting { name, age } in subscriptions.backlogs_with(entry, journal, cx) {
+            let Some(tally) = self.backlogs.get_mut(&name).filter(|tally| tally.after < entry.at) else { continue };
+            if !tally.take(entry) || tally.open.contains(&entry.at) {
+                continue;
+            }
+            if entry.event.as_ref().is_some_and(|event| is_expired(event, age)) {
+                tally.expired += 1;
+            } else {
+                tally.found += 1;
+                tally.last = Some(entry.at);
             }
         }
     }
 
-    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
-    pub(super) fn has_moved_back(&self, journal: &Journal) -> bool {
-        let mut subscriptions = journal.ledger().subscriptions.values();
-        subscriptions.any(|it| it.defined_at > self.started && it.cursor() < self.upto)
+    /// Ends the scan. An owner that has not lost enough yet loses all that it has up to the end of the segment.
+    pub(super) fn end_count(&mut self) {
+        let upto = self.upto();
+        for tally in self.tallies_mut().filter(|tally| tally.excess > 0) {
+            tally.upto = upto;
+        }
     }
 
-    /// The position after which a complete sweep has messages to carry, unless it has none or keeps its segment.
-    pub(super) fn start_of_carrying(
-        &self,
-        is_needed_elsewhere: bool,
-        journal: &Journal,
-        cx: &Context,
-    ) -> Option<Position> {
-        let sets = self.carried.sets.iter().filter_map(|name| journal.ledger().subscriptions.get(name));
-        let start = sets.map(Subscription::cursor).min()?.max(journal.evicted_upto());
-        self.kept(&losses_of(self, journal, cx), is_needed_elsewhere, cx).is_none().then_some(start)
+    /// The position up to which a subscription loses its backlog.
+    pub(super) fn cut_of_backlog(&self, name: &str) -> Position {
+        self.backlogs.get(name).map(|tally| tally.upto).unwrap_or_default()
     }
 
-    pub(super) fn kept(&self, losses: &[Loss], is_needed_elsewhere: bool, cx: &Context) -> Option<Kept> {
-        let blocker = |loss: &Loss| Some(Blocker { name: loss.eviction.name.clone(), last: loss.last? });
-        let blockers: Vec<_> = losses.iter().filter(|loss| loss.eviction.events > 0).filter_map(blocker).collect();
-        let is_kept = self.policy == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere);
-        is_kept.then_some(Kept { upto: self.upto, blockers, swept_at: cx.now })
+    /// The same for its dead letters.
+    pub(super) fn cut_of_dead_letters(&self, name: &str) -> Position {
+        self.dead_letters.get(name).map(|tally| tally.upto).unwrap_or_default()
     }
 
-    /// Stores the gaps of a segment again, for the subscriptions that have not acknowledged them.
+    /// The subscriptions that would lose events.
+    pub(super) fn blockers(&self, journal: &Journal) -> Vec<Blocker> {
+        let blocker = |(name, tally): (&Arc<str>, &Tally)| {
+            let (events, last) = tally.events(journal.ledger().subscriptions.get(name)?);
+            Some(Blocker { name: name.clone(), last: last.filter(|_| events > 0)? })
+        };
+        self.backlogs.iter().filter_map(blocker).collect()
+    }
+}
+
+/// The result of both scans.
+impl Sweep {
+    /// Whether the counts no longer hold: a subscription that reaches into the segment was changed or moved, counted dead
+    /// letters were redelivered, or a reader of this leaf needs earlier events again.
+    pub(super) fn is_outdated(&self, uploaded: Position, journal: &Journal) -> bool {
+        let subscriptions = &journal.ledger().subscriptions;
+        let was_redelivered = |(name, tally): (&Arc<str>, &Tally)| {
+            subscriptions.get(name).is_some_and(|it| it.details.redelivered_upto != tally.after)
+        };
+        uploaded < self.plan.uploaded
+            || subscriptions.values().any(|it| it.defined_at > self.started && it.cursor() < self.upto())
+            || self.dead_letters.iter().any(was_redelivered)
+    }
+
+    /// The subscriptions that have had anything up to the end of the segment.
+    fn names(&self) -> BTreeSet<&Arc<str>> {
+        self.backlogs.keys().chain(self.dead_letters.keys()).chain(self.copies.backlogs.keys()).collect()
+    }
+
+    /// Stores the gaps of the segment again, for the subscriptions that have not acknowledged them.
     pub(super) fn keep_gaps(&self, consumers: &Consumers, journal: &mut Journal, cx: &mut Context) {
-        for &StoredGap { at, gap } in &self.gaps {
+        let concerned = self.names();
+        for (&at, &gap) in &self.gaps {
             let is_delay = journal.log_history().is_delay(gap);
             // Earlier releases have stored some losses without an end.
             let gap = if gap.is_unreachable() && !is_delay { Gap::dismissed(gap.after) } else { gap };
             let lacks = |it: &Subscription| it.cursor() < at && (is_delay || !it.details.pending_gaps.contains(&gap));
-            let names = self.tallies.keys().filter(|name| journal.ledger().subscriptions.get(*name).is_some_and(lacks));
-            let names: Vec<Arc<str>> = names.cloned().collect();
+            let names = concerned.iter().filter(|name| journal.ledger().subscriptions.get(**name).is_some_and(lacks));
+            let names: Vec<Arc<str>> = names.copied().cloned().collect();
             if !names.is_empty() {
                 let cause = if is_delay { Cause::Outage(Stream::Durable) } else { Cause::Stored };
                 report(gap, cause, consumers.audience_named(names, journal), cx);
             }
         }
     }
-}
 
-/// The effects of deleting the segment.
-pub(super) fn losses_of(sweep: &Sweep, journal: &Journal, cx: &Context) -> Vec<Loss> {
-    let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
-        let subscription = journal.ledger().subscriptions.get(name)?;
+    /// Describes the deletion of the segment, and removes the sizes of what it takes from the estimates.
+    pub(super) fn conclude(&self, journal: &mut Journal, cx: &Context) -> Deletion {
+        let unsent = self.plan.unsent.filter(|_| self.plan.due.may_copy(journal));
+        let mut deletion = Deletion {
+            upto: self.upto(),
+            bundles: self.copies.unreadable_bundles(self.upto(), journal),
+            obsolete: self.copies.obsolete,
+            unsent_after: unsent.map(|it| it.after.max(self.copies.last_lost_unsent)),
+            ..Deletion::default()
+        };
+        let spared = journal.ledger().bundles().filter(|it| deletion.spares(it, journal.evicted_upto()));
+        let last_unread = spared.chain(deletion.bundles.iter().copied()).map(|it| it.last).max().unwrap_or_default();
+        for name in self.names() {
+            self.conclude_for(name, last_unread, &mut deletion, journal, cx);
+        }
+        deletion.bundles.extend(&self.copies.bundles);
+        deletion
+    }
+
+    /// Adds the effects on one subscription. The surviving bundles that this sweep has not read end at `last_unread`.
+    fn conclude_for(
+        &self,
+        name: &Arc<str>,
+        last_unread: Position,
+        deletion: &mut Deletion,
+        journal: &mut Journal,
+        cx: &Context,
+    ) {
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
+        let nothing = Tally::default();
+        let tally = self.backlogs.get(name).unwrap_or(&nothing);
+        let dead_letters = self.dead_letters.get(name).unwrap_or(&nothing);
+        let rest = self.copies.backlogs.get(name);
+        let dropped = rest.map(|it| it.expired).unwrap_or_default();
         let cursor = subscription.cursor();
-        let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
-        let events = open.len() as u64 + if Some(cursor) < tally.last { tally.found } else { 0 };
-        let expired = if cursor < sweep.upto { tally.expired } else { 0 };
-        let has_gap = events > 0 || sweep.has_unreadable && cursor < sweep.upto;
-        let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
-        let eviction = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
-        let last = tally.last.max(open.last().copied());
-        (has_gap || expired + tally.dead_letters > 0).then_some(Loss { eviction, last })
-    };
-    sweep.tallies.iter().filter_map(loss_of).collect()
+        let (events, _) = tally.events(subscription);
+        let expired = if cursor < self.upto() { tally.expired + dropped.events } else { 0 };
+        let is_empty = !subscription.details.needs_count && subscription.waiting <= events + expired;
+        let unread = rest.map(|it| it.after).filter(|after| *after < last_unread && !is_empty);
+        let copied = rest.and_then(|it| it.first_copy).map(before);
+        let kept_after = unread.into_iter().chain(copied).min();
+        let passed = kept_after.unwrap_or(self.upto());
+        // A subscription with a backlog gets this gap when it reads the range.
+        let misses_gap = is_empty && cursor < journal.ledger().last_missing && !deletion.bundles.is_empty();
+        let has_gap = events > 0 || (tally.has_unreadable || misses_gap) && cursor < passed;
+        let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(passed) });
+        deletion.cursors.extend(kept_after.map(|at| (name.clone(), at)));
+        if dead_letters.upto.is_set() {
+            deletion.dead_letters.insert(name.clone(), dead_letters.upto);
+        }
+        if has_gap || expired + dead_letters.weight.events > 0 {
+            let lost =
+                Weight { events: tally.weight.events + dropped.events, bytes: tally.weight.bytes + dropped.bytes };
+            // Acknowledgements during the sweep have already removed their part.
+            let lost = if lost.events == events + expired { lost } else { Weight::default() };
+            journal.remove_weights(name, lost, dead_letters.weight);
+            let dead_letters = dead_letters.weight.events;
+            deletion.losses.push(Eviction { name: name.clone(), events, expired, dead_letters, gap });
+        }
+    }
 }

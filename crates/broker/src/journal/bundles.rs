@@ -1,183 +1,207 @@
-//! The messages of sets that have outlived their segments.
+//! The waiting entries that have outlived their segments.
 //!
-//! 1. A **bundle** is an entry with copies of waiting messages, each under its original position and time. Order,
-//!    acknowledgements and messages in flight are therefore unaffected.
-//! 2. A bundle has no effect until the entry of an eviction lists it, so a crash can neither lose nor repeat a message.
-//! 3. The listed bundles cover disjoint ranges of the deleted log, and [reads](super::reads) of backlogs go to them.
-//!
-//! A bundle is stored as an edit of a set that does not exist. The eviction begins with one loss for each carried set,
-//! which the reader skips by count.
+//! 1. A **bundle** is an entry with copies of waiting entries, each under its original position and time. Order, ids,
+//!    acknowledgements and events in flight are therefore unaffected.
+//! 2. A bundle has no effect until the entry of a [`Deletion`] lists it, so a crash can neither lose nor repeat an event.
+//! 3. The listed bundles cover disjoint ranges of the deleted log, and [reads](super::reads) of backlogs go to them. A
+//!    range that could not be read stays listed, so that its readers get a gap.
+//! 4. The list names no owners. A subscription may have carried events if its cursor lies in the deleted log.
 
 use super::entry::{decode, encode, read_entry, to_bytes};
-use super::notes::Note;
-use super::{Entry, Eviction, Journal, Ledger, LogRecord, OnCommit, before};
+use super::set_bundles::contents_of_set_bundle;
+use super::weights::entry_size;
+use super::{Entry, Eviction, Journal, Ledger, LogRecord, OnCommit};
 use crate::context::Context;
-use crate::{Gap, Position, Time};
+use crate::{Position, Time};
 use bytes::Bytes;
-use enroute_filter::Event;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The length of the name in the entry of a bundle. No set has such a long one.
-const MARKER_BYTES: usize = 256;
-/// A bundle ends when it has this size.
-const BUNDLE_BYTES: usize = 256 << 10;
-/// The size that a share counts for besides its messages. It keeps the index small beside the log.
-const SHARE_OVERHEAD_BYTES: u64 = 4 << 10;
+/// A bundle ends when it has this size, which is that of a session's read.
+const BUNDLE_BYTES: usize = 64 << 10;
+/// A smaller bundle counts for this size. That keeps the list, which each checkpoint holds, small beside the log.
+const MIN_CHARGE_BYTES: u64 = 4 << 10;
 
 /// The place and the contents of a bundle.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bundle {
     /// The position of its entry.
-    pub(super) at: Position,
-    /// The original position of its last message.
-    pub(super) last: Position,
-    shares: BTreeMap<Arc<str>, Share>,
-}
-
-/// The messages of one set in a bundle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Share {
-    first: Position,
-    last: Position,
-    /// The time when the first was stored.
+    pub(crate) at: Position,
+    /// The original position of its last copy.
+    pub(crate) last: Position,
+    /// The time when that was stored.
     pub(crate) stored: Time,
     pub(crate) bytes: u64,
+    /// At a leaf, the last of its own events that had not been uploaded.
+    pub(crate) last_unsent: Position,
+    /// The size of those events.
+    pub(crate) unsent_bytes: u64,
+    /// Whether it has an event of another broker, which a backfill would fetch again.
+    pub(crate) has_remote_events: bool,
 }
 
 impl Bundle {
+    /// The part of the budget that it takes.
+    pub(crate) fn charge(&self) -> u64 {
+        self.bytes.max(MIN_CHARGE_BYTES)
+    }
+}
+
+/// A bundle that has not been appended yet.
+#[derive(Debug, Default)]
+pub(crate) struct Draft {
+    bundle: Bundle,
+    copies: Vec<u8>,
+}
+
+impl Draft {
+    /// Adds a copy of an entry that follows the others.
+    pub(crate) fn push(&mut self, entry: &Entry, is_unsent: bool) {
+        let Entry { at, stored, ref record, ref event } = *entry;
+        encode(&(at, stored, &to_bytes(record, event.as_ref())), &mut self.copies);
+        self.bundle.last = at;
+        self.bundle.stored = stored;
+        self.bundle.has_remote_events |= matches!(
+            record,
+            LogRecord::Received { .. } | LogRecord::ReceivedLate { .. } | LogRecord::Backfilled { .. }
+        );
+        if is_unsent {
+            self.bundle.last_unsent = at;
+            self.bundle.unsent_bytes += entry_size(record, event.as_ref());
+        }
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
-        self.shares.values().map(|share| share.bytes).sum()
+        self.copies.len() as u64
     }
 
-    /// The shares that may still have a waiting message.
-    fn waiting<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = (&'a Arc<str>, &'a Share)> {
-        self.shares.iter().filter(|(set, share)| {
-            ledger.subscriptions.get(*set).is_some_and(|it| it.acked.skip_acked(before(share.first)) < share.last)
-        })
+    pub(crate) fn is_full(&self) -> bool {
+        self.copies.len() >= BUNDLE_BYTES
     }
 }
 
-/// The part of the backlogs that survives an eviction.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Carried {
-    /// The sets whose cursors stay in the deleted part of the log.
-    pub(crate) sets: BTreeSet<Arc<str>>,
-    /// The bundles that replace the segment.
-    pub(crate) bundles: Vec<Bundle>,
-}
-
-/// The listed bundles, by the original positions of their last messages.
+/// The deletion of the log up to a position, with what survives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Bundles(BTreeMap<Position, Bundle>);
+pub(crate) struct Deletion {
+    pub(crate) upto: Position,
+    pub(crate) losses: Vec<Eviction>,
+    /// The subscriptions with carried events, whose cursors move only to these positions. All others move to `upto`.
+    pub(crate) cursors: BTreeMap<Arc<str>, Position>,
+    /// The last deleted dead letter of each subscription that loses some.
+    pub(crate) dead_letters: BTreeMap<Arc<str>, Position>,
+    /// The bundles that replace the deleted part.
+    pub(crate) bundles: Vec<Bundle>,
+    /// Nobody needs the copies up to this position.
+    pub(crate) obsolete: Position,
+    /// See [`Carried::unsent_after`].
+    pub(crate) unsent_after: Option<Position>,
+}
 
-impl Bundles {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+impl Deletion {
+    /// Whether a listed bundle stays so. `evicted_upto` is the end of the previous deletion.
+    pub(crate) fn spares(&self, bundle: &Bundle, evicted_upto: Position) -> bool {
+        self.obsolete < bundle.last && (self.upto < bundle.at || bundle.at <= evicted_upto)
     }
+}
 
-    /// The bundle with the first message after a position.
-    pub(super) fn after(&self, at: Position) -> Option<&Bundle> {
-        self.0.range((Excluded(at), Unbounded)).next().map(|(_, bundle)| bundle)
+/// The part of the ledger that describes what is carried.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Carried {
+    /// The listed bundles, in the order of their copies.
+    pub(crate) bundles: Vec<Bundle>,
+    /// Set while a leaf carries its unsent events. The bundles have all of them from after this position.
+    pub(crate) unsent_after: Option<Position>,
+    /// Whether retention has deleted unsent events, and no wait for the upload has reported that.
+    pub(crate) has_lost_upload: bool,
+}
+
+impl Carried {
+    /// The bundles with copies after a position.
+    pub(crate) fn after(&self, at: Position) -> &[Bundle] {
+        &self.bundles[self.bundles.partition_point(|bundle| bundle.last <= at)..]
     }
 }
 
 impl Ledger {
-    /// Applies [`LogRecord::Evicted`], whose `note` lists what was carried.
-    pub(super) fn apply_eviction(&mut self, upto: Position, losses: &[Eviction], note: Option<&Event>) {
-        let Carried { sets, bundles } = match note.and_then(Note::from_event) {
-            Some(Note::Carried(carried)) => carried,
-            _ => Carried::default(),
-        };
-        self.evicted_upto = upto;
-        for (name, subscription) in self.subscriptions.iter_mut().filter(|(name, _)| !sets.contains(*name)) {
-            subscription.acked.add((Position::default(), upto));
-            self.notes.failed_names.forget(name, (Position::default(), upto));
+    /// All listed bundles, in no order.
+    pub(crate) fn bundles(&self) -> impl Iterator<Item = Bundle> {
+        self.carried.bundles.iter().copied().chain(self.notes.bundles.after(Position::default()))
+    }
+
+    /// The bundle with the first copy after a position.
+    pub(super) fn bundle_after(&self, at: Position) -> Option<Bundle> {
+        let of_set = self.notes.bundles.after(at).next();
+        self.carried.after(at).first().copied().into_iter().chain(of_set).min_by_key(|bundle| bundle.last)
+    }
+
+    pub(super) fn apply_deletion(&mut self, deletion: &Deletion) {
+        let previous = std::mem::replace(&mut self.evicted_upto, deletion.upto);
+        for (name, subscription) in &mut self.subscriptions {
+            let passed = (Position::default(), deletion.cursors.get(name).copied().unwrap_or(deletion.upto));
+            subscription.acked.add(passed);
+            self.notes.failed_names.forget(name, passed);
         }
-        // The first losses are placeholders for the carried sets.
-        for eviction in losses.iter().skip(sets.len()) {
+        for eviction in &deletion.losses {
             self.change(&eviction.name, |subscription| subscription.evict(eviction));
         }
-        let all = std::mem::take(&mut self.notes.bundles.0).into_values().chain(bundles);
-        let needed = all.filter(|bundle| bundle.at > upto && bundle.waiting(self).next().is_some());
-        self.notes.bundles.0 = needed.map(|bundle| (bundle.last, bundle)).collect();
+        for (name, last) in &deletion.dead_letters {
+            self.change(name, |it| it.details.redelivered_upto = it.details.redelivered_upto.max(*last));
+        }
+        self.notes.bundles.retain(|bundle| deletion.spares(bundle, previous));
+        self.carried.bundles.retain(|bundle| deletion.spares(bundle, previous));
+        self.carried.bundles.extend(&deletion.bundles);
+        self.carried.bundles.sort_by_key(|bundle| bundle.last);
+        self.carried.unsent_after = deletion.unsent_after;
     }
 }
 
 impl Journal {
-    /// Records the deletion of the log up to a position. Returns the sets that still have messages from that part.
-    pub(crate) fn append_eviction(
-        &mut self,
-        upto: Position,
-        losses: Vec<Eviction>,
-        mut carried: Carried,
-        cx: &mut Context,
-    ) -> BTreeSet<Arc<str>> {
-        let bundles = self.ledger.notes.bundles.0.values().filter(|it| it.at > upto).chain(&carried.bundles);
-        let waiting: BTreeSet<_> = bundles.flat_map(|it| it.waiting(&self.ledger)).map(|(set, _)| set).collect();
-        carried.sets.retain(|set| waiting.contains(set));
-        let placeholder = |name: &Arc<str>| {
-            let gap = Some(Gap { after: cx.own_id(self.ledger.subscriptions[name].cursor()), until: cx.own_id(upto) });
-            Eviction { name: name.clone(), events: 0, expired: 0, dead_letters: 0, gap }
-        };
-        let losses = carried.sets.iter().map(placeholder).chain(losses).collect();
-        let sets = carried.sets.clone();
-        let note = (!sets.is_empty()).then(|| Note::Carried(carried).to_event()).flatten();
-        self.append(&LogRecord::Evicted { upto, losses }, note.as_ref(), OnCommit::Nothing, cx);
-        if note.is_some() { sets } else { BTreeSet::new() }
+    /// Appends a bundle, unless it is empty.
+    pub(crate) fn append_bundle(&mut self, draft: Draft, cx: &mut Context) -> Option<Bundle> {
+        let bytes = Some(draft.bytes()).filter(|bytes| *bytes > 0)?;
+        self.append(&LogRecord::Bundle(draft.copies.into()), None, OnCommit::Nothing, cx);
+        Some(Bundle { at: self.last_appended(), bytes, ..draft.bundle })
     }
 
-    /// Appends bundles with some messages, which are in order. Returns `None` if the disk has no room for all.
-    pub(crate) fn append_bundles(&mut self, messages: &[Entry], cx: &mut Context) -> Option<Vec<Bundle>> {
-        let mut bundles = Vec::new();
-        let mut bundle = Bundle::default();
-        let mut bytes = Vec::new();
-        for (index, &Entry { at, stored, ref record, ref event }) in messages.iter().enumerate() {
-            let copy = to_bytes(record, event.as_ref());
-            encode(&(at, stored, &copy), &mut bytes);
-            let empty = Share { first: at, last: at, stored, bytes: SHARE_OVERHEAD_BYTES };
-            let share = bundle.shares.entry(record.as_queued()?.set.clone()).or_insert(empty);
-            (share.last, share.bytes) = (at, share.bytes + copy.len() as u64);
-            if bytes.len() >= BUNDLE_BYTES || index + 1 == messages.len() {
-                self.check_space(bytes.len(), cx).ok()?;
-                let edits = vec![(Arc::default(), Some(std::mem::take(&mut bytes).into()))];
-                self.append(
-                    &LogRecord::SetEdited { name: "-".repeat(MARKER_BYTES).into(), edits },
-                    None,
-                    OnCommit::Nothing,
-                    cx,
-                );
-                bundles.push(Bundle { at: self.last_appended(), last: at, ..std::mem::take(&mut bundle) });
-            }
+    /// Records a deletion. If nothing survives it, its entry is one that release 0.1.7 reads too.
+    pub(crate) fn append_deletion(&mut self, deletion: Deletion, cx: &mut Context) {
+        let ledger = &self.ledger;
+        let has_survivors = !deletion.bundles.is_empty()
+            || deletion.unsent_after.is_some()
+            || ledger.bundles().any(|bundle| deletion.spares(&bundle, ledger.evicted_upto));
+        let has_carried = ledger.bundles().next().is_some() || ledger.carried.unsent_after.is_some();
+        if has_survivors {
+            self.append(&LogRecord::Carried(Box::new(deletion)), None, OnCommit::Nothing, cx);
+        } else if has_carried || !ledger.subscriptions.is_empty() {
+            let Deletion { upto, losses, .. } = deletion;
+            self.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, cx);
+        } else {
+            // The next checkpoint stores it. An entry would keep an idle log turning.
+            self.ledger.evicted_upto = deletion.upto;
         }
-        Some(bundles)
     }
 
-    /// The messages of an entry, if it is a listed bundle.
+    /// The copies in an entry, if it is a listed bundle.
     pub(crate) fn unpack_bundle(&self, entry: &Entry) -> Option<Vec<Entry>> {
         let mut rest: &[u8] = match &entry.record {
-            LogRecord::SetEdited { name, edits } if name.len() == MARKER_BYTES => edits.first()?.1.as_ref()?,
-            _ => return None,
+            LogRecord::Bundle(copies) => copies,
+            other => contents_of_set_bundle(other)?,
         };
-        let mut messages = Vec::new();
+        let mut entries = Vec::new();
         while !rest.is_empty() {
             let (at, stored, copy): (Position, Time, Bytes);
             ((at, stored, copy), rest) = decode(rest)?;
             let (record, event) = read_entry(&copy)?;
-            messages.push(Entry { at, stored, record, event });
+            entries.push(Entry { at, stored, record, event });
         }
-        (self.ledger.notes.bundles.0.get(&messages.last()?.at)?.at == entry.at).then_some(messages)
+        (self.ledger.bundle_after(super::before(entries.last()?.at))?.at == entry.at).then_some(entries)
     }
 
-    /// For each set with waiting messages in bundles, the sum of its shares.
-    pub(crate) fn carried_backlogs(&self) -> BTreeMap<Arc<str>, Share> {
-        let mut sums = BTreeMap::new();
-        for (set, share) in self.ledger.notes.bundles.0.values().flat_map(|bundle| bundle.waiting(&self.ledger)) {
-            let sum = sums.entry(set.clone()).or_insert(Share { bytes: 0, ..*share });
-            (sum.last, sum.bytes) = (share.last, sum.bytes + share.bytes);
+    /// Records that retention has deleted unsent events, or that a wait for the upload has reported that.
+    pub(crate) fn record_lost_upload(&mut self, is_reported: bool, cx: &mut Context) {
+        if self.ledger.carried.has_lost_upload == is_reported && self.records_lineage() {
+            self.append(&LogRecord::UploadLost { is_reported }, None, OnCommit::Nothing, cx);
         }
-        sums
     }
 }

@@ -43,6 +43,8 @@ pub(crate) enum OnCommit {
     Marker,
     /// Passes the archive's next entry, whose event has this size, to its readers.
     Archived(usize),
+    /// Lets the driver delete the log up to this position.
+    Release(Position),
     Nothing,
 }
 

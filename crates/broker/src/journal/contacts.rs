@@ -24,7 +24,7 @@ pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The running time for which the events of an absent source are expected. A fleet that keeps events for longer than
 /// [`RETIREMENT_TIME`] plans such absences.
 pub(crate) fn expected_time(cx: &Context) -> Duration {
-    cx.config.retention_age.unwrap_or_default().clamp(RETIREMENT_TIME, FOREVER)
+    cx.config.history_age.unwrap_or_default().clamp(RETIREMENT_TIME, FOREVER)
 }
 
 /// Whether a source is no longer expected.

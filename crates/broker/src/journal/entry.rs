@@ -2,9 +2,10 @@
 //!
 //! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
 //! ones are added at the end. A release that adds one raises [`LOG_FORMAT`], and writes it only to a log of that format.
-//! The **rare kinds** [`LogRecord::HistorySkipped`] and [`LogRecord::UnknownAges`] are exceptions, because most logs never
-//! need them. Earlier releases refuse only the logs that have them.
+//! The kinds from [`LogRecord::HistorySkipped`] on are exceptions, because many logs never need them. Earlier releases
+//! refuse only the logs that have them.
 
+use super::bundles::Deletion;
 use super::ledger::Ledger;
 use super::lineage::{Branch, Run};
 use super::migrate;
@@ -72,7 +73,7 @@ pub(crate) enum LogRecord {
     Defined { name: Arc<str>, filter: Filter, settings: Settings, seek: Option<Seek> },
     /// A subscription's backlog was counted again.
     Counted { name: Arc<str>, waiting: u64, oldest: Option<Time> },
-    /// Retention deleted the log up to a position. An event is a note that lists [bundles](super::bundles).
+    /// Retention deleted the log up to a position. An event is a note that lists [old bundles](super::set_bundles).
     Evicted { upto: Position, losses: Vec<Eviction> },
     /// Events that this one subscription may have wanted are lost.
     GapForOne { name: Arc<str>, gap: Gap },
@@ -120,7 +121,7 @@ pub(crate) enum LogRecord {
     Dispensable(BTreeSet<BrokerId>),
     /// A filter set was created. It is a subscription, whose filter `within` covers all of its named filters.
     SetCreated { name: Arc<str>, within: Filter, settings: Settings },
-    /// Filters of a set were put, each encoded with its time, or removed. A [bundle](super::bundles) has this form too.
+    /// Filters of a set were put, each encoded with its time, or removed. An [old bundle](super::set_bundles) has this form too.
     SetEdited { name: Arc<str>, edits: Vec<(Arc<str>, Option<Bytes>)> },
     /// A message of a set was queued, or became a dead letter.
     SetMessage(super::sets::SetMessage),
@@ -132,6 +133,12 @@ pub(crate) enum LogRecord {
     HistorySkipped { name: Arc<str>, source: BrokerId, is_reported: bool },
     /// The ages of these events are [unknown](super::unknown_ages).
     UnknownAges(EventRange),
+    /// Copies of waiting entries, as a [bundle](super::bundles).
+    Bundle(Bytes),
+    /// As [`LogRecord::Evicted`], if some entries survive in bundles.
+    Carried(Box<Deletion>),
+    /// Retention has deleted events that this leaf had not uploaded, or a wait for the upload has reported that.
+    UploadLost { is_reported: bool },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -6,6 +6,7 @@
 
 use super::acked::before;
 use super::archive::ArchiveIndex;
+use super::bundles::Carried;
 use super::delays::{is_recoverable, is_table};
 use super::entry::{LogRecord, decode};
 use super::filter_table::FilterTable;
@@ -22,6 +23,7 @@ use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
 use super::subscription::{Details, MAX_PENDING_GAPS, Subscription};
+use super::weights::{SharedWeights, entry_size};
 use crate::common::Checkpoint;
 use crate::envelope::{Origin, PositionKind, UnknownAges, is_same_run};
 use crate::{BrokerId, Position, Time, chain_digest};
@@ -50,6 +52,7 @@ const SET_SECTION: u8 = 12;
 const SKIPPED_HISTORY_SECTION: u8 = 13;
 const STATES_SECTION: u8 = 20;
 const UNKNOWN_AGES_SECTION: u8 = 25;
+const CARRIED_SECTION: u8 = 26;
 
 /// The durable subscriptions, producers and stream positions that the log records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +92,10 @@ pub(crate) struct Ledger {
     pub(crate) roster: BTreeMap<BrokerId, RosterRecord>,
     #[serde(skip)]
     pub(crate) notes: Notes,
+    #[serde(skip)]
+    pub(crate) carried: Carried,
+    #[serde(skip)]
+    pub(crate) weights: SharedWeights,
     /// See [`Note::Uploaded`].
     #[serde(skip)]
     pub(crate) uploaded: Position,
@@ -166,6 +173,7 @@ impl Ledger {
                 ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
                 UNKNOWN_AGES_SECTION => (ledger.unknown_ages, rest) = decode(section)?,
+                CARRIED_SECTION => (ledger.carried, rest) = decode(section)?,
                 SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
                 SET_SECTION => {
                     let (name, pages);
@@ -239,6 +247,9 @@ impl Ledger {
         }
         if !self.unknown_ages.is_empty() {
             pieces.encode(&(UNKNOWN_AGES_SECTION, &self.unknown_ages));
+        }
+        if self.carried != Carried::default() {
+            pieces.encode(&(CARRIED_SECTION, &self.carried));
         }
         if !self.spans.is_empty() {
             pieces.encode(&(SPANS_SECTION, &self.spans));
@@ -334,8 +345,13 @@ impl Ledger {
             LogRecord::Counted { name, waiting, oldest } => self.change(name, |subscription| {
                 (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
                 subscription.details.needs_count = false;
+                subscription.shrink_weights();
             }),
             LogRecord::Evicted { upto, losses } => self.apply_eviction(*upto, losses, event),
+            LogRecord::Carried(deletion) => self.apply_deletion(deletion),
+            // It has no effect until a deletion lists it.
+            LogRecord::Bundle(_) => {}
+            LogRecord::UploadLost { is_reported } => self.carried.has_lost_upload = !is_reported,
             LogRecord::GapForOne { name, gap } if name.is_empty() => self.apply_delay(*gap),
             LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
                 subscription.add_gap(*gap);
@@ -369,12 +385,13 @@ impl Ledger {
             LogRecord::SetMessage(SetMessage { stage: Stage::New { .. }, .. }) | LogRecord::SetCutoff { .. } => {}
             LogRecord::DeadLettered { name, .. }
             | LogRecord::SetMessage(SetMessage { set: name, stage: Stage::DeadLettered, .. }) => {
-                self.change(name, |subscription| subscription.details.dead_letters += 1)
+                self.change(name, |subscription| subscription.add_dead_letter(at, entry_size(record, event)))
             }
             LogRecord::Redelivered { name, from, .. }
             | LogRecord::SetMessage(SetMessage { set: name, stage: Stage::Redelivered { from }, .. }) => {
-                self.change(name, |Subscription { details, .. }| {
-                    (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
+                self.change(name, |subscription| {
+                    subscription.details.redelivered_upto = *from;
+                    subscription.remove_dead_letters(1);
                 })
             }
             LogRecord::ProducerDeleted { name } => self.delete_producer(name),

@@ -41,6 +41,7 @@ mod runs;
 mod scope;
 mod segments;
 mod sessions;
+mod set_bundles;
 mod sets;
 mod space;
 mod span;
@@ -51,9 +52,10 @@ mod summary;
 mod tests;
 mod unknown_ages;
 mod unlogged;
+mod weights;
 
 pub(crate) use acked::before;
-pub(crate) use bundles::Carried;
+pub(crate) use bundles::{Bundle, Deletion, Draft};
 pub(crate) use commit::{Deferral, OnCommit, StoredAnswer};
 pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, expected_time, is_retired};
 pub(crate) use delays::{DelayChange, is_table};
@@ -80,6 +82,7 @@ pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
 pub(crate) use states::StateRecord;
 pub(crate) use subscription::{MAX_PENDING_GAPS, Subscription};
 pub use summary::{BlockFilter, SummaryBuilder};
+pub(crate) use weights::{Weight, entry_size, event_size};
 
 use crate::common::FOREVER;
 use crate::context::{Context, Timer};
@@ -265,6 +268,7 @@ impl Journal {
         self.ledger.offsets.extend(offsets);
         self.ledger.archive.entries.note_checkpoint(self.ledger.evicted_upto);
         self.ledger.lineage.published.note_checkpoint(self.ledger.evicted_upto);
+        self.ledger.seal_weights();
         // A checkpoint of format 1 must not have the spans, the roster or the notes.
         self.ledger.spans = if self.log_format < LOG_FORMAT { Vec::new() } else { self.spans_with_unstored() };
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));

@@ -3,10 +3,10 @@
 //! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in its last
 //! blocks, to which no section refers. A note that this release does not know is ignored.
 
-use super::bundles::{Bundles, Carried};
 use super::delays::is_delay_of;
 use super::entry::{decode, encode};
 use super::failed_names::FailedNames;
+use super::set_bundles::{CarriedSets, SetBundles};
 use super::{Journal, Ledger, LogRecord, OnCommit};
 use crate::context::Context;
 use crate::envelope::event_id;
@@ -23,6 +23,8 @@ use std::time::Duration;
 const BLOCK_FORMAT: u8 = 1;
 /// The first byte of a further block, which has the position of [`Note::Uploaded`].
 const UPLOADED_BLOCK: u8 = 2;
+/// The same for the [sizes of the backlogs](super::weights).
+const WEIGHTS_BLOCK: u8 = 3;
 
 /// The result of all notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ pub(crate) struct Notes {
     pub(crate) profiles: BTreeMap<BrokerId, Profile>,
     pub(crate) partial_outages: BTreeMap<Origin, PartialOutage>,
     pub(super) failed_names: FailedNames,
-    pub(super) bundles: Bundles,
+    pub(super) bundles: SetBundles,
     /// The sets that have had neither options nor filters.
     pub(super) provisional_sets: BTreeSet<Arc<str>>,
 }
@@ -61,7 +63,7 @@ pub(super) enum Note {
         is_provisional: bool,
     },
     /// It is the event of an eviction, which applies it.
-    Carried(Carried),
+    Carried(CarriedSets),
     /// The delay of a subscription has ended, so its next consumer needs no gap.
     DelayEnded {
         name: Arc<str>,
@@ -114,7 +116,8 @@ impl Ledger {
 
     /// The last blocks of a checkpoint.
     pub(super) fn note_blocks(&self) -> impl Iterator<Item = Bytes> {
-        [to_block(BLOCK_FORMAT, &self.notes), to_block(UPLOADED_BLOCK, &self.uploaded)].into_iter().flatten()
+        let weights = to_block(WEIGHTS_BLOCK, &self.weights_block());
+        [to_block(BLOCK_FORMAT, &self.notes), to_block(UPLOADED_BLOCK, &self.uploaded), weights].into_iter().flatten()
     }
 
     /// Reads one of those. That of a later release has no effect.
@@ -122,6 +125,7 @@ impl Ledger {
         match block.split_first() {
             Some((&BLOCK_FORMAT, rest)) if let Some((notes, _)) = decode(rest) => self.notes = notes,
             Some((&UPLOADED_BLOCK, rest)) if let Some((upto, _)) = decode(rest) => self.uploaded = upto,
+            Some((&WEIGHTS_BLOCK, rest)) if let Some((weights, _)) = decode(rest) => self.restore_weights(weights),
             Some(_) | None => {}
         }
     }

@@ -1,11 +1,11 @@
-//! The table of pending reads from the log. Those of backlogs also find the messages in [bundles](super::bundles).
+//! The table of pending reads from the log. Those of backlogs also find the copies in [bundles](super::bundles).
 
-use super::{Journal, READ_BYTES, ReadResult, before};
+use super::{Journal, ReadResult, before};
 use crate::common::Charge;
 use crate::common::invariants::{Checked, MAX_ABANDONED_READS, ensure};
 use crate::context::Context;
 use crate::output::Output;
-use crate::{After, BrokerId, Fetched, Position};
+use crate::{After, BrokerId, Fetched, Position, Time};
 use std::collections::BTreeMap;
 
 /// The owner that gets the result of a read, and keeps its own details under the read's number.
@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 pub(crate) enum ReadOwner {
     /// A source's response to a fetch.
     Response,
+    /// The same for a leaf's response to its proxy, which also gets the unsent events in bundles.
+    Upload,
     /// A replay that reads the archive.
     ArchiveScan,
     /// The hub that gets a page of the archive.
@@ -40,6 +42,8 @@ pub(super) struct Reads {
 struct Read {
     owner: ReadOwner,
     after: After,
+    /// The start of its time window, if that has turned out to lie in the deleted log.
+    since: Time,
     bytes: usize,
     place: Place,
     /// The room for its result. Readers that start together thus get ever smaller reads.
@@ -57,11 +61,9 @@ impl Journal {
     /// Starts a read from the log, and returns its number.
     pub(crate) fn start_read(&mut self, owner: ReadOwner, after: After, bytes: usize, cx: &mut Context) -> u64 {
         self.reads.last += 1;
-        // Only retention has larger reads, one at a time.
-        let is_charged = cx.reader_memory.is_limited() && bytes <= READ_BYTES;
-        let _charge = is_charged.then(|| cx.reader_memory.charge(bytes));
+        let _charge = cx.reader_memory.is_limited().then(|| cx.reader_memory.charge(bytes));
         let place = self.place_to_read(owner, after);
-        self.fetch(self.reads.last, Read { owner, after, bytes, place, _charge }, cx);
+        self.fetch(self.reads.last, Read { owner, after, since: Time(0), bytes, place, _charge }, cx);
         self.reads.last
     }
 
@@ -73,7 +75,7 @@ impl Journal {
         }
         for (owner, count) in counts {
             let awaited = match owner {
-                ReadOwner::Response | ReadOwner::ArchiveScan | ReadOwner::Session => continue,
+                ReadOwner::Response | ReadOwner::Upload | ReadOwner::ArchiveScan | ReadOwner::Session => continue,
                 ReadOwner::Follower(_) | ReadOwner::StandIn => 1,
                 ReadOwner::Consumers | ReadOwner::BacklogScan | ReadOwner::Scan => 2 * self.ledger.subscriptions.len(),
             };
@@ -83,13 +85,30 @@ impl Journal {
     }
 
     fn place_to_read(&self, owner: ReadOwner, after: After) -> Place {
-        let bundles = &self.ledger.notes.bundles;
-        match (owner, after) {
-            (ReadOwner::Consumers | ReadOwner::BacklogScan, After::Position(after)) if !bundles.is_empty() => {
-                let rest = Place::Log(After::Position(after.max(self.ledger.evicted_upto)));
-                bundles.after(after).map_or(rest, |bundle| Place::Bundle { at: bundle.at, last: bundle.last })
+        let After::Position(at) = after else { return Place::Log(after) };
+        let bundle = match owner {
+            ReadOwner::Consumers | ReadOwner::BacklogScan | ReadOwner::Session => self.ledger.bundle_after(at),
+            ReadOwner::Upload if let Some(complete_after) = self.ledger.carried.unsent_after => {
+                let at = at.max(complete_after);
+                self.ledger.carried.after(at).iter().find(|bundle| at < bundle.last_unsent).copied()
             }
-            _ => Place::Log(after),
+            _ => return Place::Log(after),
+        };
+        let rest = Place::Log(After::Position(at.max(self.ledger.evicted_upto)));
+        bundle.map_or(rest, |bundle| Place::Bundle { at: bundle.at, last: bundle.last })
+    }
+
+    /// Makes a leaf's read by time a read of its bundles, if the window reaches into the deleted log.
+    fn continue_window_in_bundles(&self, read: &mut Read, fetched: &Fetched) {
+        let carried = &self.ledger.carried;
+        if let (ReadOwner::Upload, After::Ran(since), Some(complete_after)) =
+            (read.owner, read.after, carried.unsent_after)
+            && fetched.lost.is_some_and(|lost| lost <= self.ledger.evicted_upto)
+        {
+            // The log has its times in milliseconds.
+            read.since = Time(since.0 - since.0 % 1_000);
+            let older = carried.after(complete_after).iter().rfind(|bundle| bundle.stored < read.since);
+            read.after = After::Position(older.map(|bundle| bundle.last).unwrap_or_default());
         }
     }
 
@@ -114,21 +133,36 @@ impl Journal {
         fetched: Fetched,
         cx: &mut Context,
     ) -> Option<(ReadOwner, ReadResult)> {
-        let read = self.reads.pending.remove(&number)?;
+        let mut read = self.reads.pending.remove(&number)?;
+        self.continue_window_in_bundles(&mut read, &fetched);
         let place = self.place_to_read(read.owner, read.after);
         if place != read.place {
             self.fetch(number, Read { place, ..read }, cx);
             return None;
         }
         let mut found = self.decode_read(fetched, cx);
+        let After::Position(after) = read.after else { return Some((read.owner, found)) };
         // Without entries or a loss, the read has failed, and its owner repeats it.
-        if let (Place::Bundle { at, last }, After::Position(after)) = (place, read.after)
-            && (found.lost.is_some() || !found.entries.is_empty())
+        let has_failed = found.lost.is_none() && found.entries.is_empty();
+        let mut misses_start = true;
+        if let Place::Bundle { at, last } = place
+            && !has_failed
         {
-            let messages = found.entries.first().filter(|entry| entry.at == at).and_then(|it| self.unpack_bundle(it));
-            let lost = messages.is_none().then(|| (last, cx.uptime()));
-            let entries = messages.into_iter().flatten().filter(|message| message.at > after).collect();
+            let copies = found.entries.first().filter(|entry| entry.at == at).and_then(|it| self.unpack_bundle(it));
+            let lost = copies.is_none().then(|| (last, cx.uptime()));
+            let mut entries = copies.unwrap_or_default();
+            misses_start = entries.first().is_none_or(|first| read.since <= first.stored);
+            entries.retain(|entry| after < entry.at && read.since <= entry.stored);
             found = ReadResult { entries, is_end: false, lost };
+        }
+        // The bundles have only some of the events before this position, so an upload skips them all.
+        if let Some(complete_after) = self.ledger.carried.unsent_after.filter(|it| after < *it)
+            && read.owner == ReadOwner::Upload
+            && (!has_failed || found.is_end)
+        {
+            found.entries.retain(|entry| complete_after < entry.at);
+            let stored = found.entries.first().map_or(cx.uptime(), |entry| entry.stored);
+            found.lost = found.lost.or(misses_start.then_some((complete_after, stored)));
         }
         Some((read.owner, found))
     }

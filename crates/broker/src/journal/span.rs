@@ -23,6 +23,11 @@ impl Span {
         self.upto = self.upto.max(at);
     }
 
+    /// The part after a cursor, as the position before it and its last one, unless it is empty.
+    pub(super) fn after(self, cursor: Position) -> Option<(Position, Position)> {
+        (cursor < self.upto).then_some((self.after.max(cursor), self.upto))
+    }
+
     /// The position to which a reader at `offset` may move without reading, in a log that ends at `stored`.
     pub(crate) fn skip(self, offset: Position, stored: Position) -> Position {
         offset.max(if offset < self.upto { self.after.min(stored) } else { stored })

@@ -5,6 +5,7 @@ use super::delays::is_recoverable;
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings};
 use super::filter_table::FilterTable;
 use super::span::Span;
+use super::weights::Weights;
 use crate::envelope::Stream;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
@@ -44,6 +45,8 @@ pub(crate) struct Subscription {
     /// The part of the log that its consumers have to read.
     #[serde(skip)]
     pub(crate) span: Span,
+    #[serde(skip)]
+    pub(crate) weights: Weights,
     /// The named filters, if this is a filter set. `filter` then only covers them, and selects no events by itself.
     #[serde(skip)]
     pub(crate) set: Option<Box<FilterTable>>,
@@ -93,6 +96,7 @@ impl Subscription {
             defined_at: at,
             last_gap_at: Position::default(),
             span,
+            weights: Weights::default(),
             set: None,
         }
     }
@@ -103,10 +107,29 @@ impl Subscription {
     }
 
     /// Adds an event to the backlog.
-    pub(crate) fn add_to_backlog(&mut self, stored: Time) {
+    pub(crate) fn add_to_backlog(&mut self, stored: Time, bytes: u64) {
         self.waiting += 1;
+        self.weights.backlog.add(bytes);
         self.added += 1;
         self.oldest.get_or_insert(stored);
+    }
+
+    pub(super) fn add_dead_letter(&mut self, at: Position, bytes: u64) {
+        self.details.dead_letters += 1;
+        self.weights.dead_letters.add(bytes);
+        self.weights.last_dead_letter = Some(at);
+    }
+
+    pub(super) fn remove_dead_letters(&mut self, count: u64) {
+        self.details.dead_letters = self.details.dead_letters.saturating_sub(count);
+        self.weights.taken_dead_letters = self.weights.taken_dead_letters.min(self.details.dead_letters);
+        self.shrink_weights();
+    }
+
+    /// The range of the log that has its backlog and its unread gaps, unless it has neither.
+    pub(crate) fn backlog_range(&self, last_missing: Position) -> Option<(Position, Position)> {
+        let cursor = self.cursor();
+        self.span.after(cursor).filter(|_| self.waiting > 0 || self.details.needs_count || cursor < last_missing)
     }
 
     /// Notes the position of an event or a gap for this subscription.
@@ -165,6 +188,7 @@ impl Subscription {
     pub(super) fn acknowledge(&mut self, name: &str, range: (Position, Position), events: u64, next: Option<Time>) {
         self.acked.add(range);
         self.waiting = self.waiting.saturating_sub(events);
+        self.shrink_weights();
         // Without `next`, the oldest event has not been read yet. The previous time is an upper bound of its age.
         self.oldest = next.or(self.oldest).filter(|_| self.waiting > 0);
         if range.0.max(self.last_gap_at) < range.1 {
@@ -190,6 +214,7 @@ impl Subscription {
             Seek::End => {
                 self.acked = AckedRanges::upto(at);
                 self.waiting = 0;
+                self.weights.backlog.shrink_to(0);
                 self.oldest = None;
                 details.pending_gaps.clear();
                 details.skipped_sources.clear();
@@ -212,7 +237,7 @@ impl Subscription {
         self.waiting = self.waiting.saturating_sub(eviction.events + eviction.expired);
         self.oldest = self.oldest.filter(|_| self.waiting > 0);
         self.details.evicted += eviction.events;
-        self.details.dead_letters = self.details.dead_letters.saturating_sub(eviction.dead_letters);
+        self.remove_dead_letters(eviction.dead_letters);
         if let Some(gap) = eviction.gap {
             self.add_gap(gap);
         }

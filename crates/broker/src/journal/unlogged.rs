@@ -13,22 +13,31 @@ use std::sync::Arc;
 
 impl Journal {
     /// Adds an event that is about to be appended to backlogs.
-    pub(crate) fn count_waiting(&mut self, names: &[Arc<str>], cx: &Context) {
+    pub(crate) fn count_waiting(&mut self, names: &[Arc<str>], bytes: u64, cx: &Context) {
         for name in names {
             if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
-                subscription.add_to_backlog(cx.uptime());
+                subscription.add_to_backlog(cx.uptime(), bytes);
                 subscription.unstored += 1;
             }
         }
     }
 
     /// Adds an event that an earlier incarnation has stored to backlogs.
-    pub(crate) fn count_recovered(&mut self, names: &[Arc<str>], at: Position, stored: Time) {
+    pub(crate) fn count_recovered(&mut self, names: &[Arc<str>], at: Position, stored: Time, bytes: u64) {
         for name in names {
             if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
-                subscription.add_to_backlog(stored);
+                subscription.add_to_backlog(stored, bytes);
                 subscription.extend_span(at);
             }
+        }
+    }
+
+    /// Notes that the notice of a subscription's next dead letter joins the backlogs of these subscriptions.
+    pub(crate) fn count_taken_dead_letter(&mut self, name: &str, takers: &[Arc<str>]) {
+        if takers.iter().any(|taker| **taker != *name) {
+            self.ledger.change(name, |it| {
+                it.weights.taken_dead_letters = it.weights.taken_dead_letters.min(it.details.dead_letters) + 1;
+            });
         }
     }
 
@@ -65,11 +74,6 @@ impl Journal {
     /// Stops waiting for a broker that has deleted its last durable subscription.
     pub(crate) fn forget_home(&mut self, broker: BrokerId) {
         self.ledger.homes.remove(&broker);
-    }
-
-    /// Records an eviction that concerns no subscription.
-    pub(crate) fn note_evicted(&mut self, upto: Position) {
-        self.ledger.evicted_upto = upto;
     }
 
     pub(crate) fn retained_mut(&mut self) -> &mut RetainedMap {

@@ -2,7 +2,7 @@
 
 use super::{Streams, lower, outlets};
 use crate::context::Context;
-use crate::durable::Pressure;
+use crate::durable::Due;
 use crate::durable::is_catching_up;
 use crate::envelope::Stream;
 use crate::journal::{IDLE_RECORD_INTERVAL, Step};
@@ -246,8 +246,8 @@ impl Streams {
         self.durables.publish_durably(client, request, number, event, lower!(self), net)
     }
 
-    pub(crate) fn on_retention_due(&mut self, upto: Position, pressure: Pressure, net: &mut Network) {
-        self.durables.on_retention_due(upto, pressure, lower!(self), net);
+    pub(crate) fn on_retention_due(&mut self, due: Due, net: &mut Network) {
+        self.durables.on_retention_due(due, lower!(self), net);
     }
 
     pub(crate) fn on_disk_room(&mut self, bytes: u64, net: &mut Network) {

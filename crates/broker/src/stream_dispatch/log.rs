@@ -128,7 +128,7 @@ impl Streams {
         net.cx.check_delays_soon();
         let Some((owner, found)) = self.journal.finish_read(read, fetched, &mut net.cx) else { return };
         match owner {
-            ReadOwner::Response => self.sources.on_read(read, &found, outlets!(self), net),
+            ReadOwner::Response | ReadOwner::Upload => self.sources.on_read(read, &found, outlets!(self), net),
             ReadOwner::ArchiveScan => self.replays.on_read_for_scan(read, found, base!(self), net),
             ReadOwner::Follower(hub) => {
                 self.replays.archive.on_read_for_follower(hub, read, found, &mut self.pacer, &self.journal, net)
@@ -147,7 +147,7 @@ impl Streams {
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
         let only = |(filter, is_optional)| ReadFilter { filters: vec![filter], sets: Vec::new(), is_optional };
         let needed = match self.journal.owner_of_read(read)? {
-            ReadOwner::Response => only(self.sources.filter_of_response(read)?),
+            ReadOwner::Response | ReadOwner::Upload => only(self.sources.filter_of_response(read)?),
             ReadOwner::ArchiveScan => only((self.replays.filter_of_scan(read)?, false)),
             ReadOwner::Consumers | ReadOwner::BacklogScan | ReadOwner::Scan => {
                 self.durables.filters_of_read(read, &self.journal)?

@@ -81,7 +81,7 @@ impl World {
         self.advance(SECOND / 10);
         let upto = self.disks[&broker].end();
         self.input(broker, Input::Stored { upto, is_full: true });
-        self.input(broker, Input::RetentionDue { upto, is_over_size: false });
+        self.input(broker, Input::RetentionDue { upto, is_over_size: false, keeping: Keeping::default() });
         self.advance(SECOND / 10);
     }
 
@@ -133,7 +133,7 @@ fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
 
     world.config.retained.is_kept_from_start = true;
     world.start_with_log("a");
-    world.input(a, Input::RetentionDue { upto, is_over_size: false });
+    world.input(a, Input::RetentionDue { upto, is_over_size: false, keeping: Keeping::default() });
     assert_eq!(world.disks[&a].released, Position::default());
     assert_eq!(world.call(a, 1, Command::KeepRetained), Reply::Stored);
     world.turn_log_over(a);

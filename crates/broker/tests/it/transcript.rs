@@ -58,7 +58,7 @@ fn step(world: &mut World, backups: &mut BTreeMap<BrokerId, Disk>, line: &str) {
         "evict" => {
             let upto = world.disks[&id(1)].end();
             world.input(id(1), Input::Stored { upto, is_full: true });
-            world.input(id(1), Input::RetentionDue { upto, is_over_size: true });
+            world.input(id(1), Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
         }
         "publish-durable" => {
             let x = words[2].parse().expect("a value of x");

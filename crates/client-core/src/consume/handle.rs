@@ -159,6 +159,11 @@ impl DurableHandle {
         count(self.send(DurableCommand::Purge).await?)
     }
 
+    /// Discards the subscription's dead letters, and returns their number.
+    pub async fn purge_dead_letters(&self) -> Result<u64, ClientError> {
+        count(self.send(DurableCommand::PurgeDeadLetters).await?)
+    }
+
     /// Appends the subscription's dead letters to its backlog, and returns their number.
     pub async fn redeliver_dead_letters(&self) -> Result<u64, ClientError> {
         count(self.send(DurableCommand::RedeliverDeadLetters).await?)

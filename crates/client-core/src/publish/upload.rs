@@ -18,8 +18,8 @@ impl Client {
     ///
     /// Under either retention policy, the call waits for each hub's archive and for each core broker with durable
     /// subscriptions. That includes an absent broker if the hub remembers its subscriptions. Events that no core broker
-    /// wants, and local events, are stored nowhere else, and do not make it fail. Nor do events that the leaf's retention
-    /// has already deleted. After each minute, the call also includes the events that the leaf has accepted meanwhile.
+    /// wants, and local events, are stored nowhere else, and do not make it fail.
+    /// After each minute, the call also includes the events that the leaf has accepted meanwhile.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_client_core::Client, reading: enroute_filter::Event)
@@ -32,7 +32,8 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`] after the timeout.
-    /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. A core broker and a
+    /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. If the leaf's retention
+    /// has deleted unsent events, one call ends with [`RejectionKind::UploadLost`] instead of a success. A core broker and a
     /// leaf without a data directory refuse without waiting for the timeout. The client needs the right to publish or the
     /// admin right.
     pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {

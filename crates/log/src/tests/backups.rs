@@ -39,6 +39,8 @@ fn a_copy_is_consistent_whenever_segments_are_deleted_and_reused() {
         assert_eq!(report.damage, [], "{turns} turns after read {moment}");
         let (copy, ..) = copy.open(SETTINGS).unwrap();
         assert!(copy.newest().number >= 5 && copy.oldest() <= log.oldest(), "{turns} turns after read {moment}");
+        let misses_deleted = copy.oldest().number > 2;
+        assert!(!misses_deleted || copy.newest() == log.newest(), "{turns} turns after read {moment}");
         assert_eq!(numbers(&copy), (copy.oldest().number + 1..=copy.newest().number).collect::<Vec<_>>());
     }
 }

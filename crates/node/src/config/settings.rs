@@ -37,10 +37,14 @@ pub struct Settings {
     /// The size limit of the log of durable events, in bytes. A file calls it `retention_size`. Default: 4 GiB.
     #[serde(rename = "retention_size", deserialize_with = "units::size")]
     pub log_bytes: u64,
-    /// The age limit of durable events. Time in which the broker is stopped does not count. Default: `log_days`.
+    /// The age limit of the durable events that wait for nobody. Time in which the broker is stopped does not count.
+    /// Default: [`Settings::retention_age`], or else `log_days`.
+    #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
+    pub history_age: Option<Duration>,
+    /// The age at which all durable events are erased, even those that wait for a consumer or an upload. Default: none.
     #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
     pub retention_age: Option<Duration>,
-    /// The age limit in days that applies without a [`Settings::retention_age`]. A file cannot set this. Default: 7.
+    /// The age limit in days of the history if neither age is set. A file cannot set this. Default: 7.
     // Another value is still written, so that reading it back fails instead of changing the limit.
     #[serde(skip_deserializing, skip_serializing_if = "is_default_log_days")]
     pub log_days: u32,
@@ -142,6 +146,7 @@ impl Default for Settings {
             name: None,
             allow_push_back: true,
             log_bytes: 4 << 30,
+            history_age: None,
             retention_age: None,
             log_days: DEFAULT_LOG_DAYS,
             retention_policy: RetentionPolicy::Evict,
@@ -186,6 +191,7 @@ const NAMES: &[&str] = &[
     "name",
     "allow_block",
     "retention_size",
+    "history_age",
     "retention_age",
     "retention_policy",
     "declare_reliable",
@@ -217,7 +223,7 @@ const NAMES: &[&str] = &[
 const RENAMED: [(&str, &str, &str); 4] = [
     ("allow_push_back", "allow_block", ""),
     ("log_bytes", "retention_size", " B"),
-    ("log_days", "retention_age", "d"),
+    ("log_days", "history_age", "d"),
     ("keep_alive_ms", "keep_alive", "ms"),
 ];
 
@@ -275,9 +281,10 @@ impl Settings {
         self.shutdown_timeout.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT)
     }
 
-    /// The running time after which retention deletes an event.
+    /// The running time after which retention deletes an event that waits for nobody.
     pub fn max_age(&self) -> Duration {
-        self.retention_age.unwrap_or(Duration::from_secs(u64::from(self.log_days) * 24 * 60 * 60))
+        let written = self.history_age.into_iter().chain(self.retention_age).min();
+        written.unwrap_or(Duration::from_secs(u64::from(self.log_days) * 24 * 60 * 60))
     }
 
     /// Checks that [`Settings::ca_file`] is usable, as a node does when it starts.
@@ -403,7 +410,7 @@ mod tests {
         let lines = [
             ("allow_push_back = true", "allow_block = true"),
             ("log_bytes = 50_000_000_000", "retention_size = \"50000000000 B\""),
-            ("log_days = 60", "retention_age = \"60d\""),
+            ("log_days = 60", "history_age = \"60d\""),
             ("keep_alive_ms = 1500", "keep_alive = \"1500ms\""),
         ];
         let all = error(&lines.map(|(old, _)| old).join("\n"));
@@ -411,7 +418,7 @@ mod tests {
             assert!(error(old).ends_with(&format!("write {present}")) && all.contains(present), "{old}: {all}");
             Settings::from_toml(present).unwrap();
         }
-        assert!(error("log_days = 'x'").ends_with("`log_days` is now called `retention_age`"));
+        assert!(error("log_days = 'x'").ends_with("`log_days` is now called `history_age`"));
         for name in ["full_link", "slow_subscriber"] {
             assert!(error(&format!("{name} = 'push_back'")).contains(&format!("write {name} = \"block\"")), "{name}");
         }
@@ -428,7 +435,11 @@ mod tests {
         for text in ["retention_age = 7", "retention_age = '7'", "keep_alive = 500"] {
             assert!(Settings::from_toml(text).unwrap_err().to_string().contains("unit"), "{text}");
         }
-        let (_, settings) = Settings::from_toml("retention_age = '90m'").unwrap();
+        for (text, hours) in [("", 168), ("history_age = '9d'", 216), ("history_age = '9d'\nretention_age = '1d'", 24)]
+        {
+            assert_eq!(read(text).1.max_age(), Duration::from_hours(hours), "{text}");
+        }
+        let (_, settings) = Settings::from_toml("retention_age = '90m'\nhistory_age = '1h'").unwrap();
         assert_eq!(toml::from_str::<Settings>(&toml::to_string(&settings).unwrap()).unwrap(), settings);
     }
 

@@ -32,7 +32,7 @@ const VALUES: &[Rule] = &[
 ];
 
 /// The limits that a program may exceed, although a file may not.
-const FILE_LIMITS: &[Rule] = &[retention_size, retention_age, max_retained_size];
+const FILE_LIMITS: &[Rule] = &[retention_size, ages, max_retained_size];
 
 /// The settings that need or exclude others.
 const COMBINATIONS: &[Rule] = &[
@@ -101,9 +101,9 @@ fn retention_size(it: &Validator<'_>) -> Result<(), NodeError> {
     Ok(())
 }
 
-fn retention_age(it: &Validator<'_>) -> Result<(), NodeError> {
+fn ages(it: &Validator<'_>) -> Result<(), NodeError> {
     if it.settings.max_age() < Duration::from_secs(1) {
-        return refuse("retention_age must be at least 1s");
+        return refuse("history_age and retention_age must be at least 1s");
     }
     Ok(())
 }

@@ -85,6 +85,8 @@ impl EventLoop {
         file_writer: FileWriter,
         recovered: Recovery,
     ) -> Result<(), NodeError> {
+        // Recovery counts the events that a leaf has to upload, which excludes its local ones.
+        self.apply_own_rights();
         self.log = Some(log);
         self.file_writer = Some(file_writer);
         let now = self.now();
@@ -106,14 +108,15 @@ fn core_config(mut config: Config, context: &LoopContext, clock: RunClock) -> Co
     let settings = &local.settings;
     config.retention = settings.retention_policy;
     config.retention_size = Some(settings.log_bytes);
-    config.retention_age = Some(settings.max_age());
+    config.history_age = Some(settings.max_age());
+    config.retention_age = settings.retention_age;
     config.keep_unwanted_local = settings.keep_unwanted_local;
     config.declares_reliable = settings.declare_reliable || settings.expects_mqtt;
     config.client_ids = settings.client_ids;
     if settings.archive {
         let archive = config.archive.get_or_insert_default();
         archive.retention_size = settings.log_bytes;
-        archive.retention_age = settings.max_age();
+        archive.history_age = settings.max_age();
     }
     config.keep_alive = local.config.keep_alive();
     config.retained.max_messages = settings.max_retained_messages;

@@ -92,9 +92,10 @@ impl NodePort {
         let _ = self.control.send(ControlInput::StoringPrefix(is_storing)).await;
     }
 
-    /// Asks the core to release the oldest segment.
-    pub async fn send_retention_due(&self, Due { upto, is_over_size }: Due) {
-        let _ = self.control.send(ControlInput::Storage(Input::RetentionDue { upto, is_over_size })).await;
+    /// Asks the core to release the oldest segment. See [`Due::keeping`] for the other arguments.
+    pub async fn send_retention_due(&self, due: Due, room: Option<u64>, may_copy: bool) {
+        let keeping = due.keeping(room, may_copy);
+        self.send(Input::RetentionDue { upto: due.upto, is_over_size: due.is_over_size, keeping }).await;
     }
 }
 

@@ -5,8 +5,9 @@
 
 use super::from_log;
 use crate::Settings;
+use enroute_broker::{Erasure, Keeping};
 use enroute_log::{Log, SegmentInfo};
-use enroute_types::Position;
+use enroute_types::{Position, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -26,7 +27,10 @@ const SEGMENT_BYTES_PER_CHECKPOINT_BYTE: u64 = 16;
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     bytes: u64,
+    /// The age limit of the history.
     age: Duration,
+    /// That of waiting events, which is never lower.
+    erasure_age: Option<Duration>,
     /// The size that suits the role and the device.
     usual_segment_bytes: u64,
     /// The size that the last checkpoint asks for, as far as the disk has space.
@@ -36,13 +40,37 @@ pub struct Limits {
     pub(super) yields_to_disk: bool,
 }
 
-/// The oldest segment, which exceeds a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The oldest segment, which retention wants to delete.
+#[derive(Clone, Copy, Debug)]
 pub struct Due {
     /// Its last position.
     pub upto: Position,
     /// Whether the log exceeds the size limit, and not only the age limit.
     pub is_over_size: bool,
+    segment_bytes: u64,
+    /// The size of the log, and its limit.
+    log_bytes: u64,
+    max_bytes: u64,
+    erasure: Erasure,
+}
+
+/// Two requests are the same if they ask for one segment for one reason. The sizes change with every commit.
+impl PartialEq for Due {
+    fn eq(&self, other: &Due) -> bool {
+        self.upto == other.upto && self.is_over_size == other.is_over_size
+    }
+}
+
+impl Due {
+    /// The terms for its waiting events. `room` is the space that their copies may take, if that is known.
+    pub fn keeping(self, room: Option<u64>, may_copy: bool) -> Keeping {
+        let room = room.unwrap_or(u64::MAX);
+        let budget = self.max_bytes.min(self.log_bytes.saturating_add(room)) / 2;
+        // Without copies, the segments with waiting events stay until the log exceeds its limit by the budget.
+        let is_exhausted = !may_copy && self.log_bytes.saturating_sub(self.max_bytes) > budget;
+        let budget = if is_exhausted { 0 } else { budget };
+        Keeping { budget, room, segment_bytes: self.segment_bytes, erasure: self.erasure, may_copy }
+    }
 }
 
 impl Limits {
@@ -52,6 +80,7 @@ impl Limits {
         Limits {
             bytes: settings.log_bytes,
             age: settings.max_age(),
+            erasure_age: settings.retention_age,
             usual_segment_bytes: max_segment_bytes,
             stateful_segment_bytes: 0,
             max_segment_bytes,
@@ -119,15 +148,29 @@ impl Limits {
         None
     }
 
+    /// The oldest segment, whether it exceeds a limit or not.
+    pub(super) fn oldest(self, log: &Log, running: Duration) -> Option<Due> {
+        Some(self.describe(log.oldest_segment()?, log.used_bytes(), running))
+    }
+
     fn due_of(self, part: SegmentInfo, used_bytes: u64, running: Duration) -> Option<Due> {
-        let is_over_size = used_bytes > self.bytes;
-        let upto = end_of(part);
-        (is_over_size || running.saturating_sub(part.running) >= self.age).then_some(Due { upto, is_over_size })
+        let due = self.describe(part, used_bytes, running);
+        (due.is_over_size || running.saturating_sub(part.running) >= self.age).then_some(due)
+    }
+
+    fn describe(self, part: SegmentInfo, log_bytes: u64, running: Duration) -> Due {
+        let erasure = match self.erasure_age.and_then(|age| running.checked_sub(age)) {
+            Some(limit) if part.running <= limit => Erasure::Everything,
+            Some(limit) => Erasure::Before(Time(0) + limit),
+            None => Erasure::Nothing,
+        };
+        let is_over_size = log_bytes > self.bytes;
+        Due { upto: end_of(part), is_over_size, segment_bytes: part.bytes, log_bytes, max_bytes: self.bytes, erasure }
     }
 }
 
 /// The last position of a segment.
-pub(super) fn end_of(part: SegmentInfo) -> Position {
+fn end_of(part: SegmentInfo) -> Position {
     from_log(enroute_log::Position { number: part.before.number - 1, ..part.before })
 }
 
@@ -241,8 +284,26 @@ mod tests {
         log.begin_segment(b"").unwrap();
         let upto = Position { incarnation: 1, number: 1 };
         assert_eq!(limits.due(&log, hours(9)), None, "reserved space does not count");
-        assert_eq!(limits.due(&log, hours(10)), Some(Due { upto, is_over_size: false }));
+        let due = limits.due(&log, hours(10)).unwrap();
+        assert_eq!((due.upto, due.is_over_size, due.erasure), (upto, false, Erasure::Nothing));
         store(&mut log, 2, hours(3));
-        assert_eq!(limits.due(&log, hours(3)), Some(Due { upto, is_over_size: true }));
+        assert!(limits.due(&log, hours(3)).is_some_and(|due| due.upto == upto && due.is_over_size));
+        let erasing = Limits { erasure_age: Some(hours(9)), ..limits };
+        let erasures = [8, 10, 11].map(|now| erasing.due(&log, hours(now)).unwrap().erasure);
+        assert_eq!(erasures, [Erasure::Nothing, Erasure::Before(Time(0) + hours(1)), Erasure::Everything]);
+    }
+
+    #[test]
+    fn the_budget_is_half_of_the_limit_or_of_the_disk() {
+        let due = |log_bytes| Due {
+            upto: Position::default(),
+            is_over_size: false,
+            segment_bytes: 10,
+            log_bytes,
+            max_bytes: 100,
+            erasure: Erasure::Nothing,
+        };
+        assert_eq!([None, Some(500), Some(20)].map(|room| due(40).keeping(room, true).budget), [50, 50, 30]);
+        assert_eq!([150, 151].map(|log_bytes| due(log_bytes).keeping(None, false).budget), [50, 0]);
     }
 }

@@ -49,6 +49,11 @@ impl Space {
         room < 2 * limits.log_settings().segment_bytes
     }
 
+    /// The room for copies of waiting events. They make room in turn, so they may take a quarter of the reserve.
+    pub(super) fn room_for_copies(self, log: &Log) -> u64 {
+        self.available.saturating_add(log.unused_bytes()).saturating_sub(self.reserve - self.reserve / 4)
+    }
+
     /// The room for events. It includes what the last segment has allocated, and what retention is about to delete.
     pub(super) fn room(self, log: Option<&Log>) -> u64 {
         let in_log = log.map_or(0, |log| log.unused_bytes() + self.limits.excess(log));

@@ -3,7 +3,7 @@
 use super::fetch::Fetch;
 use super::next_segment::{NextSegment, write_whole};
 use super::reads::Reads;
-use super::retention::{Due, Limits, Suspends, end_of};
+use super::retention::{Due, Limits, Suspends};
 use super::space::{AMPLE_BYTES, Space};
 use super::time_records::TimeRecords;
 use super::usage::Usage;
@@ -14,7 +14,7 @@ use crate::run_clock::RunClock;
 use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
-use enroute_broker::{Fetched, Input, LOG_FORMAT, LogEntry};
+use enroute_broker::{Fetched, Input, Keeping, LOG_FORMAT, LogEntry};
 use enroute_log::{Error, Log};
 use enroute_types::{Position, Problem};
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ pub(super) struct Writer {
     /// The last request to release a segment.
     due: Option<Due>,
     /// The last request to release one early, for room on the disk.
-    room_request: Option<Position>,
+    room_request: Option<Due>,
     /// Whether the pending gaps are appended, and their file can go once they are committed.
     are_gaps_appended: bool,
     is_disk_full: bool,
@@ -351,22 +351,30 @@ impl Writer {
     fn apply_retention(&mut self) {
         let running = self.running();
         self.suspends.update(self.clock.suspended(), running, self.limits);
-        let due = self.log.as_ref().and_then(|log| {
-            let suspended = self.suspends.since(log.oldest_segment()?.running);
-            self.limits.due(log, running.saturating_sub(suspended))
-        });
+        let Some(log) = &self.log else { return };
+        let suspended = log.oldest_segment().map_or(Duration::ZERO, |oldest| self.suspends.since(oldest.running));
+        let awake = running.saturating_sub(suspended);
+        let due = self.limits.due(log, awake);
         if std::mem::replace(&mut self.due, due) != due
-            && let Some(Due { upto, is_over_size }) = due
+            && let Some(due) = due
         {
-            self.send_control(ControlInput::Storage(Input::RetentionDue { upto, is_over_size }));
+            self.send(Input::RetentionDue {
+                upto: due.upto,
+                is_over_size: due.is_over_size,
+                keeping: self.keeping(due),
+            });
         }
         let needs_room = self.limits.yields_to_disk && due.is_none() && Space::is_scarce(self.room, self.limits);
-        let oldest = self.log.as_ref().filter(|_| needs_room).and_then(Log::oldest_segment).map(end_of);
+        let oldest = self.limits.oldest(log, awake).filter(|_| needs_room);
         if std::mem::replace(&mut self.room_request, oldest) != oldest
-            && let Some(upto) = oldest
+            && let Some(oldest) = oldest
         {
-            self.send_control(ControlInput::Storage(Input::RoomNeeded { upto }));
+            self.send(Input::RoomNeeded { upto: oldest.upto, keeping: self.keeping(oldest) });
         }
+    }
+
+    fn keeping(&self, due: Due) -> Keeping {
+        due.keeping(self.space().zip(self.log.as_ref()).map(|(space, log)| space.room_for_copies(log)), true)
     }
 
     fn release(&mut self, upto: Position) {

@@ -59,6 +59,8 @@ const PART_WEIGHT: usize = 4;
 pub(crate) struct Members {
     /// The newest format that all of them are known to read.
     pub(crate) format: u32,
+    /// Whether none of them is known to be unable to read the copies of waiting events.
+    pub(crate) read_bundles: bool,
     /// The most room for events that one of the other voters has, if that is known and not ample.
     pub(crate) room: Option<u64>,
 }

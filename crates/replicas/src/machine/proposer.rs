@@ -304,7 +304,11 @@ impl Proposer {
                 self.deferred_fetches.push(fetch);
             }
             Report::SegmentDue => self.checkpoints.request(),
-            Report::RetentionDue(due) => self.channels.node.send_retention_due(due).await,
+            Report::RetentionDue(due) => {
+                self.report_room().await;
+                let may_copy = self.channels.members.borrow().read_bundles;
+                self.channels.node.send_retention_due(due, self.channels.room.for_copies(), may_copy).await;
+            }
         }
     }
 

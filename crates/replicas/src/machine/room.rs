@@ -6,6 +6,9 @@ use enroute_node::replication::AMPLE_BYTES;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// Copies of waiting events may take this much of the reserves, because they make room in turn.
+const SPARE_BYTES: u64 = 256 << 10;
+
 pub(super) struct Room {
     monitor: Monitor,
     /// Has a permit for each byte that the worker's queue can still take.
@@ -26,6 +29,11 @@ impl Room {
         let own = self.monitor.space().map(|space| space.room().saturating_sub(queued));
         let room = own.into_iter().chain(members.room).fold(AMPLE_BYTES, u64::min);
         (std::mem::replace(&mut self.reported, room).min(room) < AMPLE_BYTES).then_some(room)
+    }
+
+    /// The room for copies of waiting events, unless it is ample.
+    pub(super) fn for_copies(&self) -> Option<u64> {
+        (self.reported < AMPLE_BYTES).then_some(self.reported + SPARE_BYTES)
     }
 
     /// Whether a majority can store a prefix that may be discarded. The reserve is only enough for one whole checkpoint.

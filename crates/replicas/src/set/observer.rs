@@ -14,6 +14,7 @@ use crate::types::Types;
 use enroute_client_core::ReplicaRole;
 use openraft::{Instant as _, RaftMetrics};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -55,6 +56,7 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn run(mut self) -> End {
         let Participant { supervisor, machine, .. } = self.replica;
+        let mut old_readers = BTreeSet::new();
         loop {
             if let Some(end) = self.failure() {
                 return end;
@@ -64,7 +66,9 @@ impl<'a> Observer<'a> {
             self.note_leader(self.publish(&metrics, hears_leader), metrics.current_term);
             let reports = supervisor.view.reports();
             let format = plan::common_format(&metrics.membership_config, &reports);
-            machine.set_members(Members { format, room: plan::most_room(&others) });
+            plan::update_old_readers(&mut old_readers, &metrics.membership_config, &reports);
+            let read_bundles = old_readers.is_empty();
+            machine.set_members(Members { format, read_bundles, room: plan::most_room(&others) });
             if let Some(end) = self.compare_logs(&others) {
                 return end;
             }

@@ -94,6 +94,13 @@ pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) ->
     stated.min().flatten().map_or(FIRST_FORMAT, |format| format.clamp(FIRST_FORMAT, ENTRY_FORMAT))
 }
 
+/// Updates the addresses of the members that cannot read bundles. One that has never answered is not among them: an old
+/// release could only not lead, whereas waiting for a member that is down would cost waiting events.
+pub(super) fn update_old_readers(old: &mut BTreeSet<String>, membership: &StoredMembership, reports: &Reports) {
+    let is_old = |address: &&String| reports.get(*address).map_or(old.contains(*address), |it| !it.reads_bundles);
+    *old = membership.nodes().map(|(_, member)| &member.address).filter(is_old).cloned().collect();
+}
+
 /// Returns the most room for events that one of these replicas has, unless that is ample or unknown.
 pub(super) fn most_room(replicas: &[Report]) -> Option<u64> {
     let rooms = replicas.iter().filter(|report| report.is_working()).map(|report| report.room);

@@ -71,6 +71,8 @@ pub(super) struct Report {
     pub(super) filter_encoding: u8,
     /// Whether it reads the rare kinds of log entries. Without this field, a leader of release 0.1.7 omits them.
     pub(super) reads_rare_kinds: bool,
+    /// Whether it reads the entries with which retention carries waiting events. Release 0.1.7 does not.
+    pub(super) reads_bundles: bool,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
     /// When the report arrived here.

@@ -79,6 +79,7 @@ impl View {
             entry_format: ENTRY_FORMAT,
             filter_encoding: FILTER_ENCODING,
             reads_rare_kinds: true,
+            reads_bundles: true,
             ready: own.ready && !disk_stalled,
             disk_stalled,
             disk_wait,

@@ -61,6 +61,8 @@ pub enum DurableCommand {
     RedeliverDeadLetters,
     /// Deletes the subscription and its backlog, and ends its consumers. The reply is `Stored`.
     Delete,
+    /// Discards the subscription's dead letters, and returns their number as [`Reply::Count`](crate::Reply::Count).
+    PurgeDeadLetters,
 }
 
 /// The place where a durable subscription starts or resumes.

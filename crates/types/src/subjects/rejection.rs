@@ -47,9 +47,11 @@ pub enum RejectionKind {
     NotUploaded,
     /// Neither the broker's disk nor a neighbour has recorded in time that the broker has reliable events.
     NotRecorded,
+    /// A leaf's retention has deleted durable events before they were uploaded. The hubs have stored all others.
+    UploadLost,
 }
 
-const CODES: [(RejectionKind, &str); 12] = [
+const CODES: [(RejectionKind, &str); 13] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -62,6 +64,7 @@ const CODES: [(RejectionKind, &str); 12] = [
     (RejectionKind::KeyReused, "key-reused"),
     (RejectionKind::NotUploaded, "not-uploaded"),
     (RejectionKind::NotRecorded, "not-recorded"),
+    (RejectionKind::UploadLost, "upload-lost"),
 ];
 
 impl RejectionKind {

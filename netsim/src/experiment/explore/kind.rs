@@ -3,7 +3,7 @@
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
 use super::replays::replay_schedule;
-use super::schedule::{archive_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
+use super::schedule::{archive_schedule, backlog_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
 use super::slow_links::slow_link_schedule;
 use crate::{Scenario, ScenarioError, Step};
 use std::fmt;
@@ -31,10 +31,12 @@ pub enum ScheduleKind {
     Hubs,
     /// Many replays, feeds and relays behind a limited link, which fall behind while publishing continues.
     Replays,
+    /// Small logs, out of whose segments retention carries the waiting events.
+    Backlogs,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Ordinary,
         Self::General,
         Self::SlowLinks,
@@ -44,6 +46,7 @@ impl ScheduleKind {
         Self::Recovery,
         Self::Hubs,
         Self::Replays,
+        Self::Backlogs,
     ];
 
     /// The kinds that a seed runs by default, in order.
@@ -54,6 +57,7 @@ impl ScheduleKind {
             Self::Recovery => seed.is_multiple_of(16),
             Self::Hubs => seed % 16 == 8,
             Self::Replays => seed % 16 == 12,
+            Self::Backlogs => seed % 8 == 4,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -76,6 +80,7 @@ impl ScheduleKind {
             Self::Recovery => Ok(recovery_schedule(seed)),
             Self::Hubs => hub_schedule(seed),
             Self::Replays => Ok(replay_schedule(seed)),
+            Self::Backlogs => backlog_schedule(seed, brokers),
         }
     }
 
@@ -90,6 +95,7 @@ impl ScheduleKind {
             Self::Recovery => "recovery",
             Self::Hubs => "hubs",
             Self::Replays => "replays",
+            Self::Backlogs => "backlogs",
         }
     }
 }

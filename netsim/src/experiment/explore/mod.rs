@@ -1,6 +1,7 @@
 //! Runs random schedules, and shrinks those that fail. Each seed has schedules of several [kinds](ScheduleKind).
 
 mod absences;
+mod backlogs;
 mod durable;
 mod failovers;
 mod groups;

@@ -121,7 +121,14 @@ impl ScheduleBuilder {
                 // Under `refuse`, a log that exceeds only its age limit keeps working.
                 let may_refuse = segments.is_none() && operations.random.random_bool(0.5);
                 let policy = if may_refuse { RetentionPolicy::Refuse } else { RetentionPolicy::Evict };
-                self.steps.push(Step::SetRetention { broker, segments, disk_segments: None, age_ms, policy });
+                self.steps.push(Step::SetRetention {
+                    broker,
+                    segments,
+                    disk_segments: None,
+                    age_ms,
+                    backlog_bytes: None,
+                    policy,
+                });
             }
             Kind::FullLog => {
                 self.fill_log(&client);
@@ -164,8 +171,14 @@ impl ScheduleBuilder {
     /// A full log holds back its sources, so the network cannot converge until the policy changes again.
     fn fill_log(&mut self, client: &str) {
         let (broker, segments) = (broker_of(client), NonZeroUsize::new(2));
-        let limit =
-            |policy| Step::SetRetention { broker: broker.clone(), segments, disk_segments: None, age_ms: None, policy };
+        let limit = |policy| Step::SetRetention {
+            broker: broker.clone(),
+            segments,
+            disk_segments: None,
+            age_ms: None,
+            backlog_bytes: None,
+            policy,
+        };
         self.steps.push(limit(RetentionPolicy::Refuse));
         for _ in 0..self.operations.random.random_range(2..8) {
             let Some(publisher) = pick(&mut self.operations.random, &self.clients) else { break };

@@ -4,6 +4,7 @@
 //! healing an intact link does nothing.
 
 use super::absences::Absences;
+use super::backlogs::with_budgets;
 use super::failovers::Failovers;
 use super::hubs::Regions;
 use super::mqtt::MqttSteps;
@@ -36,6 +37,9 @@ const MAX_ARCHIVE_BROKERS: usize = 6;
 
 /// The most brokers in a schedule with filter sets.
 const MAX_SET_BROKERS: usize = 6;
+
+/// The least share of durable events in a schedule with backlogs.
+const BACKLOG_DURABLE_PERCENT: u32 = 60;
 
 /// The retention time of reliable events.
 const STREAM_AGE_MS: u64 = 15_000;
@@ -76,6 +80,12 @@ pub(super) fn set_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenar
     Ok(Scenario { name: format!("filter sets with seed {seed}"), ..scenario })
 }
 
+/// Generates a schedule of one of three themes, with many durable events and small logs that carry their backlogs.
+pub(super) fn backlog_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let theme = [Theme::Plain, Theme::Mqtt, Theme::Archives][(seed % 3) as usize];
+    Ok(with_budgets(generate_with(seed, brokers.min(MAX_ARCHIVE_BROKERS), theme, BACKLOG_DURABLE_PERCENT)?))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Theme {
     Plain,
@@ -86,6 +96,11 @@ enum Theme {
 }
 
 fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, ScenarioError> {
+    generate_with(seed, brokers, theme, 0)
+}
+
+/// Generates a schedule in which at least this percentage of the publications is durable.
+fn generate_with(seed: u64, brokers: usize, theme: Theme, durable: u32) -> Result<Scenario, ScenarioError> {
     let has_mqtt = theme == Theme::Mqtt;
     let mut random = seeded(seed, if has_mqtt { "explore with mqtt" } else { "explore" });
     let max_leaves = if has_mqtt { brokers / 2 } else { brokers / 3 };
@@ -102,6 +117,7 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
         connect_to_core(&mut leaf_plans, &topology.names);
     }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
+    draft.durable = draft.durable.max(durable);
     let clients = draft.clients();
     if matches!(theme, Theme::Plain | Theme::Archives | Theme::Hubs) {
         draft.uploads = Uploads::draw(seed, &leaf_plans, &clients, theme == Theme::Plain);

@@ -60,6 +60,10 @@ impl World {
             Reply::Stored => self.oracle.durable.seek(place, seek, &self.oracle.reliable, self.oracle.history.moment()),
             // A client has deleted the subscription meanwhile.
             Reply::Refused(Refusal::UnknownName { .. }) if self.oracle.durable.confirmed_filter(place).is_none() => {}
+            // The seek could lose carried events, so the subscription stays where it is.
+            Reply::Refused(refusal) if refusal.to_string().contains("this seek could lose them") => {
+                self.oracle.history.count("seeks_refused_for_carried_events");
+            }
             // Retention has deleted the target while the broker searched its log.
             Reply::Refused(_) if matches!(seek, Seek::Event(_)) && self.stored_event(place.0, pending.to).is_none() => {
                 self.clients.seeks.insert(place.clone(), PendingSeek { sent_in: None, ..pending });

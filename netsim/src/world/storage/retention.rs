@@ -4,7 +4,7 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
-use enroute_broker::{Config, Input, RetentionPolicy};
+use enroute_broker::{Config, Input, Keeping, RetentionPolicy};
 use enroute_types::{Position, Time};
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub(crate) struct Retention {
     /// The number of segments from which the disk is nearly full.
     pub(crate) disk_segments: Option<NonZeroUsize>,
     pub(crate) max_age: Option<Duration>,
+    /// The bytes of waiting events that outlive their segments.
+    pub(crate) budget: u64,
     pub(crate) policy: RetentionPolicy,
 }
 
@@ -34,11 +36,15 @@ impl Retention {
         self.max_segments.is_some() || self.disk_segments.is_some() || self.max_age.is_some()
     }
 
+    fn keeping(&self) -> Keeping {
+        Keeping { budget: self.budget, room: u64::MAX, may_copy: true, ..Keeping::default() }
+    }
+
     /// Adds these settings to a broker's configuration.
     pub(crate) fn config(&self, mut config: Config, has_archive: bool) -> Config {
         config.retention = self.policy;
         config.retention_size = (self.policy == RetentionPolicy::Refuse).then_some(NOMINAL_SIZE);
-        config.retention_age = self.max_age;
+        config.history_age = self.max_age;
         config.archive = has_archive.then(Default::default);
         config
     }
@@ -122,18 +128,25 @@ impl World {
         let is_too_old = |ran| disk.retention.max_age.is_some_and(|max| disk.ran(self.now).saturating_sub(ran) > max);
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
         let oldest = disk.log.closed().next().map(|last| last.at);
+        let keeping = disk.retention.keeping();
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host, upto);
             self.note_deletion(host, upto);
-            if !self.refuses_when_full(host) {
+            if !self.refuses_when_full(host) && self.may_exceed_budget(host) {
                 self.oracle.uploads.note_evictable(host, upto);
             }
-            self.feed_alone(host, Input::RetentionDue { upto, is_over_size });
+            self.feed_alone(host, Input::RetentionDue { upto, is_over_size, keeping });
         } else if let Some(upto) = oldest.filter(|_| self.needs_room(host)) {
-            self.feed_alone(host, Input::RoomNeeded { upto });
+            self.feed_alone(host, Input::RoomNeeded { upto, keeping });
         }
         self.watch_retention(host, CHECK_INTERVAL);
+    }
+
+    /// Whether the backlogs of a broker can have reached half of its budget, by the size of all that it has stored.
+    fn may_exceed_budget(&self, host: usize) -> bool {
+        let disk = &self.hosts[host].disk;
+        self.log(host).most_waiting_bytes() >= disk.retention.budget / 2
     }
 
     /// Deletes the segments that a broker has released.
@@ -141,7 +154,8 @@ impl World {
         let Retention { max_segments, max_age, .. } = self.hosts[host].disk.retention;
         // A limit may have been lifted while the broker was sweeping the segment.
         let was_over_limit = self.oracle.gap_causes.over_limit.get(&host) == Some(&upto);
-        let cause = if self.refuses_when_full(host) || max_segments.is_none() && max_age.is_none() && !was_over_limit {
+        let has_no_limit = max_segments.is_none() && max_age.is_none() && !was_over_limit;
+        let cause = if self.refuses_when_full(host) || has_no_limit || !self.may_exceed_budget(host) {
             Cause::Released
         } else {
             Cause::Evicted
@@ -154,7 +168,12 @@ impl World {
             // The next segment does not wait for the interval.
             self.hosts[host].retention_check = None;
         }
+        let carried = self.log(host).carried_among(&deleted);
+        if !carried.is_empty() {
+            self.oracle.history.count(if cause == Cause::Evicted { "carries_at_the_budget" } else { "carries" });
+        }
         self.hosts[host].disk.losses.add(deleted, cause);
+        self.hosts[host].disk.losses.note_carried(carried);
         self.watch_retention(host, Duration::ZERO);
     }
 }

@@ -149,7 +149,7 @@ impl Consumers {
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
         let Some(consumer) = self.by_name.get_mut(name) else { return false };
         consumer.offset = subscription.acked.skip_acked(consumer.offset);
-        let is_paused = self.paused_upto.is_some_and(|upto| consumer.offset < upto);
+        let is_paused = self.paused.get(name).is_some_and(|upto| consumer.offset < *upto);
         // A count of the backlog is exact only if no event is opened while it runs.
         if consumer.is_live || subscription.details.needs_count || is_paused {
             return false;
@@ -449,7 +449,9 @@ impl Consumers {
             } else if at <= stored && !subscription.acked.has(at) && subscription.acked.range_count() < MAX_EARLY_RANGES
             {
                 // An earlier incarnation delivered it.
-                (range, events) = ((before(at), at), 1);
+                range = (before(at), at);
+                // Retention has already deducted a carried event that has expired, and the count must never be too low.
+                events = u64::from(at > journal.evicted_upto());
             }
         }
         LogRecord::AckedRange { name: name.clone(), range, events, next }

@@ -17,7 +17,7 @@ use super::stores::Stores;
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
 use crate::envelope::Stream;
-use crate::journal::{Journal, OnCommit};
+use crate::journal::{Deletion, Journal, OnCommit};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::streams::gaps::{Audience, Cause, Subscriptions, report};
@@ -38,8 +38,8 @@ pub(super) struct Consumers {
     catch_up: CatchUp,
     /// The pending reads of open events, by number.
     rereads: BTreeMap<u64, Reread>,
-    /// The position up to which no events are opened at the moment.
-    paused_upto: Option<Position>,
+    /// The subscriptions that open no events at the moment, each up to a position.
+    paused: BTreeMap<Arc<str>, Position>,
 }
 
 /// A read of an open event that is no longer in memory.
@@ -236,20 +236,23 @@ impl Consumers {
         }
     }
 
-    /// Closes the events of all subscriptions up to a position, except for the `spared` ones.
-    pub(super) fn discard_all_upto(&mut self, upto: Position, spared: &BTreeSet<Arc<str>>, now: Time) {
-        for (_, set) in self.by_name.iter_mut().filter(|(name, _)| !spared.contains(*name)) {
-            set.discard_upto(upto, now);
+    /// Closes the events that retention deletes.
+    pub(super) fn discard_deleted(&mut self, deletion: &Deletion, now: Time) {
+        for (name, set) in &mut self.by_name {
+            set.discard_upto(deletion.cursors.get(name).copied().unwrap_or(deletion.upto), now);
         }
     }
 
-    /// Opens no events up to a position, until [`Consumers::resume`].
-    pub(super) fn pause_upto(&mut self, upto: Position) {
-        self.paused_upto = Some(upto);
+    /// Opens no events of a subscription up to a position, until [`Consumers::resume`].
+    pub(super) fn pause(&mut self, name: &Arc<str>, upto: Position) {
+        self.paused.insert(name.clone(), upto);
     }
 
     pub(super) fn end_pause(&mut self) {
-        self.paused_upto = None;
+        // The entries that were read ahead may include deleted ones.
+        for name in std::mem::take(&mut self.paused).into_keys() {
+            self.catch_up.remove(&name);
+        }
     }
 
     pub(super) fn resume(&mut self, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
@@ -284,7 +287,7 @@ impl Consumers {
 /// Queries.
 impl Consumers {
     pub(super) fn is_paused(&self) -> bool {
-        self.paused_upto.is_some()
+        !self.paused.is_empty()
     }
 
     /// Whether a connected client has ever attached.
@@ -320,9 +323,8 @@ impl Consumers {
         self.by_name.get(name)?.oldest()
     }
 
-    /// The mean size of the events that the consumers of a subscription have opened, with their names.
-    pub(super) fn mean_bytes(&self, name: &str) -> Option<u64> {
-        self.by_name.get(name).and_then(|set| set.opened_bytes.checked_div(set.opened))
+    pub(super) fn is_open(&self, name: &str, at: Position) -> bool {
+        self.by_name.get(name).is_some_and(|set| set.get(at).is_some())
     }
 
     pub(super) fn counts(&self, name: &str, now: Time) -> Counts {

@@ -111,6 +111,7 @@ impl Consumers {
             let letter = dead_letter_of(name, id, event, &reason, &net.cx.config.limits);
             net.interest.keep_in_scope(&letter, &mut net.router, &mut net.cx);
             let names = stores.subscriptions.add_to_backlog(&letter, journal, &net.cx);
+            journal.count_taken_dead_letter(name, &names);
             let record = LogRecord::Published { publisher: None };
             stores.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);
         }

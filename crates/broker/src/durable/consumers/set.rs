@@ -50,9 +50,6 @@ pub(super) struct ConsumerSet {
     ack_rate: AckRate,
     /// Dead letters in this incarnation.
     pub(super) given_up: u64,
-    /// The events that have been opened, and their size with their names.
-    pub(super) opened: u64,
-    pub(super) opened_bytes: u64,
 }
 
 /// A gap with the position of its entry.
@@ -359,9 +356,6 @@ impl ConsumerSet {
     /// Opens the next event. `key` is the hash of its ordering key.
     pub(super) fn open(&mut self, at: Position, mut open: OpenEvent, key: Option<u64>) {
         self.offset = self.offset.max(at);
-        let sizes = open.event.iter().map(|it| it.as_bytes().len()).chain(open.matched.iter().map(|it| 1 + it.len()));
-        self.opened_bytes += sizes.sum::<usize>() as u64;
-        self.opened += 1;
         let is_first = key.is_none_or(|key| {
             let queue = self.keys.entry(key).or_default();
             queue.push_back(at);

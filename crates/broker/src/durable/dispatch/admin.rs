@@ -2,7 +2,7 @@
 
 use super::Durables;
 use super::definitions::{confirm_without_uplink, is_resumed_before_uplink};
-use crate::durable::inspect::Located;
+use crate::durable::inspect::{Fate, Located};
 use crate::durable::lower::Lower;
 use crate::durable::migrate::{only_adds_guards, only_guards_unseen};
 use crate::durable::producers::producer_info;
@@ -153,7 +153,8 @@ impl Durables {
                 self.when_stored(OnCommit::Reply(client, request, Reply::Count(waiting)), lower, net);
             }
             DurableCommand::Delete => self.on_delete_durable(client, request, &name, lower, net),
-            DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, lower, net)?,
+            DurableCommand::RedeliverDeadLetters => self.take_dead_letters(caller, Fate::Redeliver, lower, net)?,
+            DurableCommand::PurgeDeadLetters => self.take_dead_letters(caller, Fate::Discard, lower, net)?,
             _ => return Err(unsupported()),
         }
         Ok(())

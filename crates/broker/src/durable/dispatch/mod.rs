@@ -38,6 +38,7 @@ use crate::common::PeerFilter;
 use crate::common::invariants::{Checked, ensure};
 use crate::context::Context;
 use crate::journal::{Deferral, Journal, OnCommit, ReadResult};
+use crate::output::Output;
 use crate::overlay::interest::{Network, Requester};
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::replay::Replays;
@@ -131,8 +132,8 @@ impl Durables {
                     && let Err(refusal) = journal.check_log()
                 {
                     scan.task.refuse(refusal, cx);
-                    if matches!(scan.task, ScanTask::Carry(_)) {
-                        self.retention.end_sweep();
+                    if let ScanTask::Carry(sweep) = &scan.task {
+                        self.retention.end_sweep(sweep);
                         self.consumers.end_pause();
                     }
                 }
@@ -181,6 +182,7 @@ impl Durables {
                     self.continue_scan(scan, lower, net);
                 }
             }
+            OnCommit::Release(upto) => net.cx.out.push(Output::Release { upto }),
             OnCommit::Gap(gap) => self.consumers.deliver_stored_gap(at, gap, &mut net.cx),
             OnCommit::Admit(client, name) => self.consumers.admit(client, &name, stores!(self), lower.journal, net),
             OnCommit::Lookup(asker, number, name) => {

@@ -4,10 +4,11 @@ use super::Durables;
 use crate::durable::migrate::remove_adopted_by;
 use crate::durable::sets::{CutOff, LastEvent};
 use crate::durable::stores::{Incoming, stores};
-use crate::journal::{Journal, LogRecord, read_entry, report_unreadable_entry};
+use crate::envelope::reserved::attribute::FAILED;
+use crate::journal::{Journal, LogRecord, entry_size, read_entry, report_unreadable_entry};
 use crate::overlay::interest::Network;
 use crate::{LogEntry, Position, Time};
-use enroute_filter::Event;
+use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,21 +59,28 @@ impl Durables {
         if let Some(event) = event {
             self.sessions.recover_queued(at, record, event, journal);
         }
+        let bytes = entry_size(record, event);
         match (record, event) {
             (LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_), Some(event)) => {
                 let names = self.subscriptions.matches(event);
-                journal.count_recovered(&names, at, stored);
+                if let Some(ValueRef::String(failed)) = event.get(FAILED) {
+                    journal.count_taken_dead_letter(failed, &names);
+                }
+                if net.interest.is_uploadable(event) {
+                    journal.count_uploadable(at, event);
+                }
+                journal.count_recovered(&names, at, stored, bytes);
             }
             (LogRecord::Backfilled { name, .. } | LogRecord::Redelivered { name, .. }, Some(_)) => {
-                journal.count_recovered(std::slice::from_ref(name), at, stored);
+                journal.count_recovered(std::slice::from_ref(name), at, stored, bytes);
             }
             (LogRecord::Received { excluded, .. } | LogRecord::ReceivedLate { excluded, .. }, Some(event)) => {
                 let mut names = self.subscriptions.matches(event);
                 names.retain(|name| !excluded.contains(name));
-                journal.count_recovered(&names, at, stored);
+                journal.count_recovered(&names, at, stored, bytes);
             }
             _ if let Some(message) = record.as_queued() => {
-                journal.count_recovered(std::slice::from_ref(&message.set), at, stored);
+                journal.count_recovered(std::slice::from_ref(&message.set), at, stored, bytes);
             }
             (LogRecord::Defined { name, .. }, _) if journal.ledger().is_set(name) => {}
             (LogRecord::Defined { name, filter, .. }, _) => {

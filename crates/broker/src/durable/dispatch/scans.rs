@@ -3,7 +3,7 @@
 use super::Durables;
 use crate::context::Context;
 use crate::durable::counting::{Count, needs_count};
-use crate::durable::inspect::{Locate, Located, Peek, Redeliver, check_outcome};
+use crate::durable::inspect::{Fate, Locate, Located, Peek, Redeliver, check_outcome};
 use crate::durable::lower::Lower;
 use crate::durable::migrate::AdoptionScan;
 use crate::durable::requests::Caller;
@@ -12,19 +12,17 @@ use crate::durable::stores::stores;
 use crate::durable::sweep::Sweep;
 use crate::journal::{Entry, Journal, OnCommit, READ_BYTES, ReadOwner, ReadResult};
 use crate::overlay::interest::Network;
-use crate::{After, Refusal, Reply, StartPosition};
+use crate::{After, Position, Refusal, Reply, StartPosition};
 use std::sync::Arc;
 
-/// The size of a read for retention, which has to keep up with the publishers.
-const SWEEP_READ_BYTES: usize = 8 * READ_BYTES;
 /// The most scans that run for clients at a time.
 const MAX_SCANS: usize = 64;
 
 #[derive(Debug)]
 pub(super) enum ScanTask {
     Count(Count),
-    Sweep(Sweep),
-    Carry(Sweep),
+    Sweep(Box<Sweep>),
+    Carry(Box<Sweep>),
     Peek(Peek),
     Locate(Locate),
     Redeliver(Redeliver),
@@ -59,13 +57,11 @@ impl Durables {
             return self.finish_scan(scan.task, Outcome::Complete, lower, net);
         }
         let for_client = READ_BYTES.min(net.cx.reader_memory.portion());
-        let (owner, bytes) = match scan.task {
-            ScanTask::Sweep(_) => (ReadOwner::BacklogScan, SWEEP_READ_BYTES),
-            ScanTask::Carry(_) => (ReadOwner::Scan, SWEEP_READ_BYTES),
-            ScanTask::Count(_) => (ReadOwner::BacklogScan, READ_BYTES),
-            ScanTask::Adopt(_) => (ReadOwner::Scan, READ_BYTES),
-            ScanTask::Peek(_) => (ReadOwner::BacklogScan, for_client),
-            ScanTask::Locate(_) | ScanTask::Redeliver(_) => (ReadOwner::Scan, for_client),
+        let (owner, bytes) = match &scan.task {
+            ScanTask::Carry(_) => (ReadOwner::Scan, READ_BYTES),
+            ScanTask::Sweep(_) | ScanTask::Count(_) | ScanTask::Adopt(_) => (ReadOwner::BacklogScan, READ_BYTES),
+            ScanTask::Locate(locate) if !locate.reads_bundles() => (ReadOwner::Scan, for_client),
+            ScanTask::Locate(_) | ScanTask::Peek(_) | ScanTask::Redeliver(_) => (ReadOwner::BacklogScan, for_client),
         };
         self.scans.read(scan, owner, bytes, lower.journal, &mut net.cx);
     }
@@ -88,23 +84,28 @@ impl Durables {
                 net,
             );
         };
+        let after = match std::mem::replace(&mut scan.after, After::Position(last)) {
+            After::Position(after) => after,
+            After::Ran(_) => Position::default(),
+        };
+        if let Scan { after: next, end, task: ScanTask::Carry(task) } = scan {
+            return self.carry(Scan { after: next, end, task }, after, &found, lower, net);
+        }
         if let Some(lost) = lost {
             match &mut scan.task {
                 ScanTask::Count(count) => count.note_lost(lost),
-                ScanTask::Sweep(sweep) | ScanTask::Carry(sweep) => sweep.note_unreadable(),
+                ScanTask::Sweep(sweep) => sweep.note_unreadable(after, lost),
                 ScanTask::Locate(locate) => locate.note_lost(lost),
-                ScanTask::Peek(_) | ScanTask::Redeliver(_) | ScanTask::Adopt(_) => {}
+                ScanTask::Carry(_) | ScanTask::Peek(_) | ScanTask::Redeliver(_) | ScanTask::Adopt(_) => {}
             }
-        }
-        scan.after = After::Position(last);
-        if let Scan { after, end, task: ScanTask::Carry(task) } = scan {
-            let entries = found.entries.into_iter().take_while(|entry| entry.at <= end).collect();
-            return self.carry(Scan { after, end, task }, entries, lower, net);
         }
         for entry in found.entries.iter().take_while(|entry| entry.at <= scan.end) {
             if !self.visit(&mut scan.task, entry, lower.journal, &mut net.cx) {
                 return self.finish_scan(scan.task, Outcome::Complete, lower, net);
             }
+        }
+        if let ScanTask::Sweep(sweep) = &scan.task {
+            scan.after = After::Position(sweep.skip(last));
         }
         self.continue_scan(scan, lower, net);
     }
@@ -127,8 +128,9 @@ impl Durables {
     fn finish_scan(&mut self, task: ScanTask, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
         match task {
             ScanTask::Count(count) => self.finish_count(count, outcome, lower, net),
-            ScanTask::Sweep(sweep) if outcome == Outcome::Complete => self.on_swept(sweep, lower, net),
-            ScanTask::Sweep(sweep) | ScanTask::Carry(sweep) => self.finish_sweep(&sweep, outcome, lower, net),
+            ScanTask::Sweep(sweep) if outcome == Outcome::Complete => self.on_counted(sweep, lower, net),
+            ScanTask::Carry(sweep) if outcome == Outcome::Complete => self.on_carried(&sweep, lower, net),
+            ScanTask::Sweep(sweep) | ScanTask::Carry(sweep) => self.end_sweep(&sweep, lower, net),
             ScanTask::Adopt(scan) => {
                 self.adoptions.finish_scan(scan, outcome);
                 self.scan_for_adoption(lower, net);
@@ -142,7 +144,7 @@ impl Durables {
             }
             ScanTask::Redeliver(redeliver) => {
                 let Caller { client, request, .. } = *redeliver.caller();
-                match redeliver.finish(outcome) {
+                match redeliver.finish(outcome, lower.journal, &mut net.cx) {
                     Ok(events) => self.when_stored(OnCommit::Reply(client, request, Reply::Count(events)), lower, net),
                     Err(refusal) => net.cx.refuse(client, request, refusal),
                 }
@@ -196,13 +198,14 @@ impl Durables {
         Ok(())
     }
 
-    pub(super) fn redeliver_dead_letters(
+    pub(super) fn take_dead_letters(
         &mut self,
         caller: Caller,
+        fate: Fate,
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        let scan = Redeliver::scan(caller, lower.journal)?;
+        let scan = Redeliver::scan(caller, fate, lower.journal)?;
         self.check_scan_limit()?;
         self.scan_when_stored(scan.map(ScanTask::Redeliver), lower, net);
         Ok(())

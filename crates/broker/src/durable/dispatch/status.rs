@@ -3,6 +3,7 @@
 use super::Durables;
 use crate::common::Expense;
 use crate::context::Context;
+use crate::durable::backlog_problems::{age_problem, dead_letter_problem, size_problem};
 use crate::durable::producers::producer_problem;
 use crate::durable::requests::{MAX_STATUS_FILTER, check_readable};
 use crate::durable::tables::crowding_problem;
@@ -151,6 +152,9 @@ impl Durables {
             status.durable.push(info);
         }
         status.problems.extend(self.retention.problems(&net.cx));
+        let size = self.retention.budget(&net.cx).and_then(|it| size_problem(it, &self.sessions, journal, &net.cx));
+        status.problems.extend(size.or_else(|| age_problem(&self.consumers, journal, &net.cx)));
+        status.problems.extend(dead_letter_problem(journal));
         status.problems.extend(crowding_problem(journal, &net.cx));
         status.problems.extend(producer_problem(journal.ledger()));
         status.problems.extend(self.stall_problem(&net.cx));

@@ -65,7 +65,7 @@ impl Losses {
                 warning,
                 "publish the lost messages again if you have them, as MQTT clients are not told; for a full queue, \
                  reconnect its client or raise `max_queued_messages`; for retention or a full log, raise \
-                 `retention_size` and `retention_age` or free disk space; a restore needs no change of settings",
+                 `retention_size`, raise or remove `retention_age`, or free disk space; a restore needs no change of settings",
             )),
             Kind::CutShort => Some(Problem::new(
                 "session_expired",

@@ -11,6 +11,7 @@ mod merge;
 mod overlap;
 mod passing;
 mod queue;
+mod retention;
 mod status;
 
 pub(crate) use queue::Body;

@@ -16,7 +16,9 @@ use crate::envelope::Stream;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::envelope::session::{Change, SessionDelivery};
-use crate::journal::{Entry, Journal, LogRecord, ReadOwner, ReadResult, Session, SessionRecord, Step, before};
+use crate::journal::{
+    Entry, Journal, LogRecord, ReadOwner, ReadResult, Session, SessionRecord, Step, before, event_size,
+};
 use crate::overlay::subscribers::ANY_TIME;
 use crate::{After, EventId, Position, Time};
 use enroute_filter::{Event, ValueRef};
@@ -78,7 +80,7 @@ pub(crate) struct Audience {
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     /// The number of queues that list each position.
-    references: BTreeMap<Position, u32>,
+    pub(super) references: BTreeMap<Position, u32>,
     total: usize,
     cache: BTreeMap<Position, Body>,
     cached_bytes: usize,
@@ -279,6 +281,7 @@ impl SessionStore {
         if let Some(loss) = self.push_to_queues(names, at, has_room, journal) {
             self.losses.note_drop(&loss.session, loss.events, "its queue is full", cx);
         }
+        self.weigh_queued(at, event_size(&body.event), journal);
         self.queues.cache(at, Body { event: body.event.unshared(), ..*body });
     }
 
@@ -367,6 +370,7 @@ impl SessionStore {
             self.find_audience(event, || may_queue(event, is_durable, is_format_1), ANY_TIME, journal).queued;
         names.retain(|name| !excluded.contains(&**name));
         self.push_to_queues(&names, at, true, journal);
+        self.weigh_queued(at, event_size(event), journal);
     }
 
     /// Counts the events that wait in a persistent session as lost, because the session has expired.
@@ -387,19 +391,7 @@ impl SessionStore {
         }
     }
 
-    /// Whether a queue lists an event up to this position.
-    pub(crate) fn has_queued_upto(&self, upto: Position) -> bool {
-        self.queues.references.first_key_value().is_some_and(|(first, _)| *first <= upto)
-    }
-
-    /// Removes the events that retention is about to delete from all queues.
-    pub(crate) fn evict_queued(&mut self, upto: Position, journal: &mut Journal, cx: &mut Context) {
-        if self.has_queued_upto(upto) {
-            self.drop_queued(None, Position::default(), upto, "retention has deleted them", journal, cx);
-        }
-    }
-
-    fn drop_queued(
+    pub(super) fn drop_queued(
         &mut self,
         name: Option<&Arc<str>>,
         after: Position,

@@ -60,13 +60,13 @@ impl Archive {
         let (observed, bytes) = (net.cx.now.since(self.growth.since), self.growth.bytes);
         let is_known = observed >= MIN_OBSERVATION || bytes > config.retention_size / 10;
         let rate = bytes as f64 / observed.as_secs_f64().max(1.0);
-        let needed = rate * config.retention_age.as_secs_f64();
+        let needed = rate * config.history_age.as_secs_f64();
         (is_known && needed > config.retention_size as f64).then(|| {
             let hours = config.retention_size as f64 / rate / 3_600.0;
             Problem::new(
                 "archive_shortens_retention",
-                format!("at its recent rate, the archive fills the log in {hours:.1} hours, which is less than `retention_age`"),
-                format!("raise `retention_size` above {} GiB, or lower `retention_age`", (needed / f64::from(1 << 30)).ceil()),
+                format!("at its recent rate, the archive fills the log in {hours:.1} hours, which is less than `history_age`"),
+                format!("raise `retention_size` above {} GiB, or lower `history_age`", (needed / f64::from(1 << 30)).ceil()),
             )
         })
     }

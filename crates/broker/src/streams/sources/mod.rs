@@ -168,9 +168,6 @@ impl Sources {
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(crate) fn has_reader_before(&self, upto: Position, journal: &Journal, net: &Network) -> bool {
-        if net.interest.uplink.is_some() {
-            return self.lacks_upload(upto, journal, &net.cx);
-        }
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let is_behind = |at| at < upto.min(source.head()) && !journal.has_nothing_published(at, upto);
         source.readers.values().any(|reader| reader.is_due() && is_behind(reader.acked))

@@ -687,6 +687,6 @@ impl Sources {
 }
 
 /// Whether this is a leaf broker's response to its proxy, and not to one of its own replays.
-fn responds_to_proxy(response: &Response, net: &Network) -> bool {
+pub(super) fn responds_to_proxy(response: &Response, net: &Network) -> bool {
     net.interest.uplink.is_some() && response.to != net.cx.identity.id
 }

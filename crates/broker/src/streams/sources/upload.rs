@@ -131,6 +131,11 @@ impl Sources {
         }
     }
 
+    /// The position up to which no other broker needs this leaf's events.
+    pub(crate) fn uploaded(&self) -> Position {
+        self.upload.uploaded
+    }
+
     /// Whether this leaf has events up to a position that are not known to be stored elsewhere.
     pub(crate) fn lacks_upload(&self, upto: Position, journal: &Journal, cx: &Context) -> bool {
         self.has_events_between(self.upload.uploaded, upto, journal, cx)

@@ -5,6 +5,7 @@
 //! 2. Only the answer to such a question **confirms** a position. The log does not record that position, and the
 //!    recorded one may stem from another policy, so the first call of each run has to ask.
 //! 3. A call fails at its deadline.
+//! 4. After retention has deleted unsent events, the next calls that would succeed fail instead. The log records that.
 
 use super::Sources;
 use super::upload::Holdup;
@@ -19,6 +20,9 @@ use std::time::Duration;
 const MAX_CALLS: usize = 4_096;
 /// A longer timeout counts as this, so that its deadline cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+
+const UPLOAD_LOST: &str = "this leaf's retention has deleted durable events before they were uploaded; the hubs have all \
+                           that remain; to keep more, raise retention_size or set retention_policy = \"refuse\"";
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
@@ -73,15 +77,22 @@ impl Sources {
         if self.upload.calls.is_empty() {
             return;
         }
+        let mut has_reported_loss = false;
         for call in std::mem::take(&mut self.upload.calls.waiting) {
             let (client, request) = call.caller;
             if let Some(refusal) = journal.log_failure() {
                 net.cx.refuse(client, request, refusal);
-            } else if !self.has_events_between(self.upload.calls.confirmed, call.target, journal, &net.cx) {
-                journal.reply_fenced(client, request, Reply::Stored, &mut net.cx);
-            } else {
+            } else if self.has_events_between(self.upload.calls.confirmed, call.target, journal, &net.cx) {
                 self.upload.calls.waiting.push(call);
+            } else if journal.ledger().carried.has_lost_upload {
+                net.cx.refuse(client, request, RejectionKind::UploadLost.refusal(UPLOAD_LOST));
+                has_reported_loss = true;
+            } else {
+                journal.reply_fenced(client, request, Reply::Stored, &mut net.cx);
             }
+        }
+        if has_reported_loss {
+            journal.record_lost_upload(true, &mut net.cx);
         }
         self.on_calls_changed(journal, net);
     }

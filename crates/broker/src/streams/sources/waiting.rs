@@ -2,7 +2,7 @@
 
 use super::Sources;
 use super::outlets::Outlets;
-use super::response::Response;
+use super::response::{Response, responds_to_proxy};
 use super::source::ReaderState;
 use crate::common::{INITIAL_RETRY_DELAY, PeerFilter};
 use crate::context::Context;
@@ -193,7 +193,8 @@ impl Sources {
             self.note_reader(response.origin, net);
         }
         let bytes = response.allowance.reduced_size().map_or(bytes, |size| size.min(bytes));
-        self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, &mut net.cx), response);
+        let owner = if responds_to_proxy(&response, net) { ReadOwner::Upload } else { ReadOwner::Response };
+        self.reads.insert(journal.start_read(owner, after, bytes, &mut net.cx), response);
     }
 
     /// Continues the response that waits for a read, unless it has been cancelled.

@@ -106,13 +106,38 @@ fn retention_counts_what_it_takes_from_a_queue_or_keeps_it() {
         publish_all(&mut world, home, [1, 2]);
         let upto = world.disks[&home].end();
         publish_all(&mut world, home, [3]);
-        world.input(home, Input::RetentionDue { upto, is_over_size: true });
+        world.input(home, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
         world.advance(SECOND);
         restart(&mut world, home);
         let holder = Holder::resume(&mut world, home, "s");
         world.advance(SECOND);
         assert_eq!((&holder.take(&mut world)[..], holder.state(&world).unwrap().lost), (expected, lost));
     }
+}
+
+#[test]
+fn retention_carries_a_short_queue_and_cuts_a_long_one() {
+    let mut world = World::new();
+    let [home] = cores(&mut world);
+    for (name, filter) in [("short", "x < 3"), ("long", "x > 0")] {
+        Holder::resume(&mut world, home, name).update(&mut world, subscribe("all", filter));
+    }
+    restart(&mut world, home);
+    for x in 1..=200 {
+        publish_all(&mut world, home, [x]);
+    }
+    let keeping = Keeping { budget: 5_000, room: u64::MAX, may_copy: true, ..Keeping::default() };
+    let upto = world.disks[&home].end();
+    world.input(home, Input::RetentionDue { upto, is_over_size: true, keeping });
+    world.advance(SECOND);
+    assert_eq!(world.disks[&home].released, upto);
+    restart(&mut world, home);
+    let [short, long] = ["short", "long"].map(|name| Holder::resume(&mut world, home, name));
+    world.advance(SECOND);
+    assert_eq!((short.take(&mut world), short.state(&world).unwrap().lost), (vec![(1, 1), (2, 2)], 0));
+    let lost = long.state(&world).unwrap().lost;
+    assert!((50..150).contains(&lost), "{lost}");
+    assert_eq!(long.take(&mut world)[0], (lost + 1, lost as i64 + 1));
 }
 
 #[test]

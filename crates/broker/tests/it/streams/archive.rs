@@ -282,7 +282,7 @@ fn a_failover_costs_a_leaf_the_same_in_a_larger_fleet_also_after_an_upgrade() {
 fn health_warns_before_the_archive_fills_the_log() {
     let mut fleet = Fleet::new(true);
     let config = fleet.world.config.archive.as_mut().expect("it is set");
-    (config.retention_size, config.retention_age) = (10_000, 24 * HOUR);
+    (config.retention_size, config.history_age) = (10_000, 24 * HOUR);
     fleet.lose_disk("a");
     fleet.start_leaf("van", "a");
     fleet.publish("van", 1);

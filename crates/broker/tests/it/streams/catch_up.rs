@@ -181,7 +181,8 @@ fn each_consumer_gets_its_events_in_order_or_a_gap() {
         let (starts, eviction) = ([(); TENANTS as usize].map(|()| random.below(30)), random.below(30));
         for step in 0..200 {
             if step == eviction {
-                home.world.input(home.id, Input::RetentionDue { upto, is_over_size: true });
+                home.world
+                    .input(home.id, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
             }
             for tenant in 0..TENANTS {
                 if step == starts[tenant as usize] {

@@ -128,7 +128,7 @@ fn messages_that_retention_has_deleted_are_a_gap() {
     send(&mut world, hub, [2]);
     let upto = world.disks[&hub].end();
     world.input(hub, Input::Stored { upto, is_full: true });
-    world.input(hub, Input::RetentionDue { upto, is_over_size: true });
+    world.input(hub, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
     send(&mut world, hub, [3]);
     world.kill(hub);
     world.start_with_log("hub");

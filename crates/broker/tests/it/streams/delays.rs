@@ -268,10 +268,10 @@ fn a_retirement_turns_a_delay_into_one_loss() {
 }
 
 #[test]
-fn a_source_is_expected_for_the_retention_age_and_a_table_recovers_after_that() {
-    for (retention_age, expected_days) in [(None, 7), (Some(DAY), 7), (Some(9 * DAY), 9)] {
+fn a_source_is_expected_for_the_history_age_and_a_table_recovers_after_that() {
+    for (history_age, expected_days) in [(None, 7), (Some(DAY), 7), (Some(9 * DAY), 9)] {
         let mut sides = Sides { world: World::new(), source: "site", reader: "far" };
-        sides.world.config.retention_age = retention_age;
+        sides.world.config.history_age = history_age;
         sides.start("far");
         sides.start("site");
         sides.subscribe();
@@ -280,9 +280,9 @@ fn a_source_is_expected_for_the_retention_age_and_a_table_recovers_after_that() 
         sides.publish(Mode::Durable, 2);
         sides.world.kill(id("site"));
         sides.world.advance(expected_days * DAY - HOUR);
-        assert_eq!((sides.gaps(), sides.table()), ([0; 3], (0, 0)), "{retention_age:?}");
+        assert_eq!((sides.gaps(), sides.table()), ([0; 3], (0, 0)), "{history_age:?}");
         sides.world.advance(2 * HOUR);
-        assert_eq!((sides.are_delays(PLAIN), sides.table()), (vec![false], (1, 0)), "{retention_age:?}");
+        assert_eq!((sides.are_delays(PLAIN), sides.table()), (vec![false], (1, 0)), "{history_age:?}");
         sides.crash("far");
         assert_eq!(sides.table(), (1, 0));
         sides.start("site");

@@ -13,9 +13,27 @@ pub(super) fn seal(world: &mut World, broker: BrokerId) -> Position {
 }
 
 pub(super) fn evict(world: &mut World, broker: BrokerId, upto: Position) {
-    world.input(broker, Input::RetentionDue { upto, is_over_size: true });
+    world.input(broker, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
     world.advance(SETTLE_TIME);
     assert_eq!(world.disks[&broker].released, upto);
+}
+
+/// The terms of a driver whose disk has room.
+pub(super) fn keeping(budget: u64) -> Keeping {
+    Keeping { budget, room: u64::MAX, may_copy: true, ..Keeping::default() }
+}
+
+/// Returns whether a broker releases its log up to a position that exceeds the size limit.
+pub(super) fn releases(world: &mut World, broker: BrokerId, upto: Position, keeping: Keeping) -> bool {
+    world.input(broker, Input::RetentionDue { upto, is_over_size: true, keeping });
+    world.advance(SETTLE_TIME);
+    world.disks[&broker].released == upto
+}
+
+/// Lets a broker delete its whole log.
+pub(super) fn turn_log(world: &mut World, broker: BrokerId, keeping: Keeping) {
+    let upto = seal(world, broker);
+    assert!(releases(world, broker, upto, keeping));
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn the_deletion_of_unwanted_events_is_no_gap_after_a_cut() {
     let upto = world.disks[&hub].end();
     world.input(hub, Input::Stored { upto, is_full: true });
     world.advance(SETTLE_TIME);
-    world.input(hub, Input::RetentionDue { upto, is_over_size: true });
+    world.input(hub, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
     world.kill(hub);
     world.start_with_log("hub");
     world.attach(leaf, hub);

@@ -24,7 +24,7 @@ fn publish(world: &mut World, leaf: BrokerId, values: RangeInclusive<i64>) -> Po
 }
 
 fn releases(world: &mut World, leaf: BrokerId, upto: Position) -> bool {
-    world.input(leaf, Input::RoomNeeded { upto });
+    world.input(leaf, Input::RoomNeeded { upto, keeping: Keeping::default() });
     world.advance(SECOND);
     world.disks[&leaf].released == upto
 }

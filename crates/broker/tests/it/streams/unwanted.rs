@@ -82,7 +82,7 @@ fn deleting_skipped_events_causes_no_gap() {
     let (mut world, core, leaf) = site();
     publish(&mut world, leaf, [1, 2]);
     let upto = world.disks[&leaf].end();
-    world.input(leaf, Input::RetentionDue { upto, is_over_size: false });
+    world.input(leaf, Input::RetentionDue { upto, is_over_size: false, keeping: Keeping::default() });
     world.advance(HOUR / 3);
     assert_eq!(world.disks[&leaf].released, upto);
     world.cut(leaf, core[0]);

@@ -84,7 +84,7 @@ impl Site {
     /// Reminds the leaf for some seconds that a segment exceeds its size limit, as its driver does.
     pub(super) fn releases_within(&mut self, seconds: u64, upto: Position) -> bool {
         (0..seconds).any(|_| {
-            self.world.input(self.leaf, Input::RetentionDue { upto, is_over_size: true });
+            self.world.input(self.leaf, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
             self.world.advance(SECOND);
             self.world.disks[&self.leaf].released == upto
         })
@@ -153,7 +153,7 @@ fn a_full_partition_waits_for_a_full_hub_under_either_policy() {
         site.set_room(site.leaf, 0);
         site.assert_problem("uplink_backlog", &format!("broker hub ({}) has not stored", site.hub));
         site.world.advance(2 * MINUTE);
-        site.world.input(site.leaf, Input::RoomNeeded { upto });
+        site.world.input(site.leaf, Input::RoomNeeded { upto, keeping: Keeping::default() });
         site.world.advance(SECOND);
         assert_ne!(site.world.disks[&site.leaf].released, upto);
     }

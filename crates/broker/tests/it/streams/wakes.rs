@@ -1,5 +1,6 @@
 //! A device wakes, publishes, learns that its events are stored, and stops.
 
+use super::eviction::{keeping, turn_log};
 use super::upload::{Reads, Site, start_core};
 use crate::support::*;
 use enroute_broker::*;
@@ -401,4 +402,37 @@ fn a_stop_waits_at_most_five_seconds_and_only_for_what_it_can_send() {
     site.world.publish_as(leaf, 1, Purpose::Event(Mode::Durable), event("x", 1));
     site.world.advance(STEP);
     assert!(leave(&mut site.world, leaf, |_| ()) < SECOND, "it was uploading a backlog");
+}
+
+#[test]
+fn unsent_events_outlive_their_segments_and_arrive() {
+    for policy in POLICIES {
+        let mut site = Site::new(policy, Reads::Durably);
+        for round in 0..3 {
+            site.restart_offline();
+            site.publish(2 + 3 * round..=4 + 3 * round);
+            turn_log(&mut site.world, site.leaf, keeping(1 << 20));
+        }
+        assert_eq!(site.problem("events_evicted"), None);
+        site.restart_offline();
+        site.connect();
+        assert_eq!(call(&mut site, 30).0, Ok(()));
+        site.assert_consumed(site.hub, 1..=10);
+    }
+}
+
+#[test]
+fn one_call_fails_after_unsent_events_were_deleted() {
+    let mut site = Site::new(RetentionPolicy::Evict, Reads::Durably);
+    assert_eq!(call(&mut site, 30).0, Ok(()));
+    site.restart_offline();
+    for values in [2..=151, 152..=301] {
+        site.publish(values);
+        turn_log(&mut site.world, site.leaf, keeping(8_000));
+    }
+    site.restart_offline();
+    site.connect();
+    assert_fails(call(&mut site, 30).0, RejectionKind::UploadLost, "before they were uploaded");
+    assert_eq!(site.world.consumed(site.hub, 1), Vec::from_iter([1].into_iter().chain(152..=301)));
+    assert_eq!((site.world.gaps(site.hub, 1).len(), call(&mut site, 30).0), (1, Ok(())));
 }

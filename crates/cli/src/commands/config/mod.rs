@@ -388,7 +388,7 @@ mod tests {
         let (Configuration { node: example, settings, .. }, _) = parse(EXAMPLE).unwrap();
         assert_eq!(example, NodeConfig { listen: vec![DEFAULT_LISTEN.parse().unwrap()], ..NodeConfig::default() });
         let mut default = Settings::default();
-        default.retention_age = Some(default.max_age());
+        default.history_age = Some(default.max_age());
         assert_eq!(settings, default);
         let every_field = NodeConfig { data_dir: Some("x".into()), merge_filters: Some(1), ..NodeConfig::default() };
         let fields: toml::Table = toml::from_str(&toml::to_string(&every_field).unwrap()).unwrap();

@@ -68,7 +68,13 @@ pub(crate) enum DurableCommand {
         document: bool,
     },
     /// Discard a subscription's backlog, and keep the subscription
-    Purge(Target),
+    Purge {
+        #[command(flatten)]
+        target: Target,
+        /// Discard its dead letters instead, and keep its backlog
+        #[arg(long)]
+        dead_letters: bool,
+    },
     /// Append a subscription's dead letters to its backlog
     Redeliver(Target),
     /// Delete a subscription and its backlog, and disconnect its consumers
@@ -186,7 +192,13 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
         DurableCommand::Peek { target, count, full, document } => {
             target.run(async |handle| peek(&target, handle, count, EventFormat { full, age: false, document }).await)
         }
-        DurableCommand::Purge(target) => target.run(async |handle| {
+        DurableCommand::Purge { target, dead_letters: true } => target.run(async |handle| {
+            let events = handle.purge_dead_letters().await;
+            let events = events.map_err(|error| target.failed("purge the dead letters of", &error))?;
+            tell(format_args!("discarded {} of '{}'", counted(events, "dead letter", "dead letters"), target.name));
+            Ok(())
+        }),
+        DurableCommand::Purge { target, dead_letters: false } => target.run(async |handle| {
             let events = handle.purge().await.map_err(|error| target.failed("purge", &error))?;
             report_discarded(&target.name, Some(events));
             Ok(())

@@ -182,7 +182,12 @@ fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Config
     for name in ["full_link", "slow_subscriber"] {
         fixed.entry(name.to_owned()).and_modify(|policy| *policy = policy.replace("block", "push_back"));
     }
+    fixed.remove("history_age");
     fixed.insert("retention_age".to_owned(), settings.max_age().as_millis().to_string());
+    // That release has one age, so another entry is needed only for an erasure that comes later.
+    if let Some(age) = settings.retention_age.filter(|age| *age != settings.max_age()) {
+        fixed.insert("retention_age beyond history_age".to_owned(), age.as_millis().to_string());
+    }
     // A failover must not open a closed broker.
     if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {
         fixed.insert("invitation".to_owned(), format!("{network} {role:?} {publish:?} {subscribe:?}"));

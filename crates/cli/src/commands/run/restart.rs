@@ -45,7 +45,7 @@ fn effective_node(stated: &Configuration) -> NodeConfig {
 /// An omitted `allow` is stored too, but it is still reported: an operator who empties that list expects a broker to leave.
 fn effective_settings(stated: &Configuration, start: &Configuration) -> Settings {
     let mut settings = stated.settings.clone();
-    settings.retention_age = Some(settings.max_age());
+    settings.history_age = Some(settings.max_age());
     settings.compression = Some(settings.compression());
     settings.shutdown_timeout = Some(settings.shutdown_timeout());
     settings.signatures = Signatures::default();
@@ -82,8 +82,9 @@ mod tests {
         let cases: &[(&str, &str, &[&str])] = &[
             ("", "mesh = false\nrequire_client_invitation = true", &["mesh", "require_client_invitation"]),
             ("", "keep_alive = '2s'\nretention_size = '1 GiB'", &["keep_alive", "retention_size"]),
-            ("retention_age = '2d'", "retention_age = '3d'", &["retention_age"]),
-            ("", "retention_age = '168h'", &[]),
+            ("retention_age = '2d'", "retention_age = '3d'", &["history_age", "retention_age"]),
+            ("", "history_age = '168h'", &[]),
+            ("", "retention_age = '168h'", &["retention_age"]),
             ("", "compression = 'auto'\nshutdown_timeout = '30s'\nsignatures = 'require'", &[]),
             ("", "require_client_invitation = false", &[]),
             ("retention_size = '10000000 TB'", "retention_size = '10000000 TB'\narchive = true", &["archive"]),

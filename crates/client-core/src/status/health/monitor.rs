@@ -41,7 +41,7 @@ const LOSS_COUNTERS: [LossCounter; 9] = [
         reason: "of reliable or durable events that the source broker can no longer supply",
         remedy: "if the source is unreachable, reconnect it; if it was restored, damaged or retired, publish the \
                  missing events again if you have them; if a log was full or has deleted them, free disk space or \
-                 raise its `retention_size` and `retention_age`",
+                 raise its `retention_size` and `history_age`",
     },
     LossCounter {
         kind: "events_lost",

@@ -40,7 +40,7 @@ impl Leader {
         let set = client.filter_set("alerts").await.unwrap();
         let report = set.put_many((0..FILTERS).map(|it| (it.to_string(), filter(it))).collect()).await.unwrap();
         assert!(report.refused.is_empty());
-        rig.machine.set_members(Members { format: ENTRY_FORMAT, room });
+        rig.machine.set_members(Members { format: ENTRY_FORMAT, room, ..Members::default() });
         rig.script.lock().latency = LATENCY;
         let mut leader = Leader { rig, _node: node, client, set, first_part: 0 };
         leader.first_part = leader.wait_for('p').await;

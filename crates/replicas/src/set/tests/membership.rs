@@ -320,6 +320,18 @@ async fn a_silent_member_keeps_the_set_at_format_1() {
     assert_eq!(crate::set::plan::common_format(&membership, &reports), 2);
     reports.remove(ADDRESSES[2]);
     assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
+    let mut old = std::collections::BTreeSet::new();
+    let mut count_old = |reports: &_| {
+        crate::set::plan::update_old_readers(&mut old, &membership, reports);
+        old.len()
+    };
+    let answering = reports.len();
+    assert_eq!([count_old(&Default::default()), count_old(&reports)], [0, answering]);
+    assert_eq!(count_old(&Default::default()), answering, "an old member stays so while it is down");
+    for report in reports.values_mut() {
+        report.reads_bundles = true;
+    }
+    assert_eq!(count_old(&reports), 0);
 }
 
 #[tokio::test(start_paused = true)]

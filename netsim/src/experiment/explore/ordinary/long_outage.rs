@@ -11,7 +11,7 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The lengths, each with the share of the schedules that have it. A simulated day costs as much as a whole schedule.
 const LENGTHS_MS: [(u64, f64); 5] =
     [(15 * MINUTE_MS, 0.3), (2 * DAY_MS, 0.05), (8 * DAY_MS, 0.05), (130_000, 0.15), (6 * MINUTE_MS, 0.15)];
-/// The `retention_age` of `enroute fleet init`, without which a source would be lost after seven days. The sessions of
+/// The `history_age` of `enroute fleet init`, without which a source would be lost after seven days. The sessions of
 /// the simulator never expire.
 const FLEET_RETENTION_MS: u64 = 60 * DAY_MS;
 /// The share of the long outages that end in a retirement.
@@ -79,6 +79,7 @@ impl Draft {
                 segments: None,
                 disk_segments: None,
                 age_ms,
+                backlog_bytes: None,
                 policy,
             });
         }

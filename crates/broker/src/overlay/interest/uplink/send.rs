@@ -55,6 +55,11 @@ impl Interests {
         self.confinement().is_some_and(|bound| !bound.may_publish(event))
     }
 
+    /// Whether this is a leaf, and an event may leave its site.
+    pub(crate) fn is_uploadable(&self, event: &Event) -> bool {
+        self.uplink.is_some() && !self.is_local(event)
+    }
+
     /// As [`Interests::is_local`], for the event in the body of a frame.
     pub(crate) fn has_local_event(&self, body: &Bytes, cx: &Context) -> bool {
         self.confinement().is_some() && event_of(body, &cx.config.limits).is_some_and(|event| self.is_local(&event))

@@ -1,5 +1,6 @@
 //! Administration of durable subscriptions: filter changes, seek, retention, ordering keys, dead letters and producers.
 
+mod backlogs;
 mod space;
 
 use crate::support::{SECOND, World, decode, durable_subscription, int, parse};
@@ -169,7 +170,7 @@ impl Home {
 
     /// Reports that the log up to a position exceeds the size limit, and returns whether the broker releases it.
     fn retain(&mut self, upto: Position) -> bool {
-        self.world.input(self.id, Input::RetentionDue { upto, is_over_size: true });
+        self.world.input(self.id, Input::RetentionDue { upto, is_over_size: true, keeping: Keeping::default() });
         self.world.advance(SOON);
         self.world.disks[&self.id].released == upto
     }
@@ -414,7 +415,7 @@ fn two_full_brokers_that_keep_events_for_each_other_drain() {
     home.publish([-1]);
     home.publish_at(other, [order(1)]);
     let (upto, other_upto) = (home.end(), home.world.disks[&other].end());
-    home.world.input(other, Input::RetentionDue { upto: other_upto, is_over_size: true });
+    home.world.input(other, Input::RetentionDue { upto: other_upto, is_over_size: true, keeping: Keeping::default() });
     assert!(!home.retain(upto));
     home.world.link(other, home.id);
     home.world.advance(20 * SECOND);

@@ -1,6 +1,7 @@
-//! The backlog of a set with a worker outlives its segments.
+//! The backlog of a set outlives its segments. Under `refuse`, it does so whatever its size while it has a worker.
 
 use super::*;
+use crate::streams::eviction::{keeping, releases, turn_log};
 use RetentionPolicy::{Evict, Refuse};
 
 impl Home {
@@ -8,7 +9,6 @@ impl Home {
     fn with_backlog(policy: RetentionPolicy, retention_size: u64) -> (Home, Position) {
         let mut world = World::new();
         (world.config.retention, world.config.retention_size) = (policy, Some(retention_size));
-        world.config.retention_age = Some(3_600 * SECOND);
         let mut home = Home { id: world.start_with_log("home"), world };
         home.put(&["a", "b"], "x > 0");
         for x in 1..=3 {
@@ -18,16 +18,19 @@ impl Home {
         (home, upto)
     }
 
+    fn keeping(&self) -> Keeping {
+        keeping(self.world.config.retention_size.unwrap() / 2)
+    }
+
     fn delete_whole_log(&mut self) {
-        let upto = seal(&mut self.world, self.id);
-        evict(&mut self.world, self.id, upto);
+        let keeping = self.keeping();
+        turn_log(&mut self.world, self.id, keeping);
     }
 
     /// Returns whether the broker releases a segment that is due.
     fn releases(&mut self, upto: Position) -> bool {
-        self.world.input(self.id, Input::RetentionDue { upto, is_over_size: true });
-        self.world.advance(SETTLE_TIME);
-        self.world.disks[&self.id].released == upto
+        let keeping = self.keeping();
+        releases(&mut self.world, self.id, upto, keeping)
     }
 
     fn accepts(&mut self, x: i64) -> bool {
@@ -74,14 +77,16 @@ fn a_crash_at_any_step_neither_loses_nor_repeats_a_message() {
 
 #[test]
 fn a_full_log_accepts_output_once_a_worker_attaches_but_no_further_matches() {
-    let (mut home, first) = Home::with_backlog(Refuse, 2_000);
+    let (mut home, _) = Home::with_backlog(Refuse, 2_000);
+    assert!((0..27).all(|_| home.accepts(1)));
+    let first = seal(&mut home.world, home.id);
     assert!(!home.releases(first) && !home.accepts(0));
     home.consume(1);
     assert!(home.accepts(0) && !home.accepts(4));
     let second = seal(&mut home.world, home.id);
     assert!(!home.releases(second), "an idle log is not copied in circles");
     assert!((0..40).all(|_| home.accepts(0)) && home.releases(second));
-    for index in 0..3 {
+    for index in 0..30 {
         home.ack(1, index);
     }
     home.world.advance(2 * SECOND);
@@ -89,29 +94,14 @@ fn a_full_log_accepts_output_once_a_worker_attaches_but_no_further_matches() {
 }
 
 #[test]
-fn without_a_worker_carried_messages_keep_the_log() {
-    let (mut home, first) = Home::with_backlog(Refuse, 1 << 20);
-    home.consume(1);
+fn without_a_worker_only_a_backlog_beyond_the_budget_keeps_the_log() {
+    let (mut home, first) = Home::with_backlog(Refuse, 20_000);
     assert!(home.releases(first));
+    assert!((0..300).all(|_| home.accepts(1)));
     home.restart(0);
     let second = seal(&mut home.world, home.id);
     assert!(!home.releases(second) && !home.accepts(0));
-    assert_eq!((home.consume(2).len(), home.accepts(0)), (3, true));
-}
-
-#[test]
-fn a_backlog_that_is_too_large_or_too_old_is_evicted_and_reported() {
-    for (retention_size, seconds) in [(2_000, 0), (1 << 20, 3_600)] {
-        let (mut home, first) = Home::with_backlog(Evict, retention_size);
-        home.consume(1);
-        assert!(home.releases(first) && home.show().evicted == 0);
-        home.world.advance(seconds * SECOND);
-        home.publish(0);
-        home.restart(0);
-        home.delete_whole_log();
-        assert_eq!((home.consume(2).len(), home.world.gaps(home.id, 2).len()), (0, 1));
-        assert_eq!((home.show().evicted, home.show().waiting), (3, 0));
-    }
+    assert_eq!((home.consume(2)[..3].join(", "), home.accepts(0)), ("1 a b, 2 a b, 3 a b".into(), true));
 }
 
 #[test]
