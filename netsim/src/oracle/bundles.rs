@@ -7,14 +7,25 @@
 
 use super::loss::Log;
 use enroute_broker::LogEntry;
+use enroute_broker::output::Output;
 use enroute_types::Position;
 
 /// The first byte of a bundle's entry.
 pub(super) const BUNDLE_TAG: u8 = 43;
+/// The same for a deletion that lists bundles.
+pub(super) const CARRIED_TAG: u8 = 44;
 /// The least part of the budget that a bundle takes.
 const BUNDLE_CHARGE_BYTES: u64 = 4 << 10;
 /// The most that the broker adds to the size of an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
+
+/// Whether a broker gives up a segment. If that has waiting entries, the record of the deletion precedes the release.
+pub(crate) fn deletes_segment(output: &Output) -> bool {
+    match output {
+        Output::Append { entry, .. } => entry.starts_with(&[CARRIED_TAG]),
+        other => matches!(other, Output::Release { .. }),
+    }
+}
 
 fn is_bundle(entry: &LogEntry) -> bool {
     entry.bytes.starts_with(&[BUNDLE_TAG])

@@ -14,7 +14,7 @@
 //! event that the log still has.
 
 use super::archive::{ARCHIVED_TAG, archived_run, take_number};
-use super::bundles::BUNDLE_TAG;
+use super::bundles::{BUNDLE_TAG, CARRIED_TAG};
 use super::undetectable::Undetectable;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -223,7 +223,7 @@ fn stores_for(entry: &[u8], event: &Event, name: &str) -> bool {
 
 /// Whether an entry records a gap. The first byte of an entry is its kind.
 fn records_gap(entry: &[u8]) -> bool {
-    const GAP_TAGS: [u8; 4] = [3, 13, 14, 44];
+    const GAP_TAGS: [u8; 4] = [3, 13, 14, CARRIED_TAG];
     entry.first().is_some_and(|tag| GAP_TAGS.contains(tag))
 }
 

@@ -18,7 +18,7 @@
 
 mod ages;
 mod archive;
-mod bundles;
+pub(crate) mod bundles;
 pub(crate) mod contract;
 mod control_delay;
 mod copies;

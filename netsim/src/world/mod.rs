@@ -582,7 +582,7 @@ impl World {
         self.check_invariants(host);
         self.note_ages(host, &outputs);
         self.resolve_handles(&mut outputs);
-        if outputs.iter().any(|output| matches!(output, Output::Release { .. })) {
+        if outputs.iter().any(crate::oracle::bundles::deletes_segment) {
             self.oracle.durable.release_keys(host);
         }
         for output in outputs.drain(..) {

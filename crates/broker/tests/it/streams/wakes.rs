@@ -426,9 +426,11 @@ fn one_call_fails_after_unsent_events_were_deleted() {
     let mut site = Site::new(RetentionPolicy::Evict, Reads::Durably);
     assert_eq!(call(&mut site, 30).0, Ok(()));
     site.restart_offline();
+    // Each event counts for its size and the rest of its entry, and 200 of them fit.
+    let budget = 200 * (32 + event("x", 200).as_bytes().len() as u64);
     for values in [2..=151, 152..=301] {
         site.publish(values);
-        turn_log(&mut site.world, site.leaf, keeping(8_000));
+        turn_log(&mut site.world, site.leaf, keeping(budget));
     }
     site.restart_offline();
     site.connect();

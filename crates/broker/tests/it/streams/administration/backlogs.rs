@@ -57,6 +57,8 @@ fn a_backlog_keeps_its_order_and_ids_through_turns_and_restarts() {
         for n in 1..=6 {
             ids.extend(home.publish_at(if n == 1 { other } else { home.id }, [order(n)]));
             home.publish([-n]);
+            // Under `refuse`, a segment also stays until the neighbour has passed it.
+            home.world.advance(5 * SECOND);
             home.turn(keeping(AMPLE));
             if n % 2 == 0 {
                 home.restart();
@@ -122,10 +124,11 @@ fn under_refuse_a_backlog_beyond_the_budget_keeps_its_segment() {
 #[test]
 fn an_erasure_takes_the_carried_events_that_are_old_enough() {
     let mut home = Home::new();
+    let started = home.world.now;
     home.create("n > 0");
     home.publish([1, 2]);
     home.turn(keeping(AMPLE));
-    let between = Time(0) + home.world.disks[&home.id].entries.last().unwrap().ran + SECOND;
+    let between = Time(0) + home.world.now.since(started) + SECOND;
     home.world.advance(2 * SECOND);
     home.publish([3]);
     home.turn(Keeping { erasure: Erasure::Before(between), ..keeping(AMPLE) });
