@@ -48,6 +48,8 @@ pub(crate) struct Uploads {
     evictable: BTreeMap<usize, Position>,
     /// The leaves that have raised the alarm since their last release.
     alarmed: BTreeSet<usize>,
+    /// The end of the last segment that a leaf has deleted with the alarm. Bundles can keep the events that it has lost.
+    alarmed_upto: BTreeMap<usize, Position>,
     /// The end of the last segment that was sealed when rule 3 applied.
     releasable: BTreeMap<usize, Position>,
     /// The moments at which the brokers took the policy `refuse`, began to archive, and last lost a part of their logs.
@@ -80,6 +82,7 @@ impl Uploads {
     pub(crate) fn note_damage(&mut self, host: usize, moment: u64) {
         self.damaged_at.insert(host, moment);
         self.evictable.remove(&host);
+        self.alarmed_upto.remove(&host);
         self.releasable.remove(&host);
     }
 
@@ -141,9 +144,12 @@ impl World {
             self.complain(format!("leaf {name} raises a false alarm for a segment that a converged network had read"));
         }
         if has_alarm && may_evict {
+            self.oracle.uploads.alarmed_upto.insert(host, upto);
             return;
         }
-        if let Some(missing) = self.missing_upload(host, self.events_deleted_with(host, deleted), Asker::Retention) {
+        let alarmed_upto = self.oracle.uploads.alarmed_upto.get(&host).copied();
+        let events = self.events_deleted_with(host, deleted).filter(|(_, it)| alarmed_upto < it.id.map(Position::from));
+        if let Some(missing) = self.missing_upload(host, events, Asker::Retention) {
             let verb = if may_evict { "evicts without an alarm" } else { "deletes an event too early:" };
             self.complain(format!("leaf {name} {verb} {missing}"));
         }
