@@ -1,6 +1,6 @@
 //! Reports what waits for nobody, before retention deletes any of it.
 
-use super::budget::total_bytes;
+use super::budget::{padding_bytes, subscription_sizes};
 use super::consumers::Consumers;
 use super::sessions::SessionStore;
 use crate::context::Context;
@@ -10,13 +10,15 @@ use crate::{Problem, RetentionPolicy};
 /// Reports the largest backlog when the backlogs take half of their budget. From there on, copying them costs much.
 pub(super) fn size_problem(budget: u64, sessions: &SessionStore, journal: &Journal, cx: &Context) -> Option<Problem> {
     let limit = budget / 2;
-    if total_bytes(sessions, journal) <= limit {
+    let ledger = journal.ledger();
+    let total = subscription_sizes(ledger).sum::<u64>() + sessions.queued_bytes();
+    if total == 0 || total + padding_bytes(ledger) <= limit {
         return None;
     }
-    let ledger = journal.ledger();
     let backlogs = ledger.subscriptions.iter().map(|(name, it)| (it.backlog_bytes(), "durable subscription", name));
     let dead_letters = ledger.subscriptions.iter().map(|(name, it)| (it.dead_letter_bytes(), "dead letters of", name));
-    let queues = sessions.queue_sizes(journal).map(|(name, bytes)| (bytes, "session", name));
+    let longest = ledger.sessions.sessions.iter().max_by_key(|(_, session)| session.backlog());
+    let queues = longest.map(|(name, _)| (sessions.queued_bytes(), "MQTT sessions, such as", name));
     let (bytes, kind, name) = backlogs.chain(dead_letters).chain(queues).max()?;
     // The sum counts an event for each subscription that shares it, and the copies do not.
     if bytes <= limit && ledger.bundles().map(|bundle| bundle.charge()).sum::<u64>() <= limit {

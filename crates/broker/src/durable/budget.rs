@@ -1,14 +1,15 @@
 //! Decides which waiting entries go with a segment. All others are [carried](super::carrying).
 //!
-//! 1. The **owners** of waiting entries are the subscriptions, the dead letters of each, the sessions, and a leaf's upload.
+//! 1. The **owners** of waiting entries are the subscriptions, the dead letters of each, all sessions together, and a leaf's upload.
 //! 2. An owner keeps everything while its estimated size is within the **level**, which is at first the whole budget.
 //! 3. Estimates count a shared event once for each owner, so their sum alone proves nothing. When the copies themselves
-//!    exceed the budget too, the level falls until the sum fits. The largest owners thus lose first.
+//!    exceed the budget too, the level falls until the sum has shrunk in proportion. The largest owners lose first.
 //! 4. An owner above the level loses its oldest entries, but none beyond the segment. Under `refuse` it keeps the segment
-//!    instead, unless it is a subscription's dead letters.
+//!    instead, unless it is a subscription's dead letters. A nearly full disk takes nothing from anyone.
 //! 5. An erasure takes the old entries of all owners. Under `refuse`, it takes only dead letters.
 //! 6. A worker's output goes into the log that holds its backlog, and would be refused until the worker had consumed
 //!    that. Under `refuse`, a set with a worker is therefore carried whatever its size, and may become [full](full_sets).
+//! 7. If the disk has turned out to lack room for the copies of a segment, that room is the budget.
 
 use super::consumers::Consumers;
 use super::sessions::SessionStore;
@@ -19,6 +20,9 @@ use crate::streams::sources::Sources;
 use crate::{Erasure, Keeping, Position, RetentionPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// A disk without room lowers the budget no further than this.
+const MIN_BUDGET_BYTES: u64 = 64 << 10;
 
 /// The reason why the driver wants to delete a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +52,8 @@ impl Due {
         self.keeping.may_copy && journal.records_lineage()
     }
 
-    fn lacks_room(&self) -> bool {
+    /// Whether the disk may be unable to take the copies.
+    pub(super) fn lacks_room(&self) -> bool {
         self.keeping.room < self.keeping.segment_bytes
     }
 
@@ -89,18 +94,20 @@ pub(super) struct Plan {
     pub(super) dead_letters: BTreeMap<Arc<str>, Cut>,
     /// All sessions lose their events up to this position.
     pub(super) erased: Position,
-    /// These sessions lose them up to later positions.
-    pub(super) sessions: Vec<(Arc<str>, Position)>,
+    /// The size beyond which an owner loses further ones.
+    pub(super) level: u64,
     pub(super) unsent: Option<Unsent>,
     /// The position up to which a leaf had uploaded its events.
     pub(super) uploaded: Position,
-    /// Whether the segment stays for dead letters that cannot be copied yet.
-    awaits_copies: bool,
+    /// Whether the segment stays for the dead letters that it would take.
+    spares_dead_letters: bool,
 }
 
 impl Plan {
+    /// `is_cramped` is whether rule 7 applies.
     pub(super) fn new(
         due: Due,
+        is_cramped: bool,
         consumers: &Consumers,
         sessions: &SessionStore,
         sources: &Sources,
@@ -113,9 +120,9 @@ impl Plan {
         let is_postponed = !may_copy && keeping.budget > 0 && keeping.erasure != Erasure::Everything;
         let keeps_segment = pressure == Pressure::Disk || is_postponed;
         let policy = if keeps_segment { RetentionPolicy::Refuse } else { net.cx.config.retention };
-        let budget = match due.lacks_room() {
+        let budget = match is_cramped {
             _ if !may_copy => 0,
-            true => keeping.budget.min(keeping.room),
+            true => keeping.budget.min(keeping.room.max(MIN_BUDGET_BYTES)),
             false => keeping.budget,
         };
         let too_old = match keeping.erasure {
@@ -129,7 +136,7 @@ impl Plan {
         let erased = if policy == RetentionPolicy::Evict || budget == 0 { too_old } else { Position::default() };
         let unsent_after = unsent_after(upto, sources, journal, net);
         let unsent_bytes = unsent_after.map_or(0, |after| unsent_bytes(after, journal));
-        let level = level(budget, due.lacks_room(), unsent_bytes, sessions, journal);
+        let level = level(budget, is_cramped, unsent_bytes, sessions, journal);
         let cut = |after: Position, erased: Position, size: u64| {
             let bytes = size.saturating_sub(level);
             (after < erased || after < upto && bytes > 0).then_some(Cut { after, upto: erased, bytes })
@@ -152,13 +159,21 @@ impl Plan {
             due,
             policy,
             backlogs: ledger.subscriptions.iter().filter_map(backlog_cut).collect(),
-            awaits_copies: is_postponed && !dead_letters.is_empty(),
+            spares_dead_letters: keeps_segment && keeping.budget > 0 && !dead_letters.is_empty(),
             dead_letters,
             erased,
-            sessions: if erased < upto { sessions.cuts(level, upto, journal) } else { Vec::new() },
+            level,
             unsent,
             uploaded: sources.uploaded(),
         }
+    }
+
+    /// The subscriptions that would lose events by a size that has to be counted first.
+    pub(super) fn rough_backlogs(&self, journal: &Journal) -> Vec<Arc<str>> {
+        let is_rough =
+            |name: &Arc<str>| journal.ledger().subscriptions.get(name).is_some_and(Subscription::has_rough_size);
+        let by_size = self.backlogs.iter().filter(|(_, cut)| cut.bytes > 0 && cut.upto < self.due.upto);
+        by_size.map(|(name, _)| name).filter(|name| is_rough(name)).cloned().collect()
     }
 
     /// Whether an owner other than a subscription would lose an entry that keeps the segment under `refuse`.
@@ -169,8 +184,8 @@ impl Plan {
         journal: &Journal,
         cx: &Context,
     ) -> bool {
-        self.awaits_copies
-            || !self.sessions.is_empty()
+        self.spares_dead_letters
+            || sessions.queued_bytes() > self.level && sessions.has_queued_upto(self.due.upto)
             || sessions.has_queued_upto(self.erased)
             || self.unsent.is_some_and(|it| sources.lacks_upload(it.cut, journal, cx))
     }
@@ -205,32 +220,34 @@ fn unsent_cut(after: Position, mut excess: u64, upto: Position, ledger: &Ledger)
 }
 
 /// The sizes of the backlogs and the dead letters of all subscriptions.
-fn subscription_sizes(ledger: &Ledger) -> impl Iterator<Item = u64> {
+pub(super) fn subscription_sizes(ledger: &Ledger) -> impl Iterator<Item = u64> {
     ledger.subscriptions.values().flat_map(|it| [it.backlog_bytes(), it.dead_letter_bytes()])
 }
 
-/// The sum of the estimates. The sessions count once for each event that they share.
-pub(super) fn total_bytes(sessions: &SessionStore, journal: &Journal) -> u64 {
-    subscription_sizes(journal.ledger()).sum::<u64>() + sessions.queued_bytes(journal)
+/// The part of the budget that small bundles take besides their copies.
+pub(super) fn padding_bytes(ledger: &Ledger) -> u64 {
+    ledger.bundles().map(|bundle| bundle.charge() - bundle.bytes).sum()
 }
 
-/// Applies rules 2 and 3. If the disk lacks room, the copies must not be made to find out that they exceed the budget.
-fn level(budget: u64, lacks_room: bool, unsent_bytes: u64, sessions: &SessionStore, journal: &Journal) -> u64 {
-    let charged: u64 = journal.ledger().bundles().map(|bundle| bundle.charge()).sum();
-    if charged <= budget && !lacks_room {
+/// Applies rules 2, 3 and 7.
+fn level(budget: u64, is_cramped: bool, unsent_bytes: u64, sessions: &SessionStore, journal: &Journal) -> u64 {
+    let ledger = journal.ledger();
+    let charged: u64 = ledger.bundles().map(|bundle| bundle.charge()).sum();
+    if charged <= budget && !is_cramped {
         return budget;
     }
-    let padding: u64 = journal.ledger().bundles().map(|bundle| bundle.charge() - bundle.bytes).sum();
-    let available = if lacks_room { budget } else { budget.saturating_sub(padding) };
-    if total_bytes(sessions, journal) + unsent_bytes <= available {
-        return budget;
+    let sizes: Vec<u64> = subscription_sizes(ledger).chain([sessions.queued_bytes(), unsent_bytes]).collect();
+    if is_cramped {
+        return fair_level(sizes, budget);
     }
-    let others = sessions.queue_sizes(journal).map(|(_, bytes)| bytes).chain([unsent_bytes]);
-    fair_level(subscription_sizes(journal.ledger()).chain(others).collect(), available)
+    let total: u64 = sizes.iter().sum();
+    let in_proportion = (total as f64 * budget as f64 / charged as f64) as u64;
+    let target = in_proportion.max(budget.saturating_sub(padding_bytes(ledger)));
+    if total <= target { budget } else { fair_level(sizes, target).min(budget) }
 }
 
 /// The greatest size to which the larger owners can be cut, so that all fit into a budget.
-fn fair_level(mut sizes: Vec<u64>, budget: u64) -> u64 {
+pub(super) fn fair_level(mut sizes: Vec<u64>, budget: u64) -> u64 {
     sizes.sort_unstable();
     let mut left = budget;
     for (index, &size) in sizes.iter().enumerate() {

@@ -37,6 +37,11 @@ pub(super) struct Copies {
     pub(super) obsolete: Position,
     /// The copies of the segment's own entries that fill no bundle yet.
     draft: Draft,
+    /// While the disk lacks room, the bundles wait here until all are known to fit. Unlisted ones would waste that room.
+    held: Vec<Draft>,
+    held_bytes: u64,
+    /// Whether the copies have exceeded the room.
+    pub(super) has_overflowed: bool,
     pub(super) bundles: Vec<Bundle>,
     /// The places of the segment's bundles that have been read.
     unpacked: BTreeSet<Position>,
@@ -60,7 +65,7 @@ pub(super) struct Rest {
 pub(super) struct Owners<'a> {
     pub(super) subscriptions: &'a mut SubscriptionStore,
     pub(super) consumers: &'a mut Consumers,
-    pub(super) sessions: &'a SessionStore,
+    pub(super) sessions: &'a mut SessionStore,
 }
 
 impl Copies {
@@ -144,7 +149,7 @@ impl Sweep {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> Option<()> {
-        self.end_copying(journal, cx)?;
+        self.end_bundle(journal, cx)?;
         let last = lost.min(self.upto());
         let mut range = Bundle { at: last, last, stored, ..Bundle::default() };
         match self.plan.unsent.filter(|it| it.after < last && journal.may_have_published(after.max(it.after), last)) {
@@ -179,23 +184,39 @@ impl Sweep {
         if let Some(is_unsent) = self.examine(entry, owners, journal, net) {
             self.copies.draft.push(entry, is_unsent);
         }
-        if self.copies.draft.is_full() { self.end_copying(journal, &mut net.cx) } else { Some(()) }
+        if self.copies.draft.is_full() { self.end_bundle(journal, &mut net.cx) } else { Some(()) }
     }
 
-    /// Appends the copies that fill no bundle.
+    /// Appends the copies that are left at the end of the scan.
     pub(super) fn end_copying(&mut self, journal: &mut Journal, cx: &mut Context) -> Option<()> {
+        self.end_bundle(journal, cx)?;
+        let held = self.copies.held.drain(..);
+        self.copies.bundles.extend(held.filter_map(|draft| journal.append_bundle(draft, cx)));
+        Some(())
+    }
+
+    fn end_bundle(&mut self, journal: &mut Journal, cx: &mut Context) -> Option<()> {
         let draft = std::mem::take(&mut self.copies.draft);
         self.append(draft, journal, cx)
     }
 
     fn append(&mut self, draft: Draft, journal: &mut Journal, cx: &mut Context) -> Option<()> {
         let due = self.plan.due;
+        if draft.bytes() == 0 {
+            return Some(());
+        }
+        self.copies.has_overflowed = self.copies.held_bytes + draft.bytes() > due.keeping.room;
         // Publishers take from the same room.
-        let needed = journal.appended_bytes() - self.appended_bytes + draft.bytes();
-        if draft.bytes() > 0 && !(due.may_copy(journal) && needed <= due.keeping.room) {
+        let needed = journal.appended_bytes() - self.appended_bytes + self.copies.held_bytes + draft.bytes();
+        if !due.may_copy(journal) || needed > due.keeping.room {
             return None;
         }
-        self.copies.bundles.extend(journal.append_bundle(draft, cx));
+        if due.lacks_room() {
+            self.copies.held_bytes += draft.bytes();
+            self.copies.held.push(draft);
+        } else {
+            self.copies.bundles.extend(journal.append_bundle(draft, cx));
+        }
         Some(())
     }
 
@@ -206,12 +227,14 @@ impl Sweep {
         if let Some((name, ..)) = entry.record.as_dead_letter() {
             let after = *self.copies.dead_letters.get(name)?;
             let details = &journal.ledger().subscriptions.get(name)?.details;
-            let waiting = (after.max(details.redelivered_upto) < entry.at).then_some(details.dead_letters)?;
-            journal.weights_mut(name)?.dead_letters.sample(bytes, waiting);
+            if entry.at <= after.max(details.redelivered_upto) {
+                return None;
+            }
+            journal.sample_dead_letter(name, bytes);
             return Some(false);
         }
         let is_unsent = self.keeps_for_upload(entry, journal, net);
-        let is_queued = owners.sessions.sample_queued(entry.at, bytes, journal);
+        let is_queued = owners.sessions.weigh_queued(entry.at, bytes);
         let mut backlogs = match self.copies.backlogs.is_empty() {
             true => Vec::new(),
             false => owners.subscriptions.backlogs_with(entry, journal, &net.cx),
@@ -224,8 +247,7 @@ impl Sweep {
             let rest = self.copies.backlogs.get_mut(&name)?;
             if is_kept {
                 rest.first_copy = Some(rest.first_copy.map_or(entry.at, |first| first.min(entry.at)));
-                let waiting = journal.ledger().subscriptions.get(&name)?.waiting;
-                journal.weights_mut(&name)?.backlog.sample(bytes, waiting);
+                journal.sample_backlog(&name, bytes);
             } else {
                 rest.expired.add(bytes);
                 // Its consumers would remove the event from the backlog a second time.

@@ -167,9 +167,7 @@ impl Counting {
                 None => cx.counters_ext.discarded += shrinkage,
             }
             journal.append(&LogRecord::Counted { name: name.clone(), waiting, oldest }, None, OnCommit::Nothing, cx);
-            if let Some(weights) = journal.weights_mut(&name).filter(|_| tally.found.events > 0) {
-                weights.backlog = tally.found;
-            }
+            journal.set_counted_weight(&name, tally.found);
             if count.lost.is_none() {
                 journal.note_complete_count(&name);
             }

@@ -44,6 +44,8 @@ pub(super) struct Retention {
     kept: Option<Kept>,
     /// The driver's last request.
     due: Option<Due>,
+    /// The end of the last segment whose copies have exceeded the room on the disk.
+    overflowed: Option<Position>,
     /// The entry of the last deletion that lists new bundles. Their originals must stay until it is stored.
     listed_at: Position,
     /// Whether the log exceeds its size limit and nothing may be deleted.
@@ -181,6 +183,11 @@ impl Retention {
         true
     }
 
+    /// Whether the disk is known to lack room for the copies of a segment.
+    pub(super) fn is_cramped(&self, due: Due) -> bool {
+        due.lacks_room() && self.overflowed == Some(due.upto)
+    }
+
     /// Begins a sweep, unless the last one still holds or copying has to wait.
     pub(super) fn begin_sweep(
         &mut self,
@@ -225,6 +232,7 @@ impl Retention {
     /// Allows the next sweep.
     pub(super) fn end_sweep(&mut self, sweep: &Sweep) {
         self.is_sweeping = false;
+        self.overflowed = self.overflowed.max(sweep.copies.has_overflowed.then(|| sweep.upto()));
         self.debt.add(&sweep.copies.bundles);
     }
 

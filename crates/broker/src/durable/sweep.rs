@@ -55,6 +55,8 @@ struct Tally {
     expired: u64,
     /// All entries that it loses, including the open and the expired ones.
     weight: Weight,
+    /// The sizes of the open ones among them.
+    open_sizes: Vec<(Position, u64)>,
     has_unreadable: bool,
 }
 
@@ -76,8 +78,15 @@ impl Tally {
             self.upto = self.upto.max(entry.at);
             self.excess = self.excess.saturating_sub(bytes);
             self.weight.add(bytes);
+            self.open_sizes.extend(self.open.get(&entry.at).map(|at| (*at, bytes)));
         }
         is_lost
+    }
+
+    /// The entries that a subscription loses, without those that it has acknowledged during the sweep.
+    fn unacknowledged(&self, subscription: &Subscription) -> Weight {
+        let acknowledged = self.open_sizes.iter().filter(|(at, _)| subscription.acked.has(*at));
+        acknowledged.fold(self.weight, |rest, (_, bytes)| Weight { events: rest.events - 1, bytes: rest.bytes - bytes })
     }
 
     /// The number of unacknowledged events that a subscription loses, and the last of them.
@@ -148,6 +157,7 @@ impl Sweep {
         &mut self,
         entry: &Entry,
         subscriptions: &mut SubscriptionStore,
+        consumers: &mut Consumers,
         journal: &Journal,
         cx: &Context,
     ) {
@@ -165,6 +175,8 @@ impl Sweep {
             }
             if entry.event.as_ref().is_some_and(|event| is_expired(event, age)) {
                 tally.expired += 1;
+                // Its consumers would remove the event from the backlog a second time.
+                consumers.pause(&name, self.plan.due.upto);
             } else {
                 tally.found += 1;
                 tally.last = Some(entry.at);
@@ -287,9 +299,9 @@ impl Sweep {
             deletion.dead_letters.insert(name.clone(), dead_letters.upto);
         }
         if has_gap || expired + dead_letters.weight.events > 0 {
-            let lost =
-                Weight { events: tally.weight.events + dropped.events, bytes: tally.weight.bytes + dropped.bytes };
-            // Acknowledgements during the sweep have already removed their part.
+            let cut = tally.unacknowledged(subscription);
+            let lost = Weight { events: cut.events + dropped.events, bytes: cut.bytes + dropped.bytes };
+            // Otherwise the size of the backlog becomes rough.
             let lost = if lost.events == events + expired { lost } else { Weight::default() };
             journal.remove_weights(name, lost, dead_letters.weight);
             let dead_letters = dead_letters.weight.events;

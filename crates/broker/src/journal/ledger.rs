@@ -23,7 +23,7 @@ use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
 use super::subscription::{Details, MAX_PENDING_GAPS, Subscription};
-use super::weights::{SharedWeights, entry_size};
+use super::weights::{UploadWeights, entry_size};
 use crate::common::Checkpoint;
 use crate::envelope::{Origin, PositionKind, UnknownAges, is_same_run};
 use crate::{BrokerId, Position, Time, chain_digest};
@@ -95,7 +95,7 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     pub(crate) carried: Carried,
     #[serde(skip)]
-    pub(crate) weights: SharedWeights,
+    pub(crate) weights: UploadWeights,
     /// See [`Note::Uploaded`].
     #[serde(skip)]
     pub(crate) uploaded: Position,
@@ -345,6 +345,7 @@ impl Ledger {
             LogRecord::Counted { name, waiting, oldest } => self.change(name, |subscription| {
                 (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
                 subscription.details.needs_count = false;
+                subscription.weights.is_rough = true;
                 subscription.shrink_weights();
             }),
             LogRecord::Evicted { upto, losses } => self.apply_eviction(*upto, losses, event),

@@ -95,3 +95,44 @@ impl Ledger {
         self.notes.bundles.0 = needed.map(|bundle| (bundle.last, bundle)).collect();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{at, event, network};
+    use crate::journal::entry::{encode, to_bytes};
+    use crate::journal::{Entry, Journal, Settings};
+    use enroute_filter::Filter;
+
+    #[test]
+    fn a_bundle_of_release_0_1_7_is_read_until_a_deletion_replaces_it() {
+        let set: Arc<str> = "alerts".into();
+        let mut ledger = Ledger::default();
+        let created =
+            LogRecord::SetCreated { name: set.clone(), within: Filter::always(), settings: Settings::default() };
+        ledger.apply(at(1), &created, None);
+        let share = Share { first: at(3), last: at(3), stored: Time(7), bytes: 5_000 };
+        let bundle = SetBundle { at: at(12), last: at(3), shares: [(set.clone(), share)].into() };
+        let note = Note::Carried(CarriedSets { sets: [set.clone()].into(), bundles: vec![bundle] }).to_event();
+        let placeholder = Eviction { name: set.clone(), events: 9, expired: 0, dead_letters: 0, gap: None };
+        ledger.apply(at(13), &LogRecord::Evicted { upto: at(10), losses: vec![placeholder] }, note.as_ref());
+        let mut checkpoint = ledger.to_checkpoint();
+        checkpoint.blocks.extend(ledger.note_blocks());
+        let mut journal = Journal::open(&checkpoint.to_bytes(), at(13)).unwrap();
+        let subscription = &journal.ledger().subscriptions[&set];
+        assert_eq!((subscription.cursor(), subscription.details.evicted), (at(1), 0));
+
+        let mut copies = Vec::new();
+        encode(&(at(3), Time(7), to_bytes(&LogRecord::Published { publisher: None }, Some(&event(5)))), &mut copies);
+        let edits = vec![(Arc::default(), Some(copies.into()))];
+        let record = LogRecord::SetEdited { name: "-".repeat(MARKER_BYTES).into(), edits };
+        let entry = Entry { at: at(12), stored: Time(9), record, event: None };
+        let unpacked = journal.unpack_bundle(&entry).unwrap();
+        assert_eq!(Vec::from_iter(unpacked.into_iter().map(|it| (it.at, it.event))), [(at(3), Some(event(5)))]);
+
+        let replacement = Bundle { at: at(22), last: at(3), ..Bundle::default() };
+        let deletion = Deletion { upto: at(20), bundles: vec![replacement], ..Deletion::default() };
+        journal.append_deletion(deletion, &mut network().cx);
+        assert_eq!(Vec::from_iter(journal.ledger().bundles()), [replacement]);
+    }
+}

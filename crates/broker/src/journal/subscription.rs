@@ -5,7 +5,7 @@ use super::delays::is_recoverable;
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings};
 use super::filter_table::FilterTable;
 use super::span::Span;
-use super::weights::Weights;
+use super::weights::{Weight, Weights};
 use crate::envelope::Stream;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
@@ -214,7 +214,7 @@ impl Subscription {
             Seek::End => {
                 self.acked = AckedRanges::upto(at);
                 self.waiting = 0;
-                self.weights.backlog.shrink_to(0);
+                self.weights = Weights { backlog: Weight::default(), is_rough: false, ..self.weights };
                 self.oldest = None;
                 details.pending_gaps.clear();
                 details.skipped_sources.clear();

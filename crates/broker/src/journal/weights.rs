@@ -1,7 +1,8 @@
 //! Estimates of the bytes that wait, from which retention decides whose backlog is too large.
 //!
 //! No entry records them. A checkpoint has them in a block that release 0.1.7 ignores, and recovery adds the entries after
-//! it. After a checkpoint without that block, retention learns the sizes from the events that it copies.
+//! it. A running broker deducts the exact size of each acknowledged event. Recovery knows only their number, and a
+//! checkpoint may lack the block, so a backlog's size can be **rough**. It is counted again before that costs any event.
 
 use super::{Journal, Ledger, LogRecord, Subscription};
 use crate::Position;
@@ -20,13 +21,15 @@ pub(crate) fn event_size(event: &Event) -> u64 {
     ENTRY_OVERHEAD_BYTES + event.as_bytes().len() as u64
 }
 
-/// The same, with the names if the entry is a message of a set.
+/// The same, with the names that it has as a message of a set.
+pub(crate) fn message_size(event: &Event, names: &[Arc<str>]) -> u64 {
+    event_size(event) + names.iter().map(|name| 1 + name.len() as u64).sum::<u64>()
+}
+
+/// The size that an entry counts for.
 pub(crate) fn entry_size(record: &LogRecord, event: Option<&Event>) -> u64 {
-    let names = match record {
-        LogRecord::SetMessage(message) => message.matched.iter().map(|name| 1 + name.len() as u64).sum(),
-        _ => 0,
-    };
-    names + event.map_or(0, event_size)
+    let names = if let LogRecord::SetMessage(message) = record { &message.matched[..] } else { &[] };
+    event.map_or(0, |event| message_size(event, names))
 }
 
 /// Some events and their total size.
@@ -43,14 +46,14 @@ impl Weight {
     }
 
     /// Adds an event of a backlog with `waiting` events, if the size of some is unknown.
-    pub(crate) fn sample(&mut self, bytes: u64, waiting: u64) {
+    fn sample(&mut self, bytes: u64, waiting: u64) {
         if self.events < waiting {
             self.add(bytes);
         }
     }
 
     /// Removes events of the mean size, until no more than `waiting` are left.
-    pub(crate) fn shrink_to(&mut self, waiting: u64) {
+    fn shrink_to(&mut self, waiting: u64) {
         if waiting < self.events {
             *self = Weight { events: waiting, bytes: self.scaled_to(waiting) };
         }
@@ -65,12 +68,12 @@ impl Weight {
     }
 
     /// The size of a backlog with this many events.
-    pub(crate) fn estimate(self, waiting: u64) -> u64 {
+    fn estimate(self, waiting: u64) -> u64 {
         if self.events >= waiting.clamp(1, MIN_SAMPLES) { self.scaled_to(waiting) } else { self.bytes }
     }
 
     fn scaled_to(self, events: u64) -> u64 {
-        (self.bytes as f64 * events as f64 / self.events as f64).round() as u64
+        (self.bytes as f64 * events as f64 / self.events.max(1) as f64).round() as u64
     }
 }
 
@@ -78,6 +81,8 @@ impl Weight {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Weights {
     pub(crate) backlog: Weight,
+    /// Whether events have been deducted from that by their mean size.
+    pub(super) is_rough: bool,
     pub(crate) dead_letters: Weight,
     /// The entry of its last dead letter, if that is known.
     pub(crate) last_dead_letter: Option<Position>,
@@ -90,12 +95,25 @@ impl Subscription {
         self.weights.backlog.estimate(self.waiting)
     }
 
+    /// Whether the size of its backlog may be far off.
+    pub(crate) fn has_rough_size(&self) -> bool {
+        self.weights.is_rough || self.weights.backlog.events < self.waiting
+    }
+
+    /// Learns from an event of its backlog, if the size of some is unknown.
+    fn sample_backlog(&mut self, bytes: u64) {
+        self.weights.is_rough = self.has_rough_size();
+        self.weights.backlog.sample(bytes, self.waiting);
+    }
+
     pub(crate) fn dead_letter_bytes(&self) -> u64 {
         self.weights.dead_letters.estimate(self.details.dead_letters)
     }
 
     /// Forgets the sizes of the events and dead letters that have gone.
     pub(super) fn shrink_weights(&mut self) {
+        self.weights.is_rough =
+            self.waiting > 0 && (self.weights.is_rough || self.waiting < self.weights.backlog.events);
         self.weights.backlog.shrink_to(self.waiting);
         self.weights.dead_letters.shrink_to(self.details.dead_letters);
     }
@@ -108,18 +126,16 @@ struct Uploadable {
     bytes: u64,
 }
 
-/// The sizes that belong to no subscription.
+/// The same for all segments that may wait for the upload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SharedWeights {
-    /// The events in the queues of sessions, each counted once.
-    pub(crate) sessions: Weight,
+pub(crate) struct UploadWeights {
     sealed: Vec<Uploadable>,
     #[serde(skip)]
     active: Option<Uploadable>,
 }
 
 /// The content of the checkpoint's block.
-pub(super) type WeightsBlock = (BTreeMap<Arc<str>, Weights>, SharedWeights);
+pub(super) type WeightsBlock = (BTreeMap<Arc<str>, Weights>, UploadWeights);
 
 impl Ledger {
     /// Ends the count of the active segment, and forgets those of the segments that no longer wait.
@@ -134,8 +150,8 @@ impl Ledger {
         (waiting.map(|(name, it)| (name.clone(), it.weights)).collect(), self.weights.clone())
     }
 
-    pub(super) fn restore_weights(&mut self, (subscriptions, shared): WeightsBlock) {
-        self.weights = shared;
+    pub(super) fn restore_weights(&mut self, (subscriptions, upload): WeightsBlock) {
+        self.weights = upload;
         for (name, weights) in subscriptions {
             self.change(&name, |subscription| subscription.weights = weights);
         }
@@ -143,12 +159,31 @@ impl Ledger {
 }
 
 impl Journal {
-    pub(crate) fn weights_mut(&mut self, name: &str) -> Option<&mut Weights> {
-        self.ledger.subscriptions.get_mut(name).map(|subscription| &mut subscription.weights)
+    pub(crate) fn sample_backlog(&mut self, name: &str, bytes: u64) {
+        self.ledger.change(name, |it| it.sample_backlog(bytes));
     }
 
-    pub(crate) fn session_weight_mut(&mut self) -> &mut Weight {
-        &mut self.ledger.weights.sessions
+    pub(crate) fn sample_dead_letter(&mut self, name: &str, bytes: u64) {
+        self.ledger.change(name, |it| it.weights.dead_letters.sample(bytes, it.details.dead_letters));
+    }
+
+    /// Sets the size of a backlog from the events that a count has found. The few others have their mean size.
+    pub(crate) fn set_counted_weight(&mut self, name: &str, found: Weight) {
+        self.ledger.change(name, |it| {
+            let known = if found.events > 0 { found } else { it.weights.backlog };
+            it.weights.backlog = Weight { events: it.waiting, bytes: known.scaled_to(it.waiting) };
+            it.weights.is_rough = false;
+        });
+    }
+
+    /// Marks a backlog for a count, because its size is rough.
+    pub(crate) fn require_count(&mut self, name: &str) {
+        self.ledger.change(name, |it| it.details.needs_count = true);
+    }
+
+    /// Removes the exact size of the events that a subscription is about to acknowledge.
+    pub(crate) fn deduct_acknowledged(&mut self, name: &str, events: Weight) {
+        self.ledger.change(name, |it| it.weights.backlog.remove(events, it.waiting));
     }
 
     /// Removes the exact sizes of the events and dead letters that a subscription is about to lose.
@@ -166,7 +201,7 @@ impl Journal {
 
     /// The size of those events in the segments that have none up to a position.
     pub(crate) fn uploadable_bytes_after(&self, after: Position) -> u64 {
-        let SharedWeights { sealed, active, .. } = &self.ledger.weights;
+        let UploadWeights { sealed, active, .. } = &self.ledger.weights;
         sealed.iter().chain(active).filter(|segment| after < segment.first).map(|segment| segment.bytes).sum()
     }
 }

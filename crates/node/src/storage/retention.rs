@@ -5,7 +5,7 @@
 
 use super::from_log;
 use crate::Settings;
-use enroute_broker::{Erasure, Keeping};
+use enroute_broker::{Erasure, Keeping, LOG_FORMAT};
 use enroute_log::{Log, SegmentInfo};
 use enroute_types::{Position, Time};
 use std::collections::VecDeque;
@@ -52,6 +52,8 @@ pub struct Due {
     log_bytes: u64,
     max_bytes: u64,
     erasure: Erasure,
+    /// Whether the log takes copies. That of a replica set may still have its first format.
+    has_newest_format: bool,
 }
 
 /// Two requests are the same if they ask for one segment for one reason. The sizes change with every commit.
@@ -64,6 +66,7 @@ impl PartialEq for Due {
 impl Due {
     /// The terms for its waiting events. `room` is the space that their copies may take, if that is known.
     pub fn keeping(self, room: Option<u64>, may_copy: bool) -> Keeping {
+        let may_copy = may_copy && self.has_newest_format;
         let room = room.unwrap_or(u64::MAX);
         let budget = self.max_bytes.min(self.log_bytes.saturating_add(room)) / 2;
         // Without copies, the segments with waiting events stay until the log exceeds its limit by the budget.
@@ -133,7 +136,7 @@ impl Limits {
 
     /// The oldest segment, if it exceeds a limit.
     pub fn due(self, log: &Log, running: Duration) -> Option<Due> {
-        self.due_of(log.oldest_segment()?, log.used_bytes(), running)
+        self.due_of(log, log.oldest_segment()?, log.used_bytes(), running)
     }
 
     /// As [`Limits::due`], but as if the segments up to `released` were deleted already.
@@ -141,7 +144,7 @@ impl Limits {
         let mut used_bytes = log.used_bytes();
         for part in log.sealed_segments() {
             if end_of(part) > released {
-                return self.due_of(part, used_bytes, running);
+                return self.due_of(log, part, used_bytes, running);
             }
             used_bytes -= part.bytes;
         }
@@ -150,22 +153,30 @@ impl Limits {
 
     /// The oldest segment, whether it exceeds a limit or not.
     pub(super) fn oldest(self, log: &Log, running: Duration) -> Option<Due> {
-        Some(self.describe(log.oldest_segment()?, log.used_bytes(), running))
+        Some(self.describe(log, log.oldest_segment()?, log.used_bytes(), running))
     }
 
-    fn due_of(self, part: SegmentInfo, used_bytes: u64, running: Duration) -> Option<Due> {
-        let due = self.describe(part, used_bytes, running);
+    fn due_of(self, log: &Log, part: SegmentInfo, used_bytes: u64, running: Duration) -> Option<Due> {
+        let due = self.describe(log, part, used_bytes, running);
         (due.is_over_size || running.saturating_sub(part.running) >= self.age).then_some(due)
     }
 
-    fn describe(self, part: SegmentInfo, log_bytes: u64, running: Duration) -> Due {
+    fn describe(self, log: &Log, part: SegmentInfo, log_bytes: u64, running: Duration) -> Due {
         let erasure = match self.erasure_age.and_then(|age| running.checked_sub(age)) {
             Some(limit) if part.running <= limit => Erasure::Everything,
             Some(limit) => Erasure::Before(Time(0) + limit),
             None => Erasure::Nothing,
         };
         let is_over_size = log_bytes > self.bytes;
-        Due { upto: end_of(part), is_over_size, segment_bytes: part.bytes, log_bytes, max_bytes: self.bytes, erasure }
+        Due {
+            upto: end_of(part),
+            is_over_size,
+            segment_bytes: part.bytes,
+            log_bytes,
+            max_bytes: self.bytes,
+            erasure,
+            has_newest_format: log.format() >= LOG_FORMAT,
+        }
     }
 }
 
@@ -302,8 +313,10 @@ mod tests {
             log_bytes,
             max_bytes: 100,
             erasure: Erasure::Nothing,
+            has_newest_format: true,
         };
         assert_eq!([None, Some(500), Some(20)].map(|room| due(40).keeping(room, true).budget), [50, 50, 30]);
         assert_eq!([150, 151].map(|log_bytes| due(log_bytes).keeping(None, false).budget), [50, 0]);
+        assert_eq!(Due { has_newest_format: false, ..due(151) }.keeping(None, true).budget, 0);
     }
 }

@@ -11,7 +11,9 @@ use crate::context::Context;
 use crate::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
 use crate::durable::stores::{Incoming, Stores};
 use crate::durable::subscriptions::SubscriptionStore;
-use crate::journal::{Journal, LogRecord, Matched, OnCommit, ReadOwner, ReadResult, Subscription, before};
+use crate::journal::{
+    Journal, LogRecord, Matched, OnCommit, ReadOwner, ReadResult, Subscription, Weight, before, entry_size,
+};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::streams::gaps::{Audience, Cause, report};
@@ -140,7 +142,7 @@ impl Consumers {
     fn open_next(
         &mut self,
         name: &Arc<str>,
-        expired: &mut Vec<Position>,
+        expired: &mut Vec<(Position, u64)>,
         stores: &mut Stores,
         journal: &mut Journal,
         cx: &mut Context,
@@ -192,7 +194,7 @@ impl Consumers {
             && let Some(event) = entry.event.clone()
         {
             match is_expired(&event, age + journal.age_with_downtime(entry.at, entry.stored, cx)) {
-                true => expired.push(entry.at),
+                true => expired.push((entry.at, entry_size(&entry.record, Some(&event)))),
                 false => {
                     let open = OpenEvent::new(id, entry.stored, age, event, entry.record.matched());
                     self.open_event(name, entry.at, open, stores.subscriptions, journal);
@@ -222,15 +224,23 @@ impl Consumers {
 
     /// Removes the events from the backlog that were found to be expired. The backlog of a consumer that has finished
     /// everything is known exactly, and is corrected too.
-    fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], journal: &mut Journal, cx: &mut Context) {
+    fn correct_backlog(
+        &mut self,
+        name: &Arc<str>,
+        expired: &[(Position, u64)],
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
         let Some(consumer) = self.by_name.get(name) else { return };
         let next = consumer.oldest();
         let is_live = consumer.is_live;
         let offset = consumer.offset;
         cx.counters_ext.expired += expired.len() as u64;
-        let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
-        for same in ranges.chunk_by(PartialEq::eq) {
-            let record = LogRecord::AckedRange { name: name.clone(), range: same[0], events: same.len() as u64, next };
+        let ranges: Vec<_> = expired.iter().map(|(at, bytes)| (consumer.acked_range_around(*at), *bytes)).collect();
+        for same in ranges.chunk_by(|(one, _), (other, _)| one == other) {
+            let events = same.len() as u64;
+            journal.deduct_acknowledged(name, Weight { events, bytes: same.iter().map(|(_, bytes)| bytes).sum() });
+            let record = LogRecord::AckedRange { name: name.clone(), range: same[0].0, events, next };
             journal.append(&record, None, OnCommit::Nothing, cx);
         }
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
@@ -404,7 +414,7 @@ impl Consumers {
         client: ClientId,
         name: &Arc<str>,
         at: Position,
-        journal: &Journal,
+        journal: &mut Journal,
         cx: &Context,
     ) -> Option<LogRecord> {
         let consumer = self.by_name.get_mut(name).filter(|it| it.has(client))?;
@@ -413,12 +423,13 @@ impl Consumers {
         }
         // A position from another broker's log must not acknowledge events that are still to come here.
         let at = at.min(journal.last_stored());
-        let events = consumer.acknowledge_upto(client, at, cx.now);
+        let closed = consumer.acknowledge_upto(client, at, cx.now);
+        journal.deduct_acknowledged(name, closed);
         Some(LogRecord::Acknowledged {
             name: name.clone(),
             upto: at,
             acked: Vec::new(),
-            events,
+            events: closed.events,
             next: consumer.oldest(),
         })
     }
@@ -429,9 +440,12 @@ impl Consumers {
         client: Option<ClientId>,
         name: &Arc<str>,
         at: Position,
-        journal: &Journal,
+        journal: &mut Journal,
         cx: &Context,
     ) -> LogRecord {
+        if let Some(open) = self.by_name.get(name).and_then(|consumer| consumer.get(at)) {
+            journal.deduct_acknowledged(name, Weight { events: 1, bytes: open.bytes });
+        }
         let (now, stored) = (cx.now, journal.last_stored());
         let subscription = journal.ledger().subscriptions.get(name);
         let mut range = (at, at);

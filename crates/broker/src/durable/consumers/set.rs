@@ -6,7 +6,7 @@
 
 use crate::common::invariants::{Checked, ensure};
 use crate::common::{Charge, Room, Window};
-use crate::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
+use crate::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, Weight, before, message_size, size_of_names};
 use crate::{ClientId, ConsumerLimits, EventId, Gap, Position, Retry, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,6 +93,8 @@ pub(super) struct OpenEvent {
     pub(super) event: Option<Event>,
     /// It is cached together with the event.
     pub(super) matched: Matched,
+    /// The size that it has in its backlog.
+    pub(super) bytes: u64,
     key: Option<u64>,
     holder: Option<ClientId>,
     /// Deliveries so far.
@@ -110,6 +112,7 @@ impl OpenEvent {
             id,
             stored,
             age,
+            bytes: message_size(&event, &matched),
             event: Some(event),
             matched,
             key: None,
@@ -426,14 +429,17 @@ impl ConsumerSet {
         member.window.push(at, bytes);
     }
 
-    /// Closes the events of an exclusive consumer up to a position, and returns their number.
-    pub(super) fn acknowledge_upto(&mut self, client: ClientId, upto: Position, now: Time) -> u64 {
-        let Some(member) = self.member(client) else { return 0 };
+    /// Closes the events of an exclusive consumer up to a position, and returns their number and size.
+    pub(super) fn acknowledge_upto(&mut self, client: ClientId, upto: Position, now: Time) -> Weight {
+        let mut closed = Weight::default();
+        let Some(member) = self.member(client) else { return closed };
         member.since = now;
         let positions = member.window.acknowledge(upto);
-        let events = positions.iter().filter(|at| self.open.remove(at).is_some()).count() as u64;
-        self.ack_rate.count(events, now);
-        events
+        for open in positions.iter().filter_map(|at| self.open.remove(at)) {
+            closed.add(open.bytes);
+        }
+        self.ack_rate.count(closed.events, now);
+        closed
     }
 
     /// Closes one event, and returns whether it was open. The first acknowledgement from any consumer counts.

@@ -4,6 +4,7 @@ use super::Durables;
 use super::scans::ScanTask;
 use crate::durable::budget::{Due, Plan};
 use crate::durable::carrying::Owners;
+use crate::durable::counting::needs_count;
 use crate::durable::lower::Lower;
 use crate::durable::retention::is_needed_by_readers;
 use crate::durable::scan::Scan;
@@ -14,6 +15,7 @@ use crate::journal::{OnCommit, ReadResult};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::{After, Position};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which full sets are reviewed.
@@ -28,7 +30,12 @@ impl Durables {
         if !self.retention.admit(due, lower.journal, &mut net.cx) {
             return;
         }
-        let plan = Plan::new(due, &self.consumers, &self.sessions, lower.sources, lower.journal, net);
+        let is_cramped = self.retention.is_cramped(due);
+        let plan = Plan::new(due, is_cramped, &self.consumers, &self.sessions, lower.sources, lower.journal, net);
+        let rough = plan.rough_backlogs(lower.journal);
+        if !rough.is_empty() {
+            return self.count_before_retention(&rough, lower, net);
+        }
         let is_needed = self.is_needed_elsewhere(&plan, lower, net);
         let was_full = self.retention.is_full();
         let Durables { retention, consumers, sessions, .. } = self;
@@ -39,6 +46,18 @@ impl Durables {
         if let Some(scan) = scan {
             self.continue_scan(scan.map(ScanTask::Sweep), lower, net);
         }
+    }
+
+    /// Counts backlogs, unless that is under way. The driver's next reminder finds their sizes.
+    fn count_before_retention(&mut self, names: &[Arc<str>], lower: &mut Lower, net: &mut Network) {
+        for name in names {
+            if !needs_count(name, lower.journal) {
+                lower.journal.require_count(name);
+                self.consumers.fall_behind(name);
+                self.counting.queue(name, true, lower.journal);
+            }
+        }
+        self.count_backlogs(lower, net);
     }
 
     /// Whether a plan takes events from a session or from another broker.
@@ -70,7 +89,7 @@ impl Durables {
         if !self.may_delete(&sweep, lower, net) {
             return self.end_sweep(&sweep, lower, net);
         }
-        self.sessions.evict_queued(sweep.plan.erased, &sweep.plan.sessions, lower.journal, &mut net.cx);
+        self.sessions.evict_queued(sweep.plan.erased, sweep.plan.level, sweep.upto(), lower.journal, &mut net.cx);
         let (after, end) = sweep.begin_copying(&self.sessions, lower.journal);
         self.continue_scan(Scan { after: After::Position(after), end, task: ScanTask::Carry(sweep) }, lower, net);
     }

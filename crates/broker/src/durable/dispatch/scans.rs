@@ -114,7 +114,7 @@ impl Durables {
     fn visit(&mut self, task: &mut ScanTask, entry: &Entry, journal: &mut Journal, cx: &mut Context) -> bool {
         match task {
             ScanTask::Count(count) => count.visit(entry, &mut self.subscriptions, journal, cx),
-            ScanTask::Sweep(sweep) => sweep.visit(entry, &mut self.subscriptions, journal, cx),
+            ScanTask::Sweep(sweep) => sweep.visit(entry, &mut self.subscriptions, &mut self.consumers, journal, cx),
             // It takes whole reads.
             ScanTask::Carry(_) => {}
             ScanTask::Adopt(scan) => self.adoptions.visit(scan, entry, &mut self.subscriptions, journal, cx),

@@ -77,10 +77,19 @@ pub(crate) struct Audience {
     pub(crate) excluded: Vec<Arc<str>>,
 }
 
+/// A position that some queue lists.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reference {
+    pub(super) queues: u32,
+    /// The size of its event. After a restart, it is 0 until retention reads the event.
+    pub(super) bytes: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Queues {
-    /// The number of queues that list each position.
-    pub(super) references: BTreeMap<Position, u32>,
+    pub(super) references: BTreeMap<Position, Reference>,
+    /// The sum of their sizes.
+    pub(super) referenced_bytes: u64,
     total: usize,
     cache: BTreeMap<Position, Body>,
     cached_bytes: usize,
@@ -138,16 +147,16 @@ impl Queues {
     }
 
     pub(super) fn retain(&mut self, at: Position) {
-        *self.references.entry(at).or_default() += 1;
+        self.references.entry(at).or_default().queues += 1;
         self.total += 1;
     }
 
     pub(super) fn release(&mut self, at: Position) {
         let MapEntry::Occupied(mut references) = self.references.entry(at) else { return };
-        *references.get_mut() -= 1;
+        references.get_mut().queues -= 1;
         self.total -= 1;
-        if *references.get() == 0 {
-            references.remove();
+        if references.get().queues == 0 {
+            self.referenced_bytes -= u64::from(references.remove().bytes);
             self.cached_bytes -= self.cache.remove(&at).map_or(0, |body| body.size());
         }
     }
@@ -281,7 +290,7 @@ impl SessionStore {
         if let Some(loss) = self.push_to_queues(names, at, has_room, journal) {
             self.losses.note_drop(&loss.session, loss.events, "its queue is full", cx);
         }
-        self.weigh_queued(at, event_size(&body.event), journal);
+        self.weigh_queued(at, event_size(&body.event));
         self.queues.cache(at, Body { event: body.event.unshared(), ..*body });
     }
 
@@ -370,7 +379,7 @@ impl SessionStore {
             self.find_audience(event, || may_queue(event, is_durable, is_format_1), ANY_TIME, journal).queued;
         names.retain(|name| !excluded.contains(&**name));
         self.push_to_queues(&names, at, true, journal);
-        self.weigh_queued(at, event_size(event), journal);
+        self.weigh_queued(at, event_size(event));
     }
 
     /// Counts the events that wait in a persistent session as lost, because the session has expired.

@@ -1,50 +1,29 @@
-//! The queues of sessions as [owners](crate::durable::budget) of waiting entries. All have one mean size of an event.
+//! The queues of all sessions as one [owner](crate::durable::budget) of waiting entries.
 
 use super::SessionStore;
 use crate::Position;
 use crate::context::Context;
+use crate::durable::budget::fair_level;
 use crate::journal::{Journal, Session, before};
 use std::sync::Arc;
 
 const CAUSE: &str = "retention has deleted them";
+/// Shares are in fractions of a byte, because a million sessions may share one event.
+const SHARE_SHIFT: u32 = 20;
 
 impl SessionStore {
-    /// The number of events that some queue lists.
-    fn distinct_events(&self) -> u64 {
-        self.queues.references.len() as u64
+    /// Returns whether a queue lists an entry, and notes its size if so.
+    pub(crate) fn weigh_queued(&mut self, at: Position, bytes: u64) -> bool {
+        let Some(reference) = self.queues.references.get_mut(&at) else { return false };
+        self.queues.referenced_bytes -= u64::from(reference.bytes);
+        reference.bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.queues.referenced_bytes += u64::from(reference.bytes);
+        true
     }
 
-    /// Counts the size of an event that has just been offered to the queues.
-    pub(super) fn weigh_queued(&self, at: Position, bytes: u64, journal: &mut Journal) {
-        if self.queues.references.contains_key(&at) {
-            let weight = journal.session_weight_mut();
-            weight.shrink_to(self.distinct_events() - 1);
-            weight.add(bytes);
-        }
-    }
-
-    /// Returns whether a queue lists an entry, and learns from its size if so.
-    pub(crate) fn sample_queued(&self, at: Position, bytes: u64, journal: &mut Journal) -> bool {
-        let is_queued = self.queues.references.contains_key(&at);
-        if is_queued {
-            journal.session_weight_mut().sample(bytes, self.distinct_events());
-        }
-        is_queued
-    }
-
-    /// The estimated size of the queued events, each counted once.
-    pub(crate) fn queued_bytes(&self, journal: &Journal) -> u64 {
-        journal.ledger().weights.sessions.estimate(self.distinct_events())
-    }
-
-    fn mean_bytes(&self, journal: &Journal) -> u64 {
-        self.queued_bytes(journal).checked_div(self.distinct_events()).unwrap_or(0)
-    }
-
-    /// The estimated size of each queue.
-    pub(crate) fn queue_sizes<'a>(&self, journal: &'a Journal) -> impl Iterator<Item = (&'a Arc<str>, u64)> + use<'a> {
-        let mean = self.mean_bytes(journal);
-        journal.ledger().sessions.sessions.iter().map(move |(name, session)| (name, mean * session.backlog()))
+    /// The known size of the queued events, each counted once.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.queues.referenced_bytes
     }
 
     /// Whether a queue lists an event up to this position.
@@ -58,32 +37,46 @@ impl SessionStore {
         Some((before(queued().next()?), queued().next_back()?))
     }
 
-    /// The sessions whose queues exceed a size, each with the position up to which it loses events, at most `upto`.
-    pub(crate) fn cuts(&self, level: u64, upto: Position, journal: &Journal) -> Vec<(Arc<str>, Position)> {
-        let is_needed = level < self.queued_bytes(journal) && self.has_queued_upto(upto);
-        let Some(kept) = level.checked_div(self.mean_bytes(journal)).filter(|_| is_needed) else { return Vec::new() };
-        let cut = |session: &Session| {
-            // A merged queue is not in the order of the log.
-            let excess = session.queue.iter().take(session.backlog().saturating_sub(kept) as usize);
-            excess.map(|(_, at)| *at).filter(|at| *at <= upto).max()
-        };
-        let sessions = journal.ledger().sessions.sessions.iter();
-        sessions.filter_map(|(name, session)| Some((name.clone(), cut(session)?))).collect()
-    }
-
-    /// Removes the events up to `erased` from all queues, and further ones from the queues with `cuts`.
+    /// Removes the events up to `erased` from all queues. If the rest exceeds a size, the largest queues lose further
+    /// events, but none after `upto`.
     pub(crate) fn evict_queued(
         &mut self,
         erased: Position,
-        cuts: &[(Arc<str>, Position)],
+        max_bytes: u64,
+        upto: Position,
         journal: &mut Journal,
         cx: &mut Context,
     ) {
         if self.has_queued_upto(erased) {
             self.drop_queued(None, Position::default(), erased, CAUSE, journal, cx);
         }
-        for (name, upto) in cuts {
-            self.drop_queued(Some(name), Position::default(), *upto, CAUSE, journal, cx);
+        if self.queued_bytes() > max_bytes && self.has_queued_upto(upto) {
+            for (name, cut) in self.cuts(max_bytes, upto, journal) {
+                self.drop_queued(Some(&name), Position::default(), cut, CAUSE, journal, cx);
+            }
         }
+    }
+
+    /// The part of an event's size that each of its queues bears.
+    fn share(&self, at: Position) -> u64 {
+        self.queues.references.get(&at).map_or(0, |it| (u64::from(it.bytes) << SHARE_SHIFT) / u64::from(it.queues))
+    }
+
+    /// The sessions that lose events, each with the last position that it loses.
+    fn cuts(&self, max_bytes: u64, upto: Position, journal: &Journal) -> Vec<(Arc<str>, Position)> {
+        let sessions = &journal.ledger().sessions.sessions;
+        let size = |session: &Session| session.queue.iter().map(|(_, at)| self.share(*at)).sum::<u64>();
+        let sizes: Vec<u64> = sessions.values().map(|session| size(session)).collect();
+        let level = fair_level(sizes.clone(), max_bytes << SHARE_SHIFT);
+        let cut = |session: &Session, mut size: u64| {
+            let excess = session.queue.iter().map(|(_, at)| *at).take_while(|at| {
+                let is_excess = size > level;
+                size -= self.share(*at);
+                is_excess
+            });
+            // A merged queue is not in the order of the log.
+            excess.filter(|at| *at <= upto).max()
+        };
+        sessions.iter().zip(sizes).filter_map(|((name, it), size)| Some((name.clone(), cut(it, size)?))).collect()
     }
 }

@@ -105,7 +105,7 @@ fn backlogs_count_together_but_a_shared_event_only_once() {
         home.publish_at(home.id, [0; 10].map(large));
         home.turn(keeping(20_000));
         let waiting = [home.show().waiting, home.waiting_for("other")];
-        assert!(waiting.iter().all(|it| if loses { (9..=10).contains(it) } else { *it == 15 }), "{waiting:?}");
+        assert!(waiting.iter().all(|it| if loses { (8..=10).contains(it) } else { *it == 15 }), "{waiting:?}");
     }
 }
 
@@ -162,13 +162,63 @@ fn a_segment_stays_until_its_waiting_events_can_be_copied() {
 }
 
 #[test]
-fn a_nearly_full_disk_keeps_the_backlogs_that_it_has_room_for() {
+fn a_nearly_full_disk_takes_events_only_if_their_copies_do_not_fit() {
     let mut home = Home::new();
     home.create("n > 0");
     home.create_named("small", "n < 0");
-    home.publish_at(home.id, (-2..=30).map(large));
-    home.turn(Keeping { room: 10_000, segment_bytes: 40_000, ..keeping(AMPLE) });
-    assert_eq!((home.peek().last(), home.show().waiting < 10, home.waiting_for("small")), (Some(&30), true, 2));
+    home.publish([-1, -2]);
+    let first = seal(&mut home.world, home.id);
+    home.publish_at(home.id, (1..=200).map(large));
+    let cramped = Keeping { room: 100_000, segment_bytes: 250_000, ..keeping(AMPLE) };
+    assert!(releases(&mut home.world, home.id, first, cramped) && home.show().waiting == 200);
+    assert!(!home.releases_all(cramped) && home.releases_all(cramped));
+    assert_eq!((home.peek().last(), home.show().waiting < 100, home.waiting_for("small")), (Some(&200), true, 2));
+}
+
+#[test]
+fn acknowledged_events_do_not_count_towards_the_budget() {
+    for restarts in [false, true] {
+        let mut home = Home::new();
+        home.create("n > 0");
+        home.publish_at(home.id, (1..=10).map(|n| order(n).payload(vec![0; 10_000])));
+        home.publish(11..=100);
+        home.attach(1);
+        home.ack(1, 10);
+        home.detach(1);
+        if restarts {
+            home.restart();
+        }
+        // After a restart, the first request only makes the broker count the backlog.
+        assert!(home.releases_all(keeping(20_000)) || restarts && home.releases_all(keeping(20_000)));
+        assert_eq!((home.show().waiting, home.show().evicted), (90, 0));
+    }
+}
+
+#[test]
+fn subscriptions_that_share_a_few_events_keep_them_beside_a_large_backlog() {
+    let mut home = Home::new();
+    home.create("n > 0");
+    let names = Vec::from_iter((0..30).map(|number| format!("device-{number}")));
+    for name in &names {
+        home.create_named(name, "n < 0");
+    }
+    home.publish_at(home.id, (-2..=19).map(large));
+    home.turn(keeping(20_000));
+    home.publish_at(home.id, [0; 10].map(large));
+    home.turn(keeping(20_000));
+    assert!(names.iter().all(|name| home.waiting_for(name) == 2));
+    assert!((10..19).contains(&home.show().waiting));
+}
+
+#[test]
+fn a_nearly_full_disk_takes_no_dead_letters() {
+    let mut home = Home::new();
+    home.create_with("n > 0", StartPosition::End, options(|it| it.max_attempts = Some(1)));
+    home.give_up([1, 2]);
+    let upto = seal(&mut home.world, home.id);
+    home.world.input(home.id, Input::RoomNeeded { upto, keeping: keeping(10) });
+    home.world.advance(SECOND);
+    assert_eq!((home.world.disks[&home.id].released, home.show().dead_letters), (Position::default(), 2));
 }
 
 #[test]
