@@ -32,7 +32,7 @@ fn is_bundle(entry: &LogEntry) -> bool {
 }
 
 /// Whether an entry is a bundle with a copy of the entry at a position. Each copy begins with its position.
-pub(super) fn has_copy(entry: &LogEntry, at: Position) -> bool {
+pub(crate) fn has_copy(entry: &LogEntry, at: Position) -> bool {
     is_bundle(entry) && {
         let position = [at.incarnation, at.number].map(encode_number).concat();
         entry.bytes.windows(position.len()).any(|bytes| bytes == position)

@@ -158,9 +158,9 @@ impl ReliableOracle {
     }
 
     /// Notes the events that a restore of their broker has brought back.
-    pub(crate) fn revive(&mut self, host: usize, moment: u64, is_back: impl Fn(&Event) -> bool) {
+    pub(crate) fn revive(&mut self, host: usize, moment: u64, is_back: impl Fn(&ReliableEvent) -> bool) {
         for publication in self.publications.values_mut().filter(|it| it.host == host && it.is_durable) {
-            if is_back(&publication.event) {
+            if is_back(publication) {
                 publication.revived = Some(moment);
             }
         }

@@ -88,7 +88,8 @@ impl Plan {
         let upto = self.due.upto;
         let ledger = journal.ledger();
         let has_rest = ledger.subscriptions.iter().any(|(name, it)| {
-            let has_backlog = it.backlog_range(ledger.last_missing).is_some_and(|(after, _)| after < upto);
+            let has_backlog =
+                it.waiting > 0 && it.backlog_range(ledger.last_missing).is_some_and(|(after, _)| after < upto);
             let has_dead_letters = it.details.dead_letters > 0 && it.details.redelivered_upto < upto;
             has_backlog && self.backlogs.get(name).is_none_or(|cut| cut.upto < upto)
                 || has_dead_letters && self.dead_letters.get(name).is_none_or(|cut| cut.upto < upto)

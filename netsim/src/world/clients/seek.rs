@@ -60,9 +60,10 @@ impl World {
             Reply::Stored => self.oracle.durable.seek(place, seek, &self.oracle.reliable, self.oracle.history.moment()),
             // A client has deleted the subscription meanwhile.
             Reply::Refused(Refusal::UnknownName { .. }) if self.oracle.durable.confirmed_filter(place).is_none() => {}
-            // The seek could lose carried events, so the subscription stays where it is.
+            // The seek could lose carried events, so the operator purges them. A crash may have hidden an earlier success.
             Reply::Refused(refusal) if refusal.to_string().contains("this seek could lose them") => {
                 self.oracle.history.count("seeks_refused_for_carried_events");
+                self.clients.seeks.insert(place.clone(), PendingSeek { to: SeekTarget::End, sent_in: None });
             }
             // Retention has deleted the target while the broker searched its log.
             Reply::Refused(_) if matches!(seek, Seek::Event(_)) && self.stored_event(place.0, pending.to).is_none() => {

@@ -2,6 +2,7 @@
 //!
 //! The module [`loss`](crate::oracle::loss) has the oracle's rule for them.
 
+use crate::oracle::bundles::has_copy;
 use crate::oracle::loss::{Cause, stores};
 use crate::oracle::replays::ClockJump;
 use crate::oracle::undetectable::Undetectable;
@@ -63,7 +64,10 @@ impl World {
         let had: BTreeSet<Position> = replaced.readable().map(|entry| entry.at).collect();
         let returned: Vec<_> = machine.disk.log.readable().filter(|entry| !had.contains(&entry.at)).collect();
         let moment = self.oracle.history.moment();
-        self.oracle.reliable.revive(host, moment, |event| returned.iter().any(|entry| stores(&entry.bytes, event)));
+        self.oracle.reliable.revive(host, moment, |it| {
+            let is_carried = |entry| it.id.is_some_and(|id| has_copy(entry, id.into()));
+            returned.iter().any(|entry| stores(&entry.bytes, &it.event) || is_carried(entry))
+        });
         if backup.is_plain {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
