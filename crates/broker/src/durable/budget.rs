@@ -14,7 +14,7 @@
 use super::consumers::Consumers;
 use super::sessions::SessionStore;
 use crate::context::Context;
-use crate::journal::{Journal, Ledger, Subscription};
+use crate::journal::{Journal, Ledger, Subscription, fair_level};
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
 use crate::{Erasure, Keeping, Position, RetentionPolicy};
@@ -246,20 +246,6 @@ fn level(budget: u64, is_cramped: bool, unsent_bytes: u64, sessions: &SessionSto
     if total <= target { budget } else { fair_level(sizes, target).min(budget) }
 }
 
-/// The greatest size to which the larger owners can be cut, so that all fit into a budget.
-pub(super) fn fair_level(mut sizes: Vec<u64>, budget: u64) -> u64 {
-    sizes.sort_unstable();
-    let mut left = budget;
-    for (index, &size) in sizes.iter().enumerate() {
-        let share = left / (sizes.len() - index) as u64;
-        if share < size {
-            return share;
-        }
-        left -= size;
-    }
-    budget
-}
-
 /// The sets that accept no events under `refuse`. If the sets that rule 6 has carried exceed half of the log together,
 /// they are those with more than an equal part of that.
 pub(super) fn full_sets(consumers: &Consumers, journal: &Journal, cx: &Context) -> BTreeSet<Arc<str>> {
@@ -276,17 +262,4 @@ pub(super) fn full_sets(consumers: &Consumers, journal: &Journal, cx: &Context) 
     let budget = limit / 2;
     let is_full = |bytes: u64| budget < total && budget / (sizes.len() as u64) < bytes;
     sizes.iter().filter(|(_, bytes)| is_full(*bytes)).map(|(name, _)| Arc::clone(name)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_largest_owners_are_cut_to_one_level() {
-        assert_eq!(fair_level(vec![10, 0, 30], 100), 100);
-        assert_eq!(fair_level(vec![10, 0, 500], 100), 90);
-        assert_eq!(fair_level(vec![80, 10, 500], 100), 45);
-        assert_eq!(fair_level(vec![80, 70, 500, 60], 100), 25);
-    }
 }

@@ -82,7 +82,7 @@ pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
 pub(crate) use states::StateRecord;
 pub(crate) use subscription::{MAX_PENDING_GAPS, Subscription};
 pub use summary::{BlockFilter, SummaryBuilder};
-pub(crate) use weights::{Weight, entry_size, event_size, message_size};
+pub(crate) use weights::{Weight, entry_size, event_size, fair_level, message_size};
 
 use crate::common::FOREVER;
 use crate::context::{Context, Timer};

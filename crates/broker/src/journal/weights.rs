@@ -32,6 +32,20 @@ pub(crate) fn entry_size(record: &LogRecord, event: Option<&Event>) -> u64 {
     event.map_or(0, |event| message_size(event, names))
 }
 
+/// The greatest size to which the larger owners can be cut, so that all fit into a budget.
+pub(crate) fn fair_level(mut sizes: Vec<u64>, budget: u64) -> u64 {
+    sizes.sort_unstable();
+    let mut left = budget;
+    for (index, &size) in sizes.iter().enumerate() {
+        let share = left / (sizes.len() - index) as u64;
+        if share < size {
+            return share;
+        }
+        left -= size;
+    }
+    budget
+}
+
 /// Some events and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Weight {
@@ -209,6 +223,14 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_largest_owners_are_cut_to_one_level() {
+        assert_eq!(fair_level(vec![10, 0, 30], 100), 100);
+        assert_eq!(fair_level(vec![10, 0, 500], 100), 90);
+        assert_eq!(fair_level(vec![80, 10, 500], 100), 45);
+        assert_eq!(fair_level(vec![80, 70, 500, 60], 100), 25);
+    }
 
     #[test]
     fn a_few_large_events_do_not_stand_for_a_backlog_of_unknown_ones() {

@@ -3,8 +3,7 @@
 use super::SessionStore;
 use crate::Position;
 use crate::context::Context;
-use crate::durable::budget::fair_level;
-use crate::journal::{Journal, Session, before};
+use crate::journal::{Journal, Session, before, fair_level};
 use std::sync::Arc;
 
 const CAUSE: &str = "retention has deleted them";
