@@ -60,7 +60,7 @@ fn a_renamed_option_is_refused_with_its_present_name() {
 fn a_renamed_setting_is_refused_with_its_present_name() {
     let scratch = TempDir::new("renamed-settings");
     for (text, present) in [
-        ("log_days = 2", "retention_age"),
+        ("log_days = 2", "history_age"),
         ("full_link = 'push_back'", "block"),
         ("[[access.rule]]\nname = 'a'\nwho = ['*']\noperate = true", "admin"),
     ] {

@@ -62,6 +62,7 @@ fn a_backlog_keeps_its_order_and_ids_through_turns_and_restarts() {
             home.turn(keeping(AMPLE));
             if n % 2 == 0 {
                 home.restart();
+                home.world.link(other, home.id);
             }
         }
         home.attach(1);

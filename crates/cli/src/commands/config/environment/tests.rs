@@ -161,7 +161,7 @@ fn errors_name_the_variables_that_cause_them_and_no_secret() {
         (&["FULL_LINK=explode"], "expected `drop` or `block`"),
         (&["MIN_LINKS=5", "MAX_LINKS=4"], "in ENROUTE_RUN_MAX_LINKS and ENROUTE_RUN_MIN_LINKS\n"),
         (&["PEERS=a:1", "LEAF=b:2"], "in ENROUTE_RUN_LEAF and ENROUTE_RUN_PEERS\n"),
-        (&["LOG_DAYS=1"], "ENROUTE_RUN_LOG_DAYS is now called ENROUTE_RUN_RETENTION_AGE"),
+        (&["LOG_DAYS=1"], "ENROUTE_RUN_LOG_DAYS is now called ENROUTE_RUN_HISTORY_AGE"),
         (&["KEEP_ALIVE_MS=500"], "is now called ENROUTE_RUN_KEEP_ALIVE\n"),
         (&["GATEWAY_LIMITS_MAX_INFLIGHT=0", "GATEWAY_LIMITS_RECEIVE_MAXIMUM=0"], "_MAX_INFLIGHT\n"),
         (&["GATEWAY_KEY=-----BEGIN\nhunter2"], "several lines"),
