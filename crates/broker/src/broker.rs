@@ -168,6 +168,12 @@ impl Broker {
         self.local.clients.uses_fan_out = true;
     }
 
+    /// The name of a client's subscription that matches an event, and has
+    /// [asked for missed messages](crate::Command::RetrieveMissed).
+    pub fn retrieving_match(&mut self, client: ClientId, event: &Event) -> Option<Arc<str>> {
+        self.local.clients.retrieving_match(client, event)
+    }
+
     /// Uses up event ids, as that many events without a subscriber would. Only netsim uses it, and it may change.
     pub fn skip_event_ids(&mut self, count: u32) {
         self.net.cx.ids.last_event += u64::from(count);

@@ -28,11 +28,11 @@ impl Broker {
         }
         match command {
             Command::Subscribe { name, filter } => {
-                let at_leaf = net.cx.config.leaf.then(|| name.clone());
-                local.clients.on_subscribe(client, request, name, filter, net);
-                if let Some(name) = at_leaf {
+                local.clients.on_subscribe(client, request, name.clone(), filter, net);
+                if net.cx.config.leaf {
                     streams.on_subscribed(client, &name, local, &mut net.cx);
                 }
+                streams.with_rewinds(local, |rewinds, lower| rewinds.on_subscribed(client, &name, lower, net));
             }
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
             Command::Advertise { name, filter } => local.clients.on_advertise(client, request, name, filter, net),
@@ -87,6 +87,9 @@ impl Broker {
             || local.groups.leave_group(client, &name, &mut local.requests, net)
             || streams.durables.detach_consumer(client, &name, &mut streams.journal, net);
         streams.on_unsubscribed(&mut net.cx);
+        if local.clients.postponed.contains_key(&client) && !local.clients.has_subscriptions(client) {
+            streams.with_rewinds(local, |rewinds, lower| rewinds.end(client, lower, net));
+        }
         let reply = if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) };
         net.cx.reply(client, request, reply);
     }
@@ -98,6 +101,7 @@ impl Broker {
         net.interest.drop_waits_of_client(client, &mut net.cx);
         streams.durables.on_client_disconnected(client, &mut streams.journal, net);
         streams.end_replays(client, net);
+        streams.with_rewinds(local, |rewinds, lower| rewinds.end(client, lower, net));
         streams.on_unsubscribed(&mut net.cx);
         streams.cancel_upload_calls(client, net);
         net.cx.delays.forget_client(client);

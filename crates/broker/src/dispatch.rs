@@ -24,9 +24,9 @@ use std::sync::Arc;
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
     pub(super) fn dispatch(&mut self, input: Input) {
-        // A dead link is removed before the due timers run, so that they send nothing on it.
-        let gone = matches!(input, Input::LinkDown { .. });
-        if !gone {
+        // These precede the due timers, which must neither send on a dead link nor deliver past a postponed event.
+        let is_urgent = matches!(input, Input::LinkDown { .. } | Input::Postponed { .. });
+        if !is_urgent {
             self.on_timers();
         }
         match input {
@@ -102,12 +102,14 @@ impl Broker {
                 self.streams.durables.dismiss(&clients, &mut self.streams.journal, &mut self.net)
             }
             Input::Taken(tokens) => self.on_taken(tokens),
+            Input::Postponed { client, events } => self.on_postponed(client, &events),
+            Input::Reading(client) => self.streams.with_rewinds(&mut self.local, |it, _| it.on_reading(client)),
             Input::Idle => self.on_idle(),
             Input::Leaving => self.on_leaving(),
             Input::Stopping => self.on_stopping(),
             Input::Timer => {}
         }
-        if gone {
+        if is_urgent {
             self.on_timers();
         }
         // Most events leave no deferred work.
@@ -116,6 +118,7 @@ impl Broker {
             || self.streams.has_loopback()
             || self.net.cx.reader_memory.has_released()
             || self.streams.durables.has_backfills()
+            || self.streams.has_rewinds_due(&self.net.cx)
             || self.sessions.may_have_work(&self.streams, &self.net.cx)
         {
             self.settle_all();
@@ -227,6 +230,7 @@ impl Broker {
             | Timer::SendAck(..)
             | Timer::RetryReplay(..)
             | Timer::CheckReplays
+            | Timer::ReviewRewinds
             | Timer::SourceUnreachable(..)
             | Timer::RequestFeed(_)
             | Timer::DropReadAhead(..)
@@ -312,6 +316,7 @@ impl Broker {
         self.settle();
         while self.streams.take_loopback(&mut self.local, &mut self.net)
             || self.streams.run_backfills(&mut self.net)
+            || self.streams.run_rewinds(&mut self.local, &mut self.net)
             || self.sessions.run(&mut Layers { streams: &mut self.streams, local: &mut self.local, net: &mut self.net })
             || self.free_released_events()
         {

@@ -1,7 +1,7 @@
 //! The inputs of the core, and the values that inputs and outputs carry.
 
 use crate::{
-    Bound, BrokerId, ClientId, Command, EventFrame, LinkId, Message, Position, Purpose, RequestId, Role, Time,
+    Bound, BrokerId, ClientId, Command, EventFrame, EventId, LinkId, Message, Position, Purpose, RequestId, Role, Time,
 };
 use crate::{DeliveryToken, LinkState, Placement};
 use bytes::Bytes;
@@ -260,6 +260,16 @@ pub enum Input {
     Dismissed(Vec<ClientId>),
     /// Clients have taken the deliveries of these tokens, or the driver has discarded them.
     Taken(Vec<DeliveryToken>),
+    /// A client's full queue has given back all its [durable deliveries](crate::output::Output::FanOutWithAge). The
+    /// broker reads them from the log again, and withholds the later events of their sources until then.
+    Postponed {
+        /// The client.
+        client: ClientId,
+        /// The id and date of each delivery that the client has not got, in the order of the outputs.
+        events: Vec<(EventId, Time)>,
+    },
+    /// A client with postponed events has room, and has taken all that were [rewound](crate::output::Output::Rewound).
+    Reading(ClientId),
     /// Time has passed, typically up to [`Broker::wake_at`](crate::Broker::wake_at).
     Timer,
 }

@@ -8,7 +8,7 @@ use crate::Input;
 use crate::common::PeerFilter;
 use crate::{
     After, ClientId, CloseReason, Delivery, DeliveryToken, EventFrame, EventId, Gap, Handles, LinkId,
-    MatchedSubscriptions, Message, Notice, Position, Reply, RequestId,
+    MatchedSubscriptions, Message, Notice, Position, Reply, RequestId, Time,
 };
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -60,7 +60,7 @@ pub enum Output {
         /// Each client occurs once.
         recipients: Vec<(ClientId, MatchedSubscriptions)>,
     },
-    /// As [`Output::FanOut`], for a durable event whose age is known. It may have a single recipient.
+    /// As [`Output::FanOut`], for a durable event. It may have a single recipient, or none.
     FanOutWithAge {
         /// The event's id.
         id: EventId,
@@ -68,6 +68,22 @@ pub enum Output {
         event: Event,
         /// Each client occurs once.
         recipients: Vec<(ClientId, MatchedSubscriptions)>,
+        /// The time since its publication, as far as this broker knows.
+        age: Duration,
+        /// The event is for the subscriptions that existed at this time. [`Input::Postponed`] needs it.
+        dated: Time,
+    },
+    /// Deliver a [postponed](Input::Postponed) event, before any later [`Output::FanOutWithAge`]. The driver must not
+    /// drop it. Each [`Input::Reading`] permits about 64 KiB of these.
+    Rewound {
+        /// The client.
+        client: ClientId,
+        /// The event's id.
+        id: EventId,
+        /// The event, in a buffer of its own.
+        event: Event,
+        /// The subscriptions that it matches.
+        subscriptions: Arc<[Arc<str>]>,
         /// The time since its publication, as far as this broker knows.
         age: Duration,
     },

@@ -12,15 +12,24 @@ use crate::memory::Untaken;
 use crate::{ClientError, Delivery};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
-use enroute_types::{BrokerId, EventId, MatchedSubscriptions, Receipt, RequestId};
+use enroute_types::{BrokerId, EventId, MatchedSubscriptions, Receipt, RequestId, Time};
 use enroute_wire::ServerFrame;
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
-/// A valid event with its id and any known time of publication, which all recipients share.
-pub type SharedEvent = Arc<(EventId, Event, Option<PublishTime>)>;
+/// A valid event with its id, which all recipients share.
+pub type SharedEvent = Arc<(EventId, Event, Option<Durable>)>;
+
+/// The times of a durable event.
+#[derive(Clone, Copy, Debug)]
+pub struct Durable {
+    /// The time of its publication, if that is known.
+    pub published: Option<PublishTime>,
+    /// The date that the broker needs to postpone it.
+    pub dated: Time,
+}
 
 /// A delivery that is not encoded.
 #[derive(Debug)]
@@ -126,6 +135,7 @@ impl fmt::Debug for DirectInbox {
 }
 
 pub(crate) fn into_delivery(event: SharedEvent, subscriptions: Arc<[Arc<str>]>) -> Arrival {
-    let (id, event, published) = Arc::unwrap_or_clone(event);
-    Arrival { delivery: Delivery { id, event, subscriptions }, published }
+    let (id, event, durable) = Arc::unwrap_or_clone(event);
+    let published = durable.and_then(|it| it.published);
+    Arrival { delivery: Delivery { id, event, subscriptions }, published, is_durable: durable.is_some() }
 }

@@ -12,7 +12,7 @@ use crate::membership::revocations::Revocations;
 use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::queues::long_filters::LongFilters;
-use crate::queues::outbox::Budget;
+use crate::queues::outbox::{Budget, Reporters};
 use crate::security::access::Access;
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
@@ -51,6 +51,7 @@ pub(crate) struct Handles {
     health: Arc<HealthTracker>,
     long_filters: Arc<LongFilters>,
     budget: Arc<Budget>,
+    reporters: Arc<Reporters>,
 }
 
 impl Handles {
@@ -99,6 +100,7 @@ impl Handles {
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),
             budget: Arc::new(shares.map_or_else(Budget::default, |shares| Budget::fixed(shares.client_queues))),
+            reporters: Arc::default(),
         }
     }
 
@@ -119,6 +121,7 @@ impl Handles {
             problems: self.problems.clone(),
             long_filters: self.long_filters.clone(),
             budget: self.budget.clone(),
+            reporters: self.reporters.clone(),
             memory: self.status.memory.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             stopping: self.tasks.stopping.clone(),
@@ -160,6 +163,7 @@ impl Handles {
             status: self.status.clone(),
             long_filters: self.long_filters.clone(),
             budget: self.budget.clone(),
+            reporters: self.reporters.clone(),
             account: self.status.memory.account.clone(),
             max_clients,
             clients: AtomicUsize::new(0),

@@ -441,8 +441,9 @@ class Client(BaseClient):
             since: Replays the stored durable events first: from `"start"`, a duration before now or a datetime, or
                 after an event id or a resume token.
             capacity: The most unread events to buffer. The default is 65,536.
-            when_full: The policy for a full buffer. The default is `"drop_oldest"`. With `"block"`, all subscriptions
-                of the client wait, and the broker applies its `slow_subscriber` policy.
+            when_full: The policy for a full buffer: `"drop_oldest"`, `"drop_newest"` or `"block"`. With `"block"`, all
+                subscriptions of the client wait, and the broker applies its `slow_subscriber` policy. The default
+                blocks if the oldest event is durable, and otherwise drops it.
         """
         return Subscription(self, block(self._subscribe(filter, params, since, capacity, when_full)), plain_message)
 

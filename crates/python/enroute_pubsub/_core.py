@@ -79,7 +79,7 @@ class BaseClient:
         if when_full == "block" and capacity is not None:
             raise error("invalid_argument", 'when_full="block" uses the buffer of the client, so it excludes capacity')
         capacity = _DEFAULT_CAPACITY if capacity is None else count("capacity", capacity)
-        return self._native.subscribe(name, parsed, capacity, when_full or "drop_oldest")
+        return self._native.subscribe(name, parsed, capacity, when_full)
 
     def _shared(
         self,

@@ -278,11 +278,18 @@ impl Client {
         }))
     }
 
-    fn subscribe(&self, name: &str, filter: &Filter, capacity: usize, when_full: &str) -> Result<Operation, Failure> {
+    fn subscribe(
+        &self,
+        name: &str,
+        filter: &Filter,
+        capacity: usize,
+        when_full: Option<&str>,
+    ) -> Result<Operation, Failure> {
         let when_full = match when_full {
-            "drop_oldest" => WhenFull::DropOldest,
-            "drop_newest" => WhenFull::DropNewest,
-            "block" => WhenFull::HoldUp,
+            None => WhenFull::KeepDurable,
+            Some("drop_oldest") => WhenFull::DropOldest,
+            Some("drop_newest") => WhenFull::DropNewest,
+            Some("block") => WhenFull::HoldUp,
             _ => return Err(Failure::invalid("when_full must be drop_oldest, drop_newest or block")),
         };
         let session = self.session()?;

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The limit with which a subscription ends whose queue has dropped a message with QoS 1 or 2.
+pub const QUEUED_MESSAGES: &str = "messages that wait for one client";
+
 /// A client's request, other than a publication. Each gets one [`Reply`].
 ///
 /// A broker refuses a command with an unknown field, so that an option never goes without effect. A new field must
@@ -169,8 +172,9 @@ pub enum Command {
     /// Makes this client's plain subscriptions receive the retained messages that arrive late as copies from other
     /// brokers' maps. A copy has a new id, and can repeat an event. The reply is `Stored`.
     FollowRetained,
-    /// Makes a plain subscription at a leaf receive the MQTT messages with QoS 1 or 2 that it misses during an outage
-    /// of the uplink. Only a client that has sent `FollowRetained` needs it. The reply is `Stored`.
+    /// Makes a plain subscription receive the MQTT messages with QoS 1 or 2 that it misses during an outage of a leaf's
+    /// uplink, or while its queue is full. If the queue has to drop one, the subscription ends with the limit
+    /// [`QUEUED_MESSAGES`]. Only a client that has sent `FollowRetained` needs it. The reply is `Stored`.
     RetrieveMissed {
         /// The subscription.
         name: Arc<str>,

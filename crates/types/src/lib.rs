@@ -28,7 +28,7 @@ mod trace;
 pub use arrays::guard_arrays;
 pub use client::{ConsumerLimits, Delivery, Gap, Home, MemberOptions, Mode, Purpose, Receipt, Refusal};
 pub use close_reason::CloseReason;
-pub use command::Command;
+pub use command::{Command, QUEUED_MESSAGES};
 pub use control_batch::{ControlBatch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};

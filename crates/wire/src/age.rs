@@ -9,6 +9,8 @@
 //! | 2 | `0x81 0x00`, which is not a valid number of names |
 //! | 8 | age in microseconds |
 //!
+//! Every durable event has this frame. If its age is unknown, the id is all zeros, which no event has.
+//!
 //! A durable delivery always has an age. Its highest bit says that the rest is only the measured part of an
 //! unknown age.
 
@@ -31,6 +33,11 @@ pub fn encode_age(id: EventId, age: Duration, out: &mut BytesMut) {
     put_event_id(out, id);
     out.put_slice(&MARKER);
     out.put_u64_le(u64::try_from(age.as_micros()).unwrap_or(u64::MAX));
+}
+
+/// Appends the mark of a durable event whose age is unknown.
+pub fn encode_unknown_age(out: &mut BytesMut) {
+    encode_age(EventId { origin: enroute_types::BrokerId(0), incarnation: 0, sequence: 0 }, Duration::ZERO, out);
 }
 
 /// Reads the age of the delivery that follows, or returns `None` for any other frame.

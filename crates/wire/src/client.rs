@@ -62,7 +62,7 @@ pub(crate) const RECEIPTS_SIZE: usize = 8 + 4 + 4 + 1 + EVENT_ID_SIZE;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SlowSubscriber {
-    /// The oldest waiting delivery is dropped.
+    /// The oldest waiting delivery is dropped. As a broker's default, it postpones durable events instead.
     DropOldest,
     /// The new delivery is dropped.
     DropNewest,

@@ -58,7 +58,7 @@ mod text;
 mod too_old;
 mod versions;
 
-pub use age::{decode_age, encode_age, mark_unknown_age, read_unknown_age};
+pub use age::{decode_age, encode_age, encode_unknown_age, mark_unknown_age, read_unknown_age};
 pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_named_delivery, encode_publish, encode_publish_as,

@@ -42,6 +42,7 @@ impl World {
                 Output::FanOutWithAge { id, recipients, age, .. } => {
                     ages.extend(recipients.iter().map(|(client, _)| stated(*client, *id, *age)));
                 }
+                Output::Rewound { client, id, age, .. } => ages.push(stated(*client, *id, *age)),
                 _ => {}
             }
         }

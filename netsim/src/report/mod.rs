@@ -268,7 +268,7 @@ impl Report {
         let clients = world.clients.iter().enumerate().map(|(number, client)| ClientLine {
             client: client.name.to_string(),
             broker: broker(client.host),
-            dropped: client.dropped,
+            dropped: client.queue.dropped,
             verdict: world.verdict(number),
             delays: world.metrics.latency.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
         });

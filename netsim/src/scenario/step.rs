@@ -133,7 +133,7 @@ pub enum Step {
     },
     /// Reconnects all disconnected clients.
     ConnectAll,
-    /// Makes a client stop reading for a while. Its queue drops the oldest delivery when it is full.
+    /// Makes a client stop reading for a while. Its full queue postpones durable events, and drops the others.
     StallClient {
         /// The client's name.
         client: String,

@@ -139,7 +139,7 @@ impl World {
                         workload.delivered(delivery.id, host);
                     }
                     self.on_request_delivered(client, &delivery);
-                    self.clients[number].read(delivery);
+                    self.clients[number].queue.push(self.now);
                 }
                 None => self.complain(format!("an event was delivered to the closed connection {client:?}")),
             },
@@ -154,6 +154,11 @@ impl World {
                     None => self.on_durable_delivery(client, Attempt { at, tries }, &delivery),
                 }
             }
+            Output::Rewound { client, id, event, subscriptions, .. } => self.on_rewound(
+                host,
+                client,
+                enroute_types::Delivery { id, event: event.as_bytes().clone(), subscriptions },
+            ),
             Output::Token(token) => self.take_later(host, token),
             Output::Answer { client, to, event } => self.on_response(client, to, event),
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),

@@ -444,7 +444,6 @@ impl World {
             SimEvent::Flap { edge, flap } => self.on_flap(edge, flap),
             SimEvent::MemberDone { client, session } => self.on_member_done(client, session),
             SimEvent::ConsumerDone { client, session } => self.on_consumer_done(client, session),
-            SimEvent::ResumeReading { client, stall } => self.on_resume_reading(client, stall),
             SimEvent::Respond { session, to, number } => self.on_respond(session, to, number),
             SimEvent::Disk { host, generation } => self.on_disk(host, generation),
             SimEvent::Retention { host, generation } => self.on_retention_check(host, generation, at),
@@ -580,6 +579,7 @@ impl World {
             handle(core, self.now, &mut outputs);
         }
         self.check_invariants(host);
+        self.postpone_deliveries(&mut outputs);
         self.note_ages(host, &outputs);
         self.resolve_handles(&mut outputs);
         if outputs.iter().any(crate::oracle::bundles::deletes_segment) {

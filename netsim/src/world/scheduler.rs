@@ -45,8 +45,6 @@ pub(crate) enum SimEvent {
     LinkTrusted,
     /// A flapping link is cut or healed.
     Flap { edge: usize, flap: Flap },
-    /// A stalled client resumes reading.
-    ResumeReading { client: usize, stall: u64 },
     /// A group member finishes its oldest event.
     MemberDone { client: usize, session: ClientId },
     /// A consumer of a shared durable subscription finishes its oldest event.

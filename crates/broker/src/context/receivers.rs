@@ -22,6 +22,8 @@ pub(crate) enum Subsystem {
     Intake,
     /// The backfill with this number.
     Backfill(u64),
+    /// The rewind of this client.
+    Rewind(ClientId),
 }
 
 impl Receiver {
@@ -79,6 +81,10 @@ pub(crate) struct Queues {
     pub(crate) intake: Vec<Received>,
     /// The results of all backfills in their common order, each after the number of its backfill.
     pub(crate) backfills: Vec<(u64, Received)>,
+    /// The same for the rewinds, each after its client.
+    pub(crate) rewinds: Vec<(ClientId, Received)>,
+    /// The clients whose postponed events a restore has cut off.
+    pub(crate) abandoned_ranges: Vec<ClientId>,
     /// The numbers of the responses to sessions whose filters have propagated.
     pub(crate) sessions: Vec<u64>,
 }
@@ -88,11 +94,16 @@ impl Queues {
         match to {
             Subsystem::Intake => self.intake.push(received),
             Subsystem::Backfill(number) => self.backfills.push((number, received)),
+            Subsystem::Rewind(client) => self.rewinds.push((client, received)),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let Queues { intake, backfills, sessions } = self;
-        intake.is_empty() && backfills.is_empty() && sessions.is_empty()
+        let Queues { intake, backfills, rewinds, abandoned_ranges, sessions } = self;
+        intake.is_empty()
+            && backfills.is_empty()
+            && rewinds.is_empty()
+            && abandoned_ranges.is_empty()
+            && sessions.is_empty()
     }
 }

@@ -82,6 +82,8 @@ pub(crate) enum Timer {
     RetryReplay(u64),
     /// Replays that wait for something, or have dropped events, are checked.
     CheckReplays,
+    /// The rewinds of slow clients are checked.
+    ReviewRewinds,
     /// A source may have been unreachable for long enough to report a gap.
     SourceUnreachable(Origin),
     /// A leaf broker requests a feed for its changed readers.

@@ -1,11 +1,16 @@
-//! Lets the readers continue that have waited for [memory](crate::common::ReaderMemory).
+//! Lets the readers continue that have waited for [memory](crate::common::ReaderMemory), or for their clients.
 
-use crate::DeliveryToken;
 use crate::broker::Broker;
 use crate::common::ReaderId;
 use crate::streams::Namespace;
+use crate::{ClientId, DeliveryToken, EventId, Time};
 
 impl Broker {
+    pub(super) fn on_postponed(&mut self, client: ClientId, events: &[(EventId, Time)]) {
+        let Broker { net, local, streams, .. } = self;
+        streams.with_rewinds(local, |rewinds, lower| rewinds.on_postponed(client, events, lower, net));
+    }
+
     pub(super) fn on_taken(&mut self, tokens: Vec<DeliveryToken>) {
         let Broker { net, streams, sessions, .. } = self;
         for reader in net.cx.reader_memory.free(tokens) {

@@ -207,7 +207,9 @@ impl Streams {
             }
             Command::RetrieveMissed { name } => {
                 local.clients.retrieve_missed(caller.0, name.clone())?;
-                self.on_subscribed(caller.0, &name, local, &mut net.cx);
+                if net.cx.config.leaf {
+                    self.on_subscribed(caller.0, &name, local, &mut net.cx);
+                }
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
                 Ok(())
             }

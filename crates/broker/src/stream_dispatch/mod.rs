@@ -12,6 +12,7 @@ mod losses;
 mod publish;
 mod reading;
 mod recovery;
+mod rewinds;
 mod stand_in;
 mod statements;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use crate::streams::old_leaves::OldLeaves;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::{Readers, Supply, request_prompt};
 use crate::streams::replay::Replays;
+use crate::streams::rewinds::Rewinds;
 use crate::streams::roster::Roster;
 use crate::streams::signals::send_verdict;
 use crate::streams::sources::{Response, Sources};
@@ -52,6 +54,7 @@ pub(crate) struct Streams {
     roster: Roster,
     replays: Replays,
     reliable_feeds: Replays,
+    rewinds: Rewinds,
     old_leaves: OldLeaves,
     leaf_streams: LeafStreams,
     pub(crate) durables: Durables,
@@ -68,6 +71,7 @@ impl Default for Streams {
             roster: Roster::default(),
             replays: Replays::of(Stream::Durable),
             reliable_feeds: Replays::of(Stream::Reliable),
+            rewinds: Rewinds::default(),
             old_leaves: OldLeaves::default(),
             leaf_streams: LeafStreams::default(),
             durables: Durables::default(),
@@ -167,6 +171,7 @@ impl Streams {
                 self.replays.on_replays_due(base!(self), net);
                 self.reliable_feeds.on_replays_due(base!(self), net)
             }
+            Timer::ReviewRewinds => self.with_rewinds(local, |rewinds, lower| rewinds.review(lower, net)),
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::ReviewForest => self.roster.exchange.review_forest(&self.journal, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),

@@ -162,7 +162,7 @@ impl Streams {
         net.cx.begin_delay(Waiter::Transfers, Inquiry::NETWORK, Position::default());
     }
 
-    fn supply_of_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> Supply {
+    pub(super) fn supply_of_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> Supply {
         match self.replays.relay_progress(key, &net.cx) {
             None => self.replays.supply(key, source, &base!(owned self), net),
             relay => self.leaf_streams.inquiries.supply((source, Stream::Durable), relay, &mut self.pacer, net),
@@ -200,9 +200,9 @@ impl Streams {
         let (awaited, origin) = (origin, (origin.0, Stream::Durable));
         let replays: Vec<Key> = self.replays.replays_of(Namespace::of_client(client)).cloned().collect();
         let consumed = self.durables.consumed_by(client);
-        let mut supply = Supply::Complete;
+        let mut supply = self.supply_of_rewind(client, origin.0, local, net);
         if local.clients.has_subscriptions(client) || replays.is_empty() && consumed.is_empty() {
-            supply = self.supply_of_stream(origin, net);
+            supply = supply.max(self.supply_of_stream(origin, net));
         }
         for key in &replays {
             supply = supply.max(self.supply_of_replay(key, origin.0, net));

@@ -49,6 +49,7 @@
 //! | [`Archive`](archive::Archive) | the copy of the leaves' streams, which the replays hold, and its exchange between hubs |
 //! | [`Roster`](roster::Roster) | the connected leaves, and the exchange of the roster between core brokers |
 //! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves; a second one has the reliable feeds |
+//! | [`Rewinds`](rewinds::Rewinds) | the replays that bring slow clients their postponed events |
 //! | [`OldLeaves`](old_leaves::OldLeaves) | the gaps that a core broker owes to leaves of release 0.1.7 |
 //! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feeds, and the copies that it has seen |
 //! | [`Durables`](crate::durable::Durables) | the [owners](crate::durable#owners) of subscriptions, consumers, sessions, retention and retained messages |
@@ -68,6 +69,7 @@ pub(crate) mod old_leaves;
 pub(crate) mod pacing;
 pub(crate) mod readers;
 pub(crate) mod replay;
+pub(crate) mod rewinds;
 pub(crate) mod roster;
 pub(crate) mod shared;
 pub(crate) mod signals;

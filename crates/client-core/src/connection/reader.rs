@@ -52,8 +52,9 @@ impl ReadBatch {
     /// Adds a delivery, with the age that may have preceded it.
     #[inline(always)]
     fn add(&mut self, delivery: Delivery) {
+        let is_durable = self.announced.is_some();
         let published = self.announced.take().filter(|(id, _)| *id == delivery.id).map(|(_, time)| time);
-        self.deliveries.push(Arrival { delivery, published });
+        self.deliveries.push(Arrival { delivery, published, is_durable });
     }
 }
 
@@ -222,7 +223,8 @@ impl Reader<'_> {
                 ServerFrame::Delivery(delivery) => {
                     batch.add(validate(delivery, self.limits)?);
                     while let Some(delivery) = self.frames.next_delivery(&self.names) {
-                        batch.deliveries.push(Arrival { delivery: validate(delivery, self.limits)?, published: None });
+                        let delivery = validate(delivery, self.limits)?;
+                        batch.deliveries.push(Arrival { delivery, published: None, is_durable: false });
                     }
                 }
                 ServerFrame::Receipts { first, count, receipt } => {

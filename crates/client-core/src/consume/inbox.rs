@@ -20,6 +20,7 @@ pub(crate) struct Arrival {
     pub(crate) delivery: Delivery,
     /// Set if the broker has stated the event's age.
     pub(crate) published: Option<PublishTime>,
+    pub(crate) is_durable: bool,
 }
 
 /// The events that a session has received and the application has not read.
@@ -45,7 +46,7 @@ pub(crate) struct Inbox {
 pub(crate) struct State {
     /// The queues of the subscriptions that have their own stream, by name.
     streams: HashMap<Arc<str>, Arc<SubscriptionQueue>>,
-    /// The number of deliveries in those queues that apply backpressure.
+    /// The number of deliveries in those queues that count against the window.
     held: usize,
     /// The broker's unused credit.
     granted: usize,
@@ -68,8 +69,7 @@ impl Contents<Arrival, State> {
                 is_unclaimed = true;
                 continue;
             };
-            self.state.held += usize::from(queue.applies_backpressure());
-            wakers.extend(queue.push(arrival.clone()));
+            wakers.extend(queue.push(arrival.clone(), &mut self.state.held));
         }
         // Late events of a dropped stream are unclaimed too, and must not fill a mailbox that is never read.
         if is_unclaimed && self.state.has_others {
@@ -218,13 +218,11 @@ impl Inbox {
     pub(crate) fn drop_stream(&self, queue: &Arc<SubscriptionQueue>) -> bool {
         let is_current = self.end_stream(queue, ClientError::disconnected("the subscription is dropped"));
         let discarded = std::mem::take(&mut queue.mailbox.lock().items).len();
-        if queue.applies_backpressure() {
-            self.release(discarded);
-        }
+        self.release(queue.held(discarded));
         is_current
     }
 
-    /// Frees the part of the window that deliveries took in a queue with backpressure.
+    /// Frees the part of the window that deliveries took in a subscription's queue.
     pub(crate) fn release(&self, deliveries: usize) {
         let mut contents = self.mailbox.lock();
         contents.state.held = contents.state.held.saturating_sub(deliveries);
@@ -268,7 +266,7 @@ mod tests {
     fn delivery(sequence: u64) -> Arrival {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence };
         let delivery = Delivery { id, event: Event::builder().build().unwrap(), subscriptions: [].into() };
-        Arrival { delivery, published: None }
+        Arrival { delivery, published: None, is_durable: false }
     }
 
     #[test]

@@ -10,8 +10,11 @@ use std::task::Waker;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenFull {
-    /// Drop the oldest event, and count it.
+    /// Drop the oldest event and count it, unless it is durable. In that case apply backpressure, as [`WhenFull::HoldUp`]
+    /// does, so that the broker postpones the durable events and drops only the others.
     #[default]
+    KeepDurable,
+    /// Drop the oldest event, and count it.
     DropOldest,
     /// Drop the new event, and count it.
     DropNewest,
@@ -42,16 +45,25 @@ impl SubscriptionQueue {
         SubscriptionQueue { name, mailbox: Mailbox::default(), reports_losses, capacity, when_full }
     }
 
-    /// Whether buffered events count against the session's delivery window.
-    pub(crate) fn applies_backpressure(&self) -> bool {
-        self.when_full == WhenFull::HoldUp
+    /// How many events of a buffer with this length count against the session's delivery window.
+    pub(crate) fn held(&self, length: usize) -> usize {
+        if self.when_full == WhenFull::HoldUp { length } else { length.saturating_sub(self.capacity) }
     }
 
-    /// Appends a delivery according to the overflow policy, and returns the reader's waker.
+    /// Appends a delivery according to the overflow policy, and returns the reader's waker. It increments `held` if the
+    /// delivery counts against the window.
     #[must_use]
-    pub(crate) fn push(&self, arrival: Arrival) -> Option<Waker> {
+    pub(crate) fn push(&self, arrival: Arrival, held: &mut usize) -> Option<Waker> {
         let mut contents = self.mailbox.lock();
-        if contents.items.len() >= self.capacity && !self.applies_backpressure() {
+        let is_full = self.held(contents.items.len() + 1) > 0;
+        let keeps_all = match self.when_full {
+            WhenFull::KeepDurable => is_full && contents.items.front().is_some_and(|oldest| oldest.is_durable),
+            WhenFull::DropOldest | WhenFull::DropNewest => false,
+            WhenFull::HoldUp => true,
+        };
+        if keeps_all {
+            *held += 1;
+        } else if is_full {
             contents.state.dropped += 1;
             contents.state.losses.add(Loss::Dropped(1));
             if self.when_full == WhenFull::DropNewest {

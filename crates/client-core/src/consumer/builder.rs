@@ -178,7 +178,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets the overflow policy of a plain consumer. Default: [`WhenFull::DropOldest`].
+    /// Sets the overflow policy of a plain consumer. Default: [`WhenFull::KeepDurable`].
     pub fn when_full(mut self, policy: WhenFull) -> Self {
         self.options.when_full = Some(policy);
         self

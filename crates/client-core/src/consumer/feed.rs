@@ -75,9 +75,10 @@ impl PlainFeed {
         {
             return Poll::Ready(Some(Err(loss)));
         }
+        let is_holding = self.queue.held(contents.items.len()) > 0;
         let next = ready!(contents.poll_recv(waker));
         drop(contents);
-        if has_events && self.queue.applies_backpressure() {
+        if is_holding {
             self.client.inbox().release(1);
         }
         Poll::Ready(next.map(Message::plain).map(Ok))

@@ -32,7 +32,7 @@ pub struct Message {
 
 impl Message {
     #[inline]
-    pub(crate) fn plain(Arrival { delivery, published }: Arrival) -> Message {
+    pub(crate) fn plain(Arrival { delivery, published, .. }: Arrival) -> Message {
         Message { delivery, handle: None, published, has_age: published.is_some() }
     }
 

@@ -17,6 +17,7 @@ use super::wire::Wire;
 use crate::access::{Caller, ended_by_rules};
 use crate::devices::Device;
 use enroute_client_core::{ClientError, SessionEvent};
+use enroute_types::{QUEUED_MESSAGES, Refusal};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -74,6 +75,8 @@ pub(super) struct Connection {
     pub(super) offline_backlog: u64,
     /// The time since which events may have waited for this client, until none is left.
     pub(super) held_up_since: Option<Instant>,
+    /// Whether the client's queue has dropped a message with QoS 1 or 2. MQTT can report that only by disconnecting.
+    pub(super) has_lost_message: bool,
 }
 
 /// The reason why a connection ended.
@@ -141,6 +144,11 @@ impl Connection {
                 return Err(interruption.into());
             }
             self.process_ready().await?;
+            if self.has_lost_message && self.has_delivered_all() {
+                let detail = "the client is too slow, and has lost a message with QoS 1 or 2";
+                tracing::warn!(client = self.software, "disconnecting an MQTT client: {detail}");
+                return Err(Malformed::new(Reason::QuotaExceeded, detail).into());
+            }
             let reads = self.can_read();
             let sends = self.has_room();
             let client = self.feed.client.clone();
@@ -177,7 +185,13 @@ impl Connection {
                     tracing::warn!(client = self.software, "disconnecting an MQTT client: {detail}");
                     return Err(Malformed::new(Reason::QuotaExceeded, detail).into());
                 }
-                error = ended_by_rules(client) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
+                error = ended_by_rules(client) => match error {
+                    ClientError::Refused(Refusal::Limit { what, .. }) if what == QUEUED_MESSAGES => {
+                        self.has_lost_message = true;
+                        self.held_up_since.get_or_insert_with(Instant::now);
+                    }
+                    error => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
+                },
                 interruption = self.session.interrupted() => return Err(interruption.into()),
                 () = revoked.cancelled() => {}
                 () = stopping.cancelled() => {}
@@ -237,6 +251,11 @@ impl Connection {
     /// Returns whether more packets may be read. Not reading applies backpressure to the client.
     fn can_read(&self) -> bool {
         !self.wire.is_backlogged() && !self.incoming.is_full() && self.pending.len() < MAX_PENDING_SUBSCRIBES
+    }
+
+    /// Returns whether no event waits, and the client has acknowledged all messages.
+    fn has_delivered_all(&self) -> bool {
+        self.held_up_since.is_none() && self.outgoing.is_drained() && self.outgoing.in_flight() == 0
     }
 
     fn has_room(&self) -> bool {

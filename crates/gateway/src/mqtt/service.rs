@@ -33,7 +33,6 @@ pub(super) struct Service {
     pub(super) refusals: MqttRefusals,
     /// Whether the broker accepts durable events.
     has_log: bool,
-    pub(super) is_at_leaf: bool,
     pub(super) unconverted: Unconverted,
 }
 
@@ -53,9 +52,8 @@ impl Service {
             }
             Err(error) => return Err(error),
         };
-        let is_at_leaf = app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
         let (stopping, refusals) = (app.stopping(), MqttRefusals::default());
-        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, is_at_leaf, unconverted });
+        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, unconverted });
         spawn_until(stopping.clone(), expiry::apply_limit(Arc::clone(&service)));
         spawn_until(stopping, expiry::run(Arc::clone(&service)));
         Ok(service)

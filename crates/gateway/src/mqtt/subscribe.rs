@@ -220,7 +220,7 @@ impl Connection {
         change.put.extend(session.as_ref().map(|_| subscription.entry()));
         let Some(group) = subscription.selection.group.clone() else {
             let Some(session) = session else {
-                let retrieves = self.service.is_at_leaf && subscription.qos() > QoS::AtMostOnce;
+                let retrieves = subscription.qos() > QoS::AtMostOnce;
                 return Box::pin(async move {
                     let name = number.to_string();
                     // The subscription works even if the broker refuses these two requests.

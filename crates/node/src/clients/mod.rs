@@ -17,7 +17,7 @@ use crate::membership::expiry;
 use crate::membership::revocations::Revocations;
 use crate::queues::batches::MAX_PENDING_BATCHES;
 use crate::queues::long_filters::LongFilters;
-use crate::queues::outbox::{Budget, Outbox, WriteBatch};
+use crate::queues::outbox::{Budget, Outbox, Reporters, WriteBatch};
 use crate::security::access::{Access, Principal, Rights};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
@@ -68,6 +68,7 @@ pub(crate) struct ClientContext {
     /// The number of admitted clients.
     pub(crate) clients: AtomicUsize,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) reporters: Arc<Reporters>,
     pub(crate) account: Arc<Account>,
     /// Held while a status or trace request is being answered.
     pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
@@ -175,8 +176,10 @@ async fn admit<S: AsyncRead + AsyncWrite + Send + Unpin>(
     };
     let bytes = limits.bytes.unwrap_or(config.client_queue_bytes);
     let outbox = Outbox::new(policy, config.client_queue_events, bytes);
-    let outbox = outbox.with_budget(&context.budget);
-    let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
+    let id = context.local.next_client();
+    let postpones = hello.slow_subscriber.is_none() && policy == SlowSubscriber::DropOldest;
+    let outbox = outbox.with_budget(&context.budget).with_reporters(id, &context.reporters, postpones);
+    let entry = Arc::new(ClientEntry::new(id, outbox, peer_id, hello.software.to_string()));
     let span = tracing::info_span!("client", id = entry.id.0);
     let expires = invitation.map(|invitation| invitation.until);
     let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, rights));

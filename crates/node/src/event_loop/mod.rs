@@ -12,6 +12,7 @@ mod outputs;
 mod regions;
 mod rights;
 mod setup;
+mod slow_clients;
 mod stopping;
 mod traffic;
 
@@ -26,7 +27,7 @@ use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
-use crate::queues::outbox::Budget;
+use crate::queues::outbox::{Budget, Reporters};
 use crate::queues::taken::TakenDeliveries;
 use crate::run_clock::{MIN_SUSPEND, RunClock};
 use crate::security::macs::MacKeys;
@@ -71,6 +72,7 @@ pub(crate) struct LoopContext {
     pub(crate) problems: Arc<Problems>,
     pub(crate) long_filters: Arc<LongFilters>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) reporters: Arc<Reporters>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     pub(crate) stopping: CancellationToken,
@@ -156,6 +158,7 @@ impl EventLoop {
             tokio::select! {
                 biased;
                 () = stopping.cancelled(), if self.leaves_until.is_none() => self.begin_leaving(&mut control, &mut traffic),
+                () = self.context.reporters.added() => self.on_reports(),
                 Some(input) = control.recv() => {
                     self.on_control(input);
                     if let Ok(item) = traffic.try_recv() {

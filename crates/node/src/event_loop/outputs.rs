@@ -7,9 +7,9 @@ use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
 use enroute_client_core::consumer::PublishTime;
-use enroute_client_core::in_process::SharedEvent;
+use enroute_client_core::in_process::{Durable, SharedEvent};
 use enroute_client_core::memory::Untaken;
-use enroute_types::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply};
+use enroute_types::{ClientId, EventFrame, LinkId, MatchedSubscriptions, Message, Reply, Time};
 use enroute_wire::{Goodbye, ServerFrame};
 use std::sync::Arc;
 
@@ -37,13 +37,15 @@ impl EventLoop {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
                     self.deliver_to_all(share(*id, event), std::mem::take(recipients));
                 }
-                Output::FanOutWithAge { id, event, recipients, age } => {
+                Output::FanOutWithAge { recipients, .. } if recipients.is_empty() => {}
+                Output::FanOutWithAge { id, event, recipients, age, dated } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
                     let published = now.get_or_insert_with(PublishTime::now).earlier_by(*age);
                     let published = self.broker.knows_age(*id).then_some(published);
                     // The core has already copied a local durable event out of its read buffer.
                     let event = if id.origin == self.context.local.broker { event.clone() } else { event.unshared() };
-                    self.deliver_to_all(Arc::new((*id, event, published)), std::mem::take(recipients));
+                    let durable = Durable { published, dated: *dated };
+                    self.deliver_to_all(Arc::new((*id, event, Some(durable))), std::mem::take(recipients));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -87,7 +89,7 @@ impl EventLoop {
 
     /// Returns a client's outbox, with all earlier deliveries in it.
     #[inline]
-    fn outbox(&mut self, client: ClientId) -> Option<&Outbox> {
+    pub(super) fn outbox(&mut self, client: ClientId) -> Option<&Outbox> {
         let (entry, needs_wake_up) = self.fan_out.settle(client)?;
         if needs_wake_up {
             self.to_wake.push(Endpoint::Client(client));
@@ -160,6 +162,12 @@ impl EventLoop {
                     true => self.deliver(client, |outbox| outbox.deliver_replayed(frame)),
                     false => self.enqueue(client, |outbox| outbox.send_with(frame, untaken)),
                 }
+            }
+            Output::Rewound { client, id, event, subscriptions, age } => {
+                let published = self.broker.knows_age(id).then(|| PublishTime::ago(age));
+                let event = Arc::new((id, event, Some(Durable { published, dated: Time::default() })));
+                let delivery = shared_delivery(event, MatchedSubscriptions::Names(subscriptions));
+                self.enqueue(client, |outbox| outbox.push_rewound(delivery));
             }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),

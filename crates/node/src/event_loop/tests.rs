@@ -49,6 +49,7 @@ fn event_loop_of(core: Config, bound: usize, policy: SlowSubscriber, filter: &st
         problems: Arc::default(),
         long_filters: Arc::default(),
         budget: Arc::default(),
+        reporters: Arc::default(),
         memory: Arc::default(),
         lost_at_shutdown: Arc::default(),
         stopping: CancellationToken::new(),

@@ -192,11 +192,15 @@ impl Backlog {
         while self.exceeds(size, 2) && self.drop_oldest() {
             self.dropped += 1;
         }
+        self.unblock_sources();
+    }
+
+    pub(super) fn unblock_sources(&mut self) {
         self.permits.clear();
     }
 
     /// Drops the oldest event, but keeps its definitions. Returns false if there is none.
-    fn drop_oldest(&mut self) -> bool {
+    pub(super) fn drop_oldest(&mut self) -> bool {
         if self.events.drop_oldest(|frame| keep_definitions(frame, &mut self.definitions)) {
             return true;
         }
@@ -218,6 +222,10 @@ impl Backlog {
             events: (self.max_events / divisor).saturating_sub(events),
             bytes: (self.max_bytes / divisor).saturating_sub(bytes).min(CHUNK_BYTES),
         }
+    }
+
+    pub(super) fn max_events(&self) -> usize {
+        self.max_events
     }
 
     /// Whether an event of `size` bytes would exceed the limits.

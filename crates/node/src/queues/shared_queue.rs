@@ -5,7 +5,9 @@ use bytes::BytesMut;
 use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
 use enroute_filter::Event;
 use enroute_types::{EventId, MatchedSubscriptions};
-use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
+use enroute_wire::{
+    MAX_DELIVERY_NAMES, WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size,
+};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -19,11 +21,12 @@ const SAMPLES: usize = 16;
 pub(crate) struct SharedQueue {
     deliveries: VecDeque<SharedDelivery>,
     bytes: usize,
+    may_have_durable: bool,
 }
 
 impl SharedQueue {
     pub(crate) fn with_capacity(capacity: usize) -> SharedQueue {
-        SharedQueue { deliveries: VecDeque::with_capacity(capacity), bytes: 0 }
+        SharedQueue { deliveries: VecDeque::with_capacity(capacity), ..SharedQueue::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -36,6 +39,10 @@ impl SharedQueue {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) fn may_have_durable(&self) -> bool {
+        self.may_have_durable
     }
 
     /// Estimates the part of [`SharedQueue::bytes`] that takes no memory, because other queues hold the same events.
@@ -69,6 +76,7 @@ impl SharedQueue {
     #[inline(always)]
     pub(crate) fn push(&mut self, delivery: SharedDelivery) {
         self.bytes += delivery.size;
+        self.may_have_durable |= delivery.event.2.is_some();
         self.deliveries.push_back(delivery);
     }
 
@@ -77,6 +85,7 @@ impl SharedQueue {
             *self = newer;
         } else {
             self.bytes += newer.bytes;
+            self.may_have_durable |= newer.may_have_durable;
             self.deliveries.append(&mut newer.deliveries);
         }
     }
@@ -122,6 +131,11 @@ pub(crate) fn shared_delivery(event: SharedEvent, subscriptions: MatchedSubscrip
 #[inline(always)]
 pub(super) fn named_delivery_size(event: &[u8], names: &[Arc<str>]) -> usize {
     DELIVERY_HEADER_BYTES + names.iter().map(|name| 1 + name.len()).sum::<usize>() + event.len()
+}
+
+/// Whether a delivery's names fit into a frame. The writer could no longer drop it.
+pub(super) fn is_encodable(delivery: &SharedDelivery) -> bool {
+    delivery.size <= MAX_DELIVERY_NAMES / 2 || encode_shared(delivery, &mut BytesMut::new()).is_ok()
 }
 
 /// Appends a delivery's frame.

@@ -1,7 +1,9 @@
 //! Subscribers that stop reading.
 
-use crate::support::{client, configured, end_of, event, filter, message, stalled, take, until, within};
-use enroute_node::{Mode, Node, NodeConfig, Notice, Options, SlowSubscriber};
+use crate::support::{
+    client, configured, directory, end_of, event, filter, message, number, stalled, take, until, within,
+};
+use enroute_node::{Client, Mode, Node, NodeConfig, Notice, Options, SlowSubscriber};
 use std::time::Duration;
 
 /// The limit of a client's queue at the broker.
@@ -90,6 +92,60 @@ async fn a_stalled_subscriber_blocks_the_publisher_for_a_limited_time() {
     assert!(status.clients.iter().all(|client| client.waiting <= 2 * QUEUE_EVENTS as u64), "{:?}", status.clients);
 }
 
+/// A broker with a log and short queues, and a client whose window is full after four events.
+async fn with_log(name: &str, slow_subscriber: Option<SlowSubscriber>) -> (Node, Client) {
+    let config = NodeConfig { client_queue_events: QUEUE_EVENTS, ..NodeConfig::default() };
+    let node = Node::builder().config(config).data_dir(directory(name)).start().await.unwrap();
+    let options = Options { delivery_window: 4, slow_subscriber, ..Options::default() };
+    let slow = within("connect", node.client_with(options)).await.unwrap();
+    (node, slow)
+}
+
+async fn publish_all(node: &Node, mode_of: fn(i64) -> Mode) {
+    let publisher = client(node).await;
+    for n in 0..EVENTS {
+        within("publish", publisher.publish_as(mode_of(n), event(n))).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_full_queue_postpones_durable_events_and_drops_only_the_others() {
+    let (node, slow) = with_log("postponing", None).await;
+    // An event that matches both lists them by handle, and the first such event is postponed with their definitions.
+    within("subscribe", slow.subscribe("all", filter("TRUE"))).await.unwrap();
+    within("subscribe", slow.subscribe("late", filter("n >= 6"))).await.unwrap();
+    publish_all(&node, |n| if n % 2 == 0 { Mode::Durable } else { Mode::BestEffort }).await;
+    let (mut durable, mut others) = (Vec::new(), Vec::new());
+    while durable.last() != Some(&(EVENTS - 2)) || others.last() != Some(&(EVENTS - 1)) {
+        let delivery = within("an event", slow.next()).await.unwrap();
+        let n = number(&delivery.event);
+        assert_eq!(delivery.subscriptions.join(" "), if n < 6 { "all" } else { "all late" });
+        if n % 2 == 0 { &mut durable } else { &mut others }.push(n);
+    }
+    assert_eq!(durable, Vec::from_iter((0..EVENTS).step_by(2)));
+    assert!(others.is_sorted() && others.len() <= QUEUE_EVENTS + 4, "{others:?}");
+    assert_eq!(slow.connection().borrow().lost(), EVENTS as u64 / 2 - others.len() as u64);
+}
+
+#[tokio::test]
+async fn a_client_that_names_its_policy_keeps_the_newest_durable_events() {
+    let (node, slow) = with_log("no-postponing", Some(SlowSubscriber::DropOldest)).await;
+    within("subscribe", slow.subscribe("all", filter("TRUE"))).await.unwrap();
+    publish_all(&node, |_| Mode::Durable).await;
+    let newest = EVENTS - QUEUE_EVENTS as i64..EVENTS;
+    assert_eq!(take(&slow, 4 + QUEUE_EVENTS).await, Vec::from_iter((0..4).chain(newest)));
+}
+
+#[tokio::test]
+async fn the_full_buffer_of_a_consumer_keeps_durable_events() {
+    let (node, slow) = with_log("full-buffer", None).await;
+    let mut consumer = within("subscribe", slow.consumer(filter("TRUE")).capacity(3)).await.unwrap();
+    publish_all(&node, |_| Mode::Durable).await;
+    for n in 0..EVENTS {
+        assert_eq!(number(message(&mut consumer).await.event()), n);
+    }
+}
+
 /// The events that are not durable and that a replay receives without an acknowledgement.
 const REPLAY_WINDOW: i64 = 4_096;
 
@@ -100,7 +156,7 @@ async fn a_stalled_replay_follows_the_policy_and_keeps_its_durable_events_in_ord
     let durable = REPLAY_WINDOW + 5;
     for policy in [DropOldest, DropNewest, Disconnect, PushBack] {
         let config = NodeConfig { client_queue_events: QUEUE_EVENTS, ..NodeConfig::default() };
-        let directory = crate::support::directory("stalled-replay");
+        let directory = directory("stalled-replay");
         let node = Node::builder().config(config).data_dir(directory).start().await.unwrap();
         let options = Options { slow_subscriber: Some(policy), reconnect: false, ..Options::default() };
         let (slow, publisher) = (within("connect", node.client_with(options)).await.unwrap(), client(&node).await);

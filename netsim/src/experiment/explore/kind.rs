@@ -3,7 +3,9 @@
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
 use super::replays::replay_schedule;
-use super::schedule::{archive_schedule, backlog_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule};
+use super::schedule::{
+    archive_schedule, backlog_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule, slow_client_schedule,
+};
 use super::slow_links::slow_link_schedule;
 use crate::{Scenario, ScenarioError, Step};
 use std::fmt;
@@ -33,10 +35,12 @@ pub enum ScheduleKind {
     Replays,
     /// Small logs, out of whose segments retention carries the waiting events.
     Backlogs,
+    /// Clients that stall, and get their durable events from the log.
+    SlowClients,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Ordinary,
         Self::General,
         Self::SlowLinks,
@@ -47,6 +51,7 @@ impl ScheduleKind {
         Self::Hubs,
         Self::Replays,
         Self::Backlogs,
+        Self::SlowClients,
     ];
 
     /// The kinds that a seed runs by default, in order.
@@ -58,6 +63,7 @@ impl ScheduleKind {
             Self::Hubs => seed % 16 == 8,
             Self::Replays => seed % 16 == 12,
             Self::Backlogs => seed % 8 == 4,
+            Self::SlowClients => seed % 8 == 6,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -81,6 +87,7 @@ impl ScheduleKind {
             Self::Hubs => hub_schedule(seed),
             Self::Replays => Ok(replay_schedule(seed)),
             Self::Backlogs => backlog_schedule(seed, brokers),
+            Self::SlowClients => slow_client_schedule(seed, brokers),
         }
     }
 
@@ -96,6 +103,7 @@ impl ScheduleKind {
             Self::Hubs => "hubs",
             Self::Replays => "replays",
             Self::Backlogs => "backlogs",
+            Self::SlowClients => "slow-clients",
         }
     }
 }

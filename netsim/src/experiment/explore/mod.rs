@@ -17,6 +17,7 @@ mod requests;
 mod schedule;
 mod shrink;
 mod sites;
+mod slow_clients;
 mod slow_links;
 mod small_logs;
 mod uploads;

@@ -9,6 +9,8 @@ use super::failovers::Failovers;
 use super::hubs::Regions;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
+use super::ordinary::ordinary_schedule;
+use super::slow_clients::with_stalls;
 use super::uploads::Uploads;
 use crate::scenario::Step;
 use crate::{
@@ -38,7 +40,7 @@ const MAX_ARCHIVE_BROKERS: usize = 6;
 /// The most brokers in a schedule with filter sets.
 const MAX_SET_BROKERS: usize = 6;
 
-/// The least share of durable events in a schedule with backlogs.
+/// The least share of durable events in a schedule with backlogs or slow clients.
 const BACKLOG_DURABLE_PERCENT: u32 = 60;
 
 /// The retention time of reliable events.
@@ -84,6 +86,16 @@ pub(super) fn set_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenar
 pub(super) fn backlog_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
     let theme = [Theme::Plain, Theme::Mqtt, Theme::Archives][(seed % 3) as usize];
     Ok(with_budgets(generate_with(seed, brokers.min(MAX_ARCHIVE_BROKERS), theme, BACKLOG_DURABLE_PERCENT)?))
+}
+
+/// Generates a schedule of one of three themes, with many durable events and clients that stall.
+pub(super) fn slow_client_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let with_theme = |theme| generate_with(seed, brokers.min(MAX_ARCHIVE_BROKERS), theme, BACKLOG_DURABLE_PERCENT);
+    Ok(with_stalls(match seed % 3 {
+        0 => with_theme(Theme::Plain)?,
+        1 => with_theme(Theme::Archives)?,
+        _ => ordinary_schedule(seed, brokers),
+    }))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

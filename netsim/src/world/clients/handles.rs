@@ -12,6 +12,7 @@ impl World {
     /// Starts a client's new connection without any handles.
     pub(super) fn negotiate_handles(&mut self, client: usize, session: ClientId) {
         self.clients[client].handles.clear();
+        self.clients[client].queue.reconnect();
         let core = self.hosts[self.clients[client].host].core.as_mut();
         if let Some(core) = core.filter(|_| !session.0.is_multiple_of(NAMES_INTERVAL)) {
             core.use_handles(session);

@@ -12,6 +12,7 @@ mod keys;
 pub(crate) mod probes;
 mod producers;
 mod seek;
+mod stalls;
 mod steady;
 
 use crate::experiment::compare::workload::WorkloadEntry;
@@ -24,10 +25,8 @@ use crate::world::clients::producers::Producer;
 use crate::{Verdict, World};
 use enroute_broker::Input;
 use enroute_filter::{Event, Filter};
-use enroute_types::{
-    ClientId, Command, Delivery, EventId, Mode, Purpose, Refusal, RejectionKind, Reply, RequestId, Time,
-};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_types::{ClientId, Command, EventId, Mode, Purpose, Refusal, RejectionKind, Reply, RequestId, Time};
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,26 +50,9 @@ pub(crate) struct Client {
     pub(crate) consumer: Consumer,
     pub(crate) memberships: Memberships,
     pub(crate) producer: Producer,
-    /// The unread deliveries and their limit, while the client is stalled.
-    unread: Option<(VecDeque<Delivery>, usize)>,
-    /// The number of stalls so far.
-    stalls: u64,
-    /// The deliveries that its full queue has dropped.
-    pub(crate) dropped: u64,
+    pub(crate) queue: stalls::Queue,
     /// Whether a scenario step has disconnected it.
     away: bool,
-}
-
-impl Client {
-    /// Receives a delivery. The full queue of a stalled client drops its oldest entry.
-    pub(crate) fn read(&mut self, delivery: Delivery) {
-        let Some((queue, most)) = &mut self.unread else { return };
-        queue.push_back(delivery);
-        if queue.len() > *most {
-            queue.pop_front();
-            self.dropped += 1;
-        }
-    }
 }
 
 /// The handle of a client's request.
@@ -334,22 +316,6 @@ impl World {
     pub fn connect_all(&mut self) {
         for client in 0..self.clients.len() {
             self.connect(client);
-        }
-    }
-
-    /// Makes a client stop reading for a while. Its queue holds `queue` deliveries and then drops the oldest.
-    pub fn stall_client(&mut self, client: usize, span: Duration, queue: usize) {
-        let stalled = &mut self.clients[client];
-        stalled.stalls += 1;
-        stalled.unread = Some((VecDeque::new(), queue));
-        let stall = stalled.stalls;
-        self.schedule(self.now + span, SimEvent::ResumeReading { client, stall });
-    }
-
-    pub(crate) fn on_resume_reading(&mut self, client: usize, stall: u64) {
-        let client = &mut self.clients[client];
-        if client.stalls == stall {
-            client.unread = None;
         }
     }
 

@@ -19,7 +19,7 @@ use crate::durable::schedule::{Schedule, Task};
 use crate::durable::stores::Stores;
 use crate::envelope::event_id;
 use crate::envelope::{PositionKind, Stream, is_bookmark};
-use crate::journal::{BackfillRange, Journal, LogRecord, OnCommit, expected_time, is_table};
+use crate::journal::{BackfillRange, Journal, LogRecord, OnCommit, is_table};
 use crate::overlay::interest::Network;
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -47,18 +47,7 @@ fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower,
     // A restore may have led the stream back. At a core broker, a verdict can also move it forward without any event.
     let current = lower.readers.cursors().get(&(source, Stream::Durable)).map_or(upto, |it| it.offset());
     let upto = if net.cx.config.leaf { upto.min(current) } else { current };
-    match lower.replays.reach(key, event_id(source, upto), since, lower.readers, lower.sources, net) {
-        Reach::Absent(at) if net.cx.config.leaf => {
-            // A leaf can remember a source that no core broker knows any more.
-            if net.cx.now.since(since) >= expected_time(&net.cx) { Reach::Retired(at) } else { Reach::Absent(at) }
-        }
-        Reach::Absent(at)
-            if lower.journal.is_retired(source) || lower.readers.is_source_retired(source, lower.journal, &net.cx) =>
-        {
-            Reach::Retired(at)
-        }
-        other => other,
-    }
+    lower.replays.reach(key, event_id(source, upto), since, (lower.readers, lower.sources, lower.journal), net)
 }
 
 /// Schedules the next review. Reviews fall on multiples of their interval, so that all backfills share one task.

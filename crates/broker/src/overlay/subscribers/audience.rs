@@ -25,7 +25,7 @@ impl Clients {
         self.external(client).next().is_some()
     }
 
-    fn external(&self, client: ClientId) -> impl Iterator<Item = &Subscription> {
+    pub(super) fn external(&self, client: ClientId) -> impl Iterator<Item = &Subscription> {
         let slots = self.clients.get(&client).into_iter().flat_map(|client| client.subscriptions.slots());
         slots.map(|slot| &self.index[slot]).filter(|it| !is_internal(it))
     }

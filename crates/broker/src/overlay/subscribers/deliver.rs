@@ -93,7 +93,7 @@ impl Clients {
         let before = net.cx.out.len();
         let reached = self.deliver_published_by(id, event, passage, latest, net);
         if passage.stream == Some(Stream::Durable) {
-            self.add_age(id, event, age, &mut net.cx.out[before..]);
+            self.mark_durable(id, event, latest, age, before, &mut net.cx);
         }
         reached
     }
@@ -113,14 +113,27 @@ impl Clients {
         let clients = self.deliver(id, event, latest, &mut net.cx);
         net.cx.counters.delivered += clients as u64;
         if stream == Stream::Durable {
-            self.add_age(id, event, age, &mut net.cx.out[before..]);
+            self.mark_durable(id, event, latest, age, before, &mut net.cx);
         }
         clients
     }
 
-    fn add_age(&self, id: EventId, event: &Event, age: Duration, deliveries: &mut [Output]) {
-        for output in deliveries.iter_mut().filter(|_| self.uses_fan_out) {
-            let recipients = match output {
+    /// Rewrites the deliveries from the output `first` on, and withholds the event from the clients that are behind.
+    fn mark_durable(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        latest: Time,
+        age: Duration,
+        first: usize,
+        cx: &mut Context,
+    ) {
+        if !self.uses_fan_out {
+            return;
+        }
+        let dated = latest.min(cx.now);
+        for output in &mut cx.out[first..] {
+            let mut recipients = match output {
                 Output::FanOut { recipients, .. } => std::mem::take(recipients),
                 Output::Deliver { client, delivery } => {
                     vec![(*client, MatchedSubscriptions::Names(delivery.subscriptions.clone()))]
@@ -130,7 +143,10 @@ impl Clients {
                 }
                 _ => continue,
             };
-            *output = Output::FanOutWithAge { id, event: event.clone(), recipients, age };
+            if !self.postponed.is_empty() {
+                cx.queues.abandoned_ranges.extend(self.withhold(id, dated, &mut recipients, cx.now));
+            }
+            *output = Output::FanOutWithAge { id, event: event.clone(), recipients, age, dated };
         }
     }
 

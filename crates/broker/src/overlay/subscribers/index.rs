@@ -166,6 +166,11 @@ impl SubscriptionIndex {
         None
     }
 
+    /// Makes the next delivery define a subscription's handle again, because its client has not got the definition.
+    pub(super) fn undefine(&mut self, slot: Slot) {
+        self.owners.undefine(slot);
+    }
+
     pub(crate) fn match_batch(&mut self, batch: &mut Batch) {
         // Taking the matcher back would wait for its deferred insertions.
         if batch.events.is_empty() {

@@ -6,11 +6,13 @@ mod index;
 mod insertions;
 mod names;
 mod owners;
+mod postponed;
 mod tracked;
 
 pub(crate) use deliver::{DeliveryCounts, Passage};
 pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
+pub(crate) use postponed::Postponed;
 
 use super::interest::{Interests, Network, Requester};
 use super::routing::part_contains;
@@ -91,6 +93,7 @@ pub(crate) struct Clients {
     pub(crate) index: SubscriptionIndex,
     /// Whether the driver understands [`Output::FanOut`].
     pub(crate) uses_fan_out: bool,
+    pub(crate) postponed: BTreeMap<ClientId, Postponed>,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }
@@ -313,6 +316,7 @@ impl Clients {
         if let Some(old) = replaced.filter(|_| net.cx.config.leaf) {
             self.clients.entry(id).or_default().replaced.entry(name.clone()).or_default().push((old, net.cx.now));
         }
+        self.note_start(id, net.cx.now);
         let filter = Arc::new(filter);
         let roots = self.insert_subscription(id, &name, &filter, net.cx.now, &mut net.interest);
         net.interest.clients_interest_changed(&roots, &mut net.router, &mut net.cx);

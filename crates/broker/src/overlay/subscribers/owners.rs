@@ -334,6 +334,11 @@ impl Owners {
         names.iter().map(|(_, name)| Arc::clone(name)).collect()
     }
 
+    pub(super) fn undefine(&mut self, slot: Slot) {
+        let (block, offset) = locate(slot);
+        self.blocks[block].defined &= !(1 << offset);
+    }
+
     /// Completes the handles from [`Owners::receivers`] with the definitions that their client lacks. This is a step of
     /// its own, because a batch of events is matched on several threads and only the first delivery defines a handle.
     pub(super) fn define(&mut self, handles: &mut Handles) {

@@ -7,7 +7,7 @@
 //! bring its past. The earlier filters keep their starts until the feeds have caught up.
 
 use super::audience::is_internal;
-use super::{Clients, Subscription};
+use super::{ANY_TIME, Clients, Subscription};
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Receiver};
 use crate::envelope::Stream;
@@ -107,6 +107,12 @@ impl Clients {
         let slots = self.index.matches(event);
         let mut kinds = slots.into_iter().filter_map(|slot| self.tracking(self.index.client(slot), &self.index[slot]));
         kinds.any(|kind| kind == Tracking::Native || TRACKED_MESSAGES.matches(event))
+    }
+
+    /// The name of a client's subscription that matches an event, and has asked for missed messages.
+    pub(crate) fn retrieving_match(&mut self, id: ClientId, event: &Event) -> Option<Arc<str>> {
+        let names = self.matching_names(id, event, ANY_TIME);
+        names.into_iter().find(|name| self.clients[&id].retrieving.contains(name))
     }
 
     /// Delivers a copy of a retained message to some subscriptions of the clients that have asked for copies.

@@ -26,6 +26,7 @@ impl Namespace {
             Receiver::Client(client) => client.0,
             Receiver::Internal(Subsystem::Intake) => 0x7e7a << 48,
             Receiver::Internal(Subsystem::Backfill(number)) => u64::MAX - number,
+            Receiver::Internal(Subsystem::Rewind(_)) => 0x7e3d << 48,
         })
     }
 

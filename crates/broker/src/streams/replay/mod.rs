@@ -408,6 +408,8 @@ impl Replays {
                 net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable, age, tries: 0 });
             }
             Receiver::Internal(to) => {
+                let event =
+                    if replay.options.holds_events { replay.hold_copy(key, id, &event, &mut net.cx) } else { event };
                 net.cx.queues.push(to, Received::Event { at, id, event, is_durable: durable, age })
             }
         }

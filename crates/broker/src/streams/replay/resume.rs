@@ -3,7 +3,7 @@
 use super::{Key, Replays};
 use crate::context::Context;
 use crate::envelope::{PositionKind, Stream};
-use crate::journal::Journal;
+use crate::journal::{Journal, expected_time};
 use crate::overlay::interest::Network;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
@@ -32,21 +32,32 @@ impl Replays {
         key: &Key,
         id: EventId,
         since: Time,
-        readers: &Readers,
-        sources: &Sources,
+        (readers, sources, journal): (&Readers, &Sources, &Journal),
         net: &Network,
     ) -> Reach {
-        if let Some(relay) = self.relay_of(key) {
-            return relay.reach(id, since, readers, net);
+        if let Some(relay) = self.relay_of(key).filter(|_| id.origin != net.cx.identity.id) {
+            return match relay.reach(id, since, readers, net) {
+                // A leaf can remember a source that no core broker knows any more.
+                Reach::Absent(at) if net.cx.now.since(since) >= expected_time(&net.cx) => Reach::Retired(at),
+                reach => reach,
+            };
         }
         let progress = self.replays.get(key).and_then(|it| it.sources.get(&id.origin)).copied().unwrap_or_default();
         if progress.is_live || progress.offset >= id.into() && !readers.is_abandoned(id.origin, progress.offset) {
             Reach::Reached
         } else if readers.can_fetch_from(id.origin, sources, net) {
             Reach::Behind
+        } else if journal.is_retired(id.origin) || readers.is_source_retired(id.origin, journal, &net.cx) {
+            Reach::Retired(progress.offset)
         } else {
             Reach::Absent(progress.offset)
         }
+    }
+
+    /// Whether a replay has read the archive beyond an event. It keeps a position only for the events that it wants.
+    pub(crate) fn has_passed_in_archive(&self, key: &Key, id: EventId, journal: &Journal) -> bool {
+        self.replays.get(key).is_some_and(|it| !it.is_scanning() && !it.asks(id.origin, &self.archive))
+            && self.archive.stored_head(id.origin, journal) >= id.into()
     }
 
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last

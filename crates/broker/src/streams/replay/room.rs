@@ -42,6 +42,14 @@ impl Replay {
         self.room = room;
         Bytes::from_owner(held)
     }
+
+    /// The same for an event that may wait for long. It must not keep its read buffer alive, even if nothing counts it.
+    pub(super) fn hold_copy(&mut self, key: &Key, id: EventId, event: &Bytes, cx: &mut Context) -> Bytes {
+        match cx.reader_memory.is_limited() {
+            true => self.hold_for_leaf(key, id, event.clone(), cx),
+            false => Bytes::copy_from_slice(event),
+        }
+    }
 }
 
 impl Replays {

@@ -34,6 +34,7 @@ mod reader_memory;
 mod reliable;
 mod replay;
 mod replay_gaps;
+mod rewinds;
 mod shared;
 mod shared_replays;
 mod skipping;

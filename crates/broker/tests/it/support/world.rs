@@ -75,6 +75,9 @@ pub(crate) struct Inbox {
     pub(crate) tries: Vec<u8>,
     /// The age of each entry of `durable`.
     pub(crate) ages: Vec<Duration>,
+    /// Whether its queue is full, and the durable deliveries that it has therefore not taken.
+    pub(crate) is_full: bool,
+    pub(crate) postponed: Vec<(EventId, Time)>,
     /// The sizes of the reports of dropped events.
     pub(crate) dropped: Vec<u64>,
     /// The number of gaps that had been reported at each `CaughtUp`.
@@ -556,6 +559,19 @@ impl World {
                 self.in_use.insert(id);
             }
             Output::Notice(notice) => self.notices.push((id, notice)),
+            Output::FanOutWithAge { id: event_id, event, recipients, dated, .. } => {
+                for (client, matched) in recipients {
+                    let inbox = self.inboxes.entry((id, client)).or_default();
+                    let MatchedSubscriptions::Names(names) = matched else { panic!("no client uses handles") };
+                    match inbox.is_full {
+                        true => inbox.postponed.push((event_id, dated)),
+                        false => inbox.deliveries.push((event_id, event.clone(), names.to_vec())),
+                    }
+                }
+            }
+            Output::Rewound { client, id: event_id, event, subscriptions, .. } => {
+                self.inboxes.entry((id, client)).or_default().deliveries.push((event_id, event, subscriptions.to_vec()))
+            }
             Output::Dropped { client, events } => self.inboxes.entry((id, client)).or_default().dropped.push(events),
             Output::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
             _ => {}

@@ -4,7 +4,7 @@ use crate::mqtt::feed::{Arrival, Cause};
 use crate::mqtt::lifetime::stated_age;
 use crate::mqtt::shared::with_qos;
 use crate::mqtt::stored::digest;
-use enroute_client_core::consumer::{AckHandle, Consumer, Message};
+use enroute_client_core::consumer::{AckHandle, Consumer, Message, WhenFull};
 use enroute_client_core::{Client, ClientError, Delivery};
 use enroute_filter::{Event, Filter};
 use enroute_types::EventId;
@@ -109,7 +109,8 @@ impl Source {
 
 async fn subscribe(client: &Client, kind: &str, name: &str, filter: Filter) -> Result<Consumer, ClientError> {
     let name = format!("{kind} {:x}", digest(name));
-    client.consumer(filter).name(&name).capacity(MAX_BUFFERED).ignore_losses().await
+    // A session without a connection reads nothing, and must not hold up the others of this client.
+    client.consumer(filter).name(&name).capacity(MAX_BUFFERED).when_full(WhenFull::DropOldest).ignore_losses().await
 }
 
 async fn subscribe_live(

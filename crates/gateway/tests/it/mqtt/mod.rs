@@ -10,5 +10,6 @@ mod messages;
 mod recovery;
 mod rights;
 mod sessions;
+mod slow_clients;
 mod subscriptions;
 mod transports;

@@ -6,6 +6,7 @@
 use super::{Authorized, ClientAuthorizer};
 use crate::channels::event_loop::{ClientRequest, SoleCommand};
 use crate::clients::authorizer::subscriptions::Kind;
+use crate::queues::outbox::Guarantee;
 use crate::security::access::Principal;
 use enroute_filter::Filter;
 use enroute_types::{Attachment, Command, DurableCommand, Purpose, Refusal, Reply, RequestId, Right};
@@ -142,7 +143,14 @@ impl ClientAuthorizer {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.rights.permit.guarded_or_readable()));
             }
-            Command::FollowRetained | Command::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
+            Command::FollowRetained => {
+                self.require(Right::Subscribe)?;
+                self.entry.outbox.note_guarantee(Guarantee::AtMostOnce);
+            }
+            Command::RetrieveMissed { .. } => {
+                self.require(Right::Subscribe)?;
+                self.entry.outbox.note_guarantee(Guarantee::AtLeastOnce);
+            }
             Command::Session { command, .. } => self.authorize_session(command)?,
             Command::ListSessions { .. } | Command::WatchSessions => {
                 self.require(Right::Operate)?;

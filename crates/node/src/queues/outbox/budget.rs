@@ -158,7 +158,7 @@ impl Outbox {
         let droppable = self.holding().memory;
         let state = self.state.lock();
         let uncounted = state.undroppable().filter(|queued| queued.untaken.is_none());
-        droppable + uncounted.filter_map(durable_size).sum::<usize>()
+        droppable + state.postponing.rewound.bytes() + uncounted.filter_map(durable_size).sum::<usize>()
     }
 
     /// Frees the memory of a client that has taken nothing since a call [`STALL_TIMEOUT`] ago. Otherwise it would keep

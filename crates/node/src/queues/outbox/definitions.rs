@@ -24,6 +24,12 @@ impl PendingDefinitions {
         self.0.extend(handles.definitions);
     }
 
+    /// Keeps definitions that are older than these.
+    pub(super) fn keep_earlier(&mut self, mut earlier: PendingDefinitions) {
+        earlier.0.append(&mut self.0);
+        *self = earlier;
+    }
+
     /// Moves the definitions that a delivery needs into it, and some of the others.
     pub(super) fn add_to(&mut self, handles: &mut Handles) {
         if self.0.is_empty() {

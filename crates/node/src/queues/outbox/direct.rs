@@ -77,6 +77,7 @@ fn is_possible(state: &State) -> bool {
     state.inbox.is_some()
         && state.writer.is_some()
         && !finished
+        && !state.postponing.needs_writer()
         && *dropped == state.reported_drops
         && state.replies.len() + shared.len() <= MAX_DELIVERIES
         && shared.bytes() <= CHUNK_BYTES

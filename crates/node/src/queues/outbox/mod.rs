@@ -3,12 +3,15 @@
 mod budget;
 mod definitions;
 mod direct;
+mod postponing;
 mod replays;
 mod replies;
 
 use crate::queues::backlog::{Amount, Backlog, PushOutcome, Queued, Room, WakeUp};
 use crate::queues::frame_queue::CHUNK_BYTES;
-use crate::queues::shared_queue::{SharedQueue, encode_shared, named_delivery_size, share, shared_delivery};
+use crate::queues::shared_queue::{
+    SharedQueue, encode_shared, is_encodable, named_delivery_size, share, shared_delivery,
+};
 use crate::security::access::Permit;
 pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
@@ -21,10 +24,12 @@ use enroute_client_core::memory::Untaken;
 use enroute_filter::{Event, Limits};
 use enroute_types::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
 use enroute_wire::{
-    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ShortText, WireError, encode_age, encode_delivery,
-    encode_handle_delivery, handle_delivery_size,
+    Goodbye, ServerFrame, ShortText, WireError, encode_age, encode_delivery, encode_handle_delivery,
+    encode_unknown_age, handle_delivery_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use postponing::Postponing;
+pub(crate) use postponing::{Guarantee, Report, Reporters};
 use replays::ReplayQueues;
 pub(crate) use replies::Receipts;
 use replies::{QueuedFrame, ReplyQueue};
@@ -58,6 +63,7 @@ struct State {
     deliveries: Backlog,
     replays: ReplayQueues,
     definitions: PendingDefinitions,
+    postponing: Postponing,
     /// The number of deliveries that the client has room for.
     credit: u64,
     /// The bytes of deliveries that it had room for at the last take. Only a narrow window limits them.
@@ -104,8 +110,13 @@ impl WriteBatch {
         let mut now = None;
         // The references are released afterwards, because each atomic operation would wait for the copy before it.
         for delivery in &shared {
-            if let (id, _, Some(published)) = &*delivery.event {
-                encode_age(*id, published.age_at(*now.get_or_insert_with(PublishTime::now)), &mut self.deliveries);
+            match delivery.event.2.map(|durable| durable.published) {
+                Some(Some(published)) => {
+                    let age = published.age_at(*now.get_or_insert_with(PublishTime::now));
+                    encode_age(delivery.event.0, age, &mut self.deliveries);
+                }
+                Some(None) => encode_unknown_age(&mut self.deliveries),
+                None => {}
             }
             encode_shared(delivery, &mut self.deliveries)?;
         }
@@ -129,6 +140,7 @@ impl Outbox {
             deliveries: Backlog::new(policy, max_events, max_bytes),
             replays: ReplayQueues::default(),
             definitions: PendingDefinitions::default(),
+            postponing: Postponing::default(),
             credit: 0,
             room: usize::MAX,
             delivered: 0,
@@ -353,9 +365,14 @@ impl Outbox {
 
     /// Queues deliveries for which there was [room](Outbox::room), and returns the remaining room. Unless it `wakes`
     /// the writer, the caller must.
-    pub(crate) fn append(&self, deliveries: SharedQueue, wakes: bool) -> Room {
+    pub(crate) fn append(&self, mut deliveries: SharedQueue, wakes: bool) -> Room {
         let mut state = self.state.lock();
-        if !state.deliveries.finished {
+        if state.postponing.examines_arrivals() || !state.definitions.is_empty() {
+            // A review of memory has shortened the queue since it stated its room.
+            while let Some(delivery) = deliveries.pop() {
+                let _ = self.put_shared(&mut state, delivery.event, delivery.subscriptions);
+            }
+        } else if !state.deliveries.finished {
             state.deliveries.shared.append(deliveries);
             state.update_total(&self.budget.total);
         }
@@ -384,25 +401,42 @@ impl Outbox {
         self.put_shared(state, share(id, &event), subscriptions)
     }
 
-    fn put_shared(&self, state: &mut State, event: SharedEvent, mut subscriptions: MatchedSubscriptions) -> Queued {
-        if let MatchedSubscriptions::Handles(handles) = &mut subscriptions {
-            state.definitions.add_to(handles);
+    fn put_shared(&self, state: &mut State, event: SharedEvent, subscriptions: MatchedSubscriptions) -> Queued {
+        if state.deliveries.finished {
+            return Queued::NOTHING;
         }
-        let delivery = shared_delivery(event, subscriptions);
+        let mut delivery = shared_delivery(event, subscriptions);
         let size = delivery.size;
-        let mut rejected = Some(delivery);
-        let queued = self.put(state, size, |backlog| {
-            // The names may exceed the limit of a frame, and the writer could no longer drop the delivery.
-            if let Some(huge) = rejected.as_ref().filter(|_| size > MAX_DELIVERY_NAMES / 2) {
-                encode_shared(huge, &mut BytesMut::new())?;
-            }
-            backlog.shared.push(rejected.take().expect("it is queued once"));
-            Ok(())
-        });
-        if let Some(SharedDelivery { subscriptions: MatchedSubscriptions::Handles(handles), .. }) = rejected {
-            state.definitions.keep(*handles);
+        // This comes first, because postponed deliveries can leave definitions that the new one needs.
+        self.apply_limits(state, size);
+        if let MatchedSubscriptions::Handles(handles) = &mut delivery.subscriptions
+            && !state.definitions.is_empty()
+        {
+            state.definitions.add_to(handles);
+            delivery = shared_delivery(delivery.event, delivery.subscriptions);
         }
-        queued
+        let is_postponed = state.postponing.holds_back(&delivery.event);
+        let is_dropped = !is_postponed && (state.postponing.is_ending() || !is_encodable(&delivery));
+        let mut rejected = Some(delivery);
+        let queued = if is_postponed {
+            Queued::NOTHING
+        } else if is_dropped {
+            state.deliveries.drop_new()
+        } else {
+            state.deliveries.put_with(size, |backlog| {
+                backlog.shared.push(rejected.take().expect("it is queued once"));
+                Ok(())
+            })
+        };
+        if let Some(SharedDelivery { event, subscriptions, .. }) = rejected {
+            if !is_postponed {
+                state.postponing.note_drop(&event);
+            }
+            if let MatchedSubscriptions::Handles(handles) = subscriptions {
+                state.definitions.keep(*handles);
+            }
+        }
+        self.conclude_put(state, queued)
     }
 
     /// Queues the delivery that `push` adds. `size` is its approximate length.
@@ -413,7 +447,12 @@ impl Outbox {
             return Queued::NOTHING;
         }
         self.apply_limits(state, size);
-        let mut queued = state.deliveries.put_with(size, push);
+        let queued = state.deliveries.put_with(size, push);
+        self.conclude_put(state, queued)
+    }
+
+    #[inline(always)]
+    fn conclude_put(&self, state: &mut State, mut queued: Queued) -> Queued {
         self.conclude(state, queued);
         if !state.can_deliver() && queued.outcome != PushOutcome::Disconnect {
             // The writer can send nothing now, and new credit or room wakes it.
@@ -477,6 +516,7 @@ impl Outbox {
         let mut state = self.state.lock();
         state.replies = ReplyQueue::default();
         state.deliveries.close();
+        state.postponing = Postponing::default();
         state.discard_replays();
         state.update_total(&self.budget.total);
         self.unlock_and_wake(state);
@@ -496,6 +536,7 @@ impl Outbox {
         state.writer = None;
         direct::prepare_take(&mut state, context.waker());
         state.report_drops();
+        state.report_progress();
         let batch = state.take_batch()?;
         state.after_take(&self.budget.total);
         if batch.is_some() || (state.deliveries.finished && state.goodbye.is_none()) {
@@ -515,7 +556,7 @@ impl Outbox {
 impl State {
     /// Whether an encoded delivery is of use to the client, and would overtake no shared one.
     fn accepts_encoded(&self) -> bool {
-        self.inbox.is_none() && self.deliveries.shared.is_empty()
+        self.inbox.is_none() && self.deliveries.shared.is_empty() && !self.postponing.examines_drops()
     }
 
     fn can_deliver(&self) -> bool {
@@ -558,8 +599,12 @@ impl State {
         }
     }
 
-    /// Drops the oldest events until one of `size` bytes fits. Replays lose theirs while they have most of the queue.
+    /// Postpones the durable events, and then drops the oldest until one of `size` bytes fits. Replays lose theirs while
+    /// they have most of the queue.
     fn make_room(&mut self, size: usize) {
+        if self.deliveries.is_full(size) {
+            self.postpone();
+        }
         while self.deliveries.is_full(size)
             && self.deliveries.queued().bytes > 2 * (self.deliveries.events.bytes() + self.deliveries.shared.bytes())
             && let Some(dropped) = self.replays.drop_oldest()
@@ -567,7 +612,20 @@ impl State {
             self.release_replayed(Amount { events: 1, bytes: dropped });
             self.deliveries.dropped += 1;
         }
-        self.deliveries.make_room(size);
+        while self.deliveries.is_full(size) {
+            if self.postpone() {
+                continue;
+            }
+            if let Some(oldest) = self.deliveries.shared.iter().next().filter(|_| self.deliveries.events.frames() == 0)
+            {
+                self.postponing.note_drop(&oldest.event);
+            }
+            if !self.deliveries.drop_oldest() {
+                break;
+            }
+            self.deliveries.dropped += 1;
+        }
+        self.deliveries.unblock_sources();
     }
 
     fn release_replayed(&mut self, Amount { events, bytes }: Amount) {
@@ -618,13 +676,17 @@ impl State {
             batch.replies.unsplit(std::mem::take(&mut self.deliveries.definitions));
         }
         let credit = usize::try_from(self.credit).unwrap_or(usize::MAX);
-        if let Some(piece) = self.deliveries.take(credit) {
-            self.credit -= piece.frames as u64;
-            self.delivered += piece.frames as u64;
-            batch.deliveries = piece.bytes;
-        }
-        if self.room > 0 {
-            batch.shared = self.take_shared(batch.deliveries.len().max(CHUNK_BYTES.saturating_sub(self.room)));
+        if !self.postponing.rewound.is_empty() {
+            batch.shared = self.take_rewound();
+        } else {
+            if let Some(piece) = self.deliveries.take(credit) {
+                self.credit -= piece.frames as u64;
+                self.delivered += piece.frames as u64;
+                batch.deliveries = piece.bytes;
+            }
+            if self.room > 0 {
+                batch.shared = self.take_shared(batch.deliveries.len().max(CHUNK_BYTES.saturating_sub(self.room)));
+            }
         }
         if batch.is_empty()
             && let Some(goodbye) = self.goodbye.take()
