@@ -18,7 +18,6 @@ mod steady;
 use crate::experiment::compare::workload::WorkloadEntry;
 use crate::oracle::durable::DurableId;
 use crate::oracle::groups::Member;
-use crate::world::SimEvent;
 use crate::world::clients::consumer::{Consumer, DurableRequest};
 use crate::world::clients::groups::Memberships;
 use crate::world::clients::producers::Producer;
@@ -29,7 +28,6 @@ use enroute_types::{ClientId, Command, EventId, Mode, Purpose, Refusal, Rejectio
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A client, across all its connections.
 #[derive(Default)]
@@ -291,7 +289,7 @@ impl World {
         self.end_memberships(client);
         self.oracle.replays.disconnect(client);
         self.clients[client].producer.disconnect();
-        self.clients[client].unread = None;
+        self.clients[client].queue.end_stall();
         Some(session)
     }
 

@@ -34,6 +34,10 @@ impl Queue {
         now < self.stalled_until && self.room == 0
     }
 
+    pub(super) fn end_stall(&mut self) {
+        self.stalled_until = Time::default();
+    }
+
     pub(super) fn reconnect(&mut self) {
         self.postponed.clear();
         self.will_ask = false;
@@ -105,7 +109,12 @@ impl World {
     }
 
     /// Runs an operation at a client's broker after some time, unless the client's connection has ended by then.
-    fn while_connected(&mut self, number: usize, after: Duration, act: impl FnOnce(&mut World, usize) + 'static) {
+    fn while_connected(
+        &mut self,
+        number: usize,
+        after: Duration,
+        act: impl FnOnce(&mut World, usize) + Send + 'static,
+    ) {
         let (host, session) = (self.clients[number].host, self.clients[number].session);
         let checked = move |world: &mut World| {
             if session.is_some() && world.clients[number].session == session {

@@ -1,5 +1,6 @@
 use super::*;
-use enroute_types::{BrokerId, EventId, Receipt};
+use enroute_client_core::in_process::Durable;
+use enroute_types::{BrokerId, EventId, Receipt, Time};
 use enroute_wire::{FrameReader, Traffic};
 use futures::FutureExt;
 use tokio::sync::Semaphore;
@@ -326,7 +327,8 @@ fn an_event_that_waits_for_many_replays_counts_once() {
 #[tokio::test]
 async fn the_age_of_a_plain_delivery_precedes_it() {
     let (event, age) = (Event::builder().build().unwrap(), Duration::from_hours(72));
-    let event = Arc::new((delivery(1).id, event, Some(PublishTime::ago(age))));
+    let event =
+        Arc::new((delivery(1).id, event, Some(Durable { published: Some(PublishTime::ago(age)), dated: Time(0) })));
     let outbox = Outbox::new(SlowSubscriber::DropOldest, 10, 1 << 20);
     outbox.add_credit(1);
     let _ = outbox.deliver_shared(shared_delivery(event.clone(), MatchedSubscriptions::Names([].into())));

@@ -325,6 +325,9 @@ async fn a_silent_member_keeps_the_set_at_format_1() {
         crate::set::plan::update_old_readers(&mut old, &membership, reports);
         old.len()
     };
+    for report in reports.values_mut() {
+        report.reads_bundles = false;
+    }
     let answering = reports.len();
     assert_eq!([count_old(&Default::default()), count_old(&reports)], [0, answering]);
     assert_eq!(count_old(&Default::default()), answering, "an old member stays so while it is down");
