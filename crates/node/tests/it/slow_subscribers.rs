@@ -128,12 +128,18 @@ async fn a_full_queue_postpones_durable_events_and_drops_only_the_others() {
 }
 
 #[tokio::test]
-async fn a_client_that_names_its_policy_keeps_the_newest_durable_events() {
-    let (node, slow) = with_log("no-postponing", Some(SlowSubscriber::DropOldest)).await;
-    within("subscribe", slow.subscribe("all", filter("TRUE"))).await.unwrap();
-    publish_all(&node, |_| Mode::Durable).await;
-    let newest = EVENTS - QUEUE_EVENTS as i64..EVENTS;
-    assert_eq!(take(&slow, 4 + QUEUE_EVENTS).await, Vec::from_iter((0..4).chain(newest)));
+async fn a_client_that_names_its_policy_or_has_qos_0_gets_the_newest_durable_events() {
+    for policy in [Some(SlowSubscriber::DropOldest), None] {
+        let (node, slow) = with_log("no-postponing", policy).await;
+        if policy.is_none() {
+            within("follow", slow.execute(enroute_types::Command::FollowRetained)).await.unwrap();
+        }
+        within("subscribe", slow.subscribe("all", filter("TRUE"))).await.unwrap();
+        publish_all(&node, |_| Mode::Durable).await;
+        let newest = EVENTS - QUEUE_EVENTS as i64..EVENTS;
+        assert_eq!(take(&slow, 4 + QUEUE_EVENTS).await, Vec::from_iter((0..4).chain(newest)));
+        node.shutdown().await;
+    }
 }
 
 #[tokio::test]

@@ -45,6 +45,11 @@ impl ClientAuthorizer {
         }
         let result = if self.is_guarded() { self.authorize(&mut command) } else { Ok(None) };
         let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
+        match command {
+            Command::FollowRetained => self.entry.outbox.note_guarantee(Guarantee::AtMostOnce),
+            Command::RetrieveMissed { .. } => self.entry.outbox.note_guarantee(Guarantee::AtLeastOnce),
+            _ => {}
+        }
         if let Command::ListRevocations { after } = &command {
             let after = after.as_deref().and_then(|after| after.parse().ok());
             let reply = Reply::Revocations(self.context.admission.list_revocations(after, REVOCATIONS_PER_PAGE));
@@ -143,14 +148,7 @@ impl ClientAuthorizer {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.rights.permit.guarded_or_readable()));
             }
-            Command::FollowRetained => {
-                self.require(Right::Subscribe)?;
-                self.entry.outbox.note_guarantee(Guarantee::AtMostOnce);
-            }
-            Command::RetrieveMissed { .. } => {
-                self.require(Right::Subscribe)?;
-                self.entry.outbox.note_guarantee(Guarantee::AtLeastOnce);
-            }
+            Command::FollowRetained | Command::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
             Command::Session { command, .. } => self.authorize_session(command)?,
             Command::ListSessions { .. } | Command::WatchSessions => {
                 self.require(Right::Operate)?;
