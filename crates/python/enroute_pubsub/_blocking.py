@@ -443,7 +443,7 @@ class Client(BaseClient):
             capacity: The most unread events to buffer. The default is 65,536.
             when_full: The policy for a full buffer: `"drop_oldest"`, `"drop_newest"` or `"block"`. With `"block"`, all
                 subscriptions of the client wait, and the broker applies its `slow_subscriber` policy. The default
-                blocks if the oldest event is durable, and otherwise drops it.
+                blocks for durable events, and drops the oldest of the others.
         """
         return Subscription(self, block(self._subscribe(filter, params, since, capacity, when_full)), plain_message)
 

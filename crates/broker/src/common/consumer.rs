@@ -185,6 +185,10 @@ impl Window {
         self.unacknowledged.len()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.unacknowledged.is_empty()
     }

@@ -5,6 +5,7 @@
 //! 3. A range ends when the replay has reached its last event. Nothing beyond that is delivered, so each source keeps its
 //!    order without duplicates.
 //! 4. The replay's gaps and delays go to the client if they concern a range. The rest of a retired source is a gap.
+//! 5. Each rewind holds events in memory, so only a limited number run. If more clients need one, they take turns.
 
 use super::base::Base;
 use super::gaps::{Audience, Cause, report};
@@ -24,18 +25,20 @@ use std::time::Duration;
 const BATCH_BYTES: usize = 64 << 10;
 /// The size that a delivery has besides its event.
 const DELIVERY_BYTES: usize = 64;
-/// The interval at which rewinds notice retired sources and refused relays.
+/// The interval at which rewinds notice retired sources and refused relays, and the shortest turn.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
-/// With more rewinds than this, a review ends those of stalled clients, which hold events in memory.
-const MAX_STALLED: usize = 64;
+const MAX_RUNNING: usize = 256;
 
 /// The client's subscriptions are its interest, and its ranges need no question to any leaf.
-const OPTIONS: ReplayOptions = ReplayOptions { reads_archive: true, holds_events: true, ..ReplayOptions::MINIMAL };
+const OPTIONS: ReplayOptions =
+    ReplayOptions { reads_archive: true, only_durable: true, holds_events: true, ..ReplayOptions::MINIMAL };
 
 /// The rewinds of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Rewinds {
     running: BTreeMap<ClientId, Rewind>,
+    /// The clients that wait for their turn, in order.
+    waiting: VecDeque<ClientId>,
     /// The clients that wait for a batch, each with the bytes that it still has room for.
     room: BTreeMap<ClientId, usize>,
     /// The clients for which something has changed in the current input.
@@ -48,8 +51,7 @@ struct Rewind {
     /// The results of the replay that the client has not got yet.
     results: VecDeque<Received>,
     is_caught_up: bool,
-    /// The time at which its client has last had room.
-    read_at: Time,
+    begun_at: Time,
 }
 
 /// The owners that a rewind uses.
@@ -95,6 +97,7 @@ impl Rewinds {
     pub(crate) fn end(&mut self, client: ClientId, lower: &mut Lower, net: &mut Network) {
         lower.clients.postponed.remove(&client);
         self.room.remove(&client);
+        self.waiting.retain(|waiting| *waiting != client);
         self.stop(client, lower, net);
     }
 
@@ -114,6 +117,7 @@ impl Rewinds {
     #[inline]
     pub(crate) fn has_work(&self, cx: &Context) -> bool {
         !(self.due.is_empty() && cx.queues.rewinds.is_empty() && cx.queues.abandoned_ranges.is_empty())
+            || !self.waiting.is_empty() && self.running.len() < MAX_RUNNING
     }
 
     /// Takes the results of the replays, and serves the clients that have room.
@@ -128,6 +132,11 @@ impl Rewinds {
         for client in std::mem::take(&mut self.due) {
             self.serve(client, lower, net);
         }
+        while self.running.len() < MAX_RUNNING
+            && let Some(client) = self.waiting.pop_front()
+        {
+            self.serve(client, lower, net);
+        }
     }
 
     fn serve(&mut self, client: ClientId, lower: &mut Lower, net: &mut Network) {
@@ -139,8 +148,12 @@ impl Rewinds {
             report(gap, Cause::Loss, Audience::of([client]), &mut net.cx);
         }
         if let Some(room) = self.room.get_mut(&client).filter(|room| **room > 0) {
-            let rewind = self.running.entry(client).or_insert_with(|| Rewind::begin(client, &postponed, lower, net));
-            rewind.deliver(client, &mut postponed, room, lower, net);
+            if self.running.len() < MAX_RUNNING || self.running.contains_key(&client) {
+                let begin = || Rewind::begin(client, &postponed, lower, net);
+                self.running.entry(client).or_insert_with(begin).deliver(client, &mut postponed, room, lower, net);
+            } else if !self.waiting.contains(&client) {
+                self.waiting.push_back(client);
+            }
         }
         if postponed.ranges.is_empty() {
             net.cx.check_delays_soon();
@@ -150,19 +163,22 @@ impl Rewinds {
         }
     }
 
-    /// Looks for what no result of a replay announces.
+    /// Ends turns, and looks for what no result of a replay announces.
     pub(crate) fn review(&mut self, lower: &mut Lower, net: &mut Network) {
-        let has_too_many = self.running.len() > MAX_STALLED;
-        for (client, read_at) in Vec::from_iter(self.running.iter().map(|(client, it)| (*client, it.read_at))) {
+        let mut running = Vec::from_iter(self.running.iter().map(|(client, it)| (it.begun_at, *client)));
+        running.sort_unstable();
+        let successors = self.waiting.len();
+        for (place, (begun_at, client)) in running.into_iter().enumerate() {
             let key = key_of(client);
-            if self.room.get(&client).is_some_and(|room| *room > 0) {
-                if lower.replays.relay_of(&key).is_some_and(Relay::needs_new_request) {
-                    lower.replays.ask_relay_about(&key, [], net);
-                }
-                self.due.insert(client);
-            } else if has_too_many && net.cx.now.since(read_at) >= REVIEW_INTERVAL {
+            if place < successors && net.cx.now.since(begun_at) >= REVIEW_INTERVAL {
                 self.stop(client, lower, net);
+                self.waiting.push_back(client);
+                continue;
             }
+            if lower.replays.relay_of(&key).is_some_and(Relay::needs_new_request) {
+                lower.replays.ask_relay_about(&key, [], net);
+            }
+            self.due.insert(client);
         }
         net.cx.timers.set(Timer::ReviewRewinds, (!self.running.is_empty()).then_some(net.cx.now + REVIEW_INTERVAL));
     }
@@ -189,7 +205,7 @@ impl Rewind {
             lower.replays.on_replay(request, RequestId(0), lower.base, net);
         }
         net.cx.timers.start(Timer::ReviewRewinds, net.cx.now + REVIEW_INTERVAL);
-        Rewind { filter, results: VecDeque::new(), is_caught_up: false, read_at: net.cx.now }
+        Rewind { filter, results: VecDeque::new(), is_caught_up: false, begun_at: net.cx.now }
     }
 
     /// Passes results on while the client has room, and ends the ranges that are complete.
@@ -201,7 +217,6 @@ impl Rewind {
         lower: &mut Lower,
         net: &mut Network,
     ) {
-        self.read_at = net.cx.now;
         let mut taken = None;
         while *room > 0
             && let Some(received) = self.results.pop_front()

@@ -217,8 +217,11 @@ impl Inbox {
     /// Like [`Inbox::end_stream`], and discards the buffered events because the reader is gone.
     pub(crate) fn drop_stream(&self, queue: &Arc<SubscriptionQueue>) -> bool {
         let is_current = self.end_stream(queue, ClientError::disconnected("the subscription is dropped"));
-        let discarded = std::mem::take(&mut queue.mailbox.lock().items).len();
-        self.release(queue.held(discarded));
+        let mut contents = queue.mailbox.lock();
+        contents.items = Default::default();
+        let kept = std::mem::take(&mut contents.state.kept);
+        drop(contents);
+        self.release(queue.held(kept));
         is_current
     }
 

@@ -10,8 +10,8 @@ use std::task::Waker;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenFull {
-    /// Drop the oldest event and count it, unless it is durable. In that case apply backpressure, as [`WhenFull::HoldUp`]
-    /// does, so that the broker postpones the durable events and drops only the others.
+    /// Treat durable events as [`WhenFull::HoldUp`] does once they fill the capacity, so that the broker postpones them.
+    /// The other events have the same capacity, and the oldest of them is dropped and counted.
     #[default]
     KeepDurable,
     /// Drop the oldest event, and count it.
@@ -28,6 +28,8 @@ pub(crate) struct State {
     /// The total number of events that did not fit.
     pub(crate) dropped: u64,
     pub(crate) losses: Losses,
+    /// The number of buffered events that are never dropped.
+    pub(crate) kept: usize,
 }
 
 /// A bounded queue with one reader. It allocates nothing until the first event arrives.
@@ -45,9 +47,13 @@ impl SubscriptionQueue {
         SubscriptionQueue { name, mailbox: Mailbox::default(), reports_losses, capacity, when_full }
     }
 
-    /// How many events of a buffer with this length count against the session's delivery window.
-    pub(crate) fn held(&self, length: usize) -> usize {
-        if self.when_full == WhenFull::HoldUp { length } else { length.saturating_sub(self.capacity) }
+    pub(crate) fn keeps(&self, arrival: &Arrival) -> bool {
+        self.when_full == WhenFull::HoldUp || self.when_full == WhenFull::KeepDurable && arrival.is_durable
+    }
+
+    /// How many of these kept events count against the session's delivery window.
+    pub(crate) fn held(&self, kept: usize) -> usize {
+        if self.when_full == WhenFull::HoldUp { kept } else { kept.saturating_sub(self.capacity) }
     }
 
     /// Appends a delivery according to the overflow policy, and returns the reader's waker. It increments `held` if the
@@ -55,21 +61,17 @@ impl SubscriptionQueue {
     #[must_use]
     pub(crate) fn push(&self, arrival: Arrival, held: &mut usize) -> Option<Waker> {
         let mut contents = self.mailbox.lock();
-        let is_full = self.held(contents.items.len() + 1) > 0;
-        let keeps_all = match self.when_full {
-            WhenFull::KeepDurable => is_full && contents.items.front().is_some_and(|oldest| oldest.is_durable),
-            WhenFull::DropOldest | WhenFull::DropNewest => false,
-            WhenFull::HoldUp => true,
-        };
-        if keeps_all {
-            *held += 1;
-        } else if is_full {
+        if self.keeps(&arrival) {
+            contents.state.kept += 1;
+            *held += usize::from(self.held(contents.state.kept) > 0);
+        } else if contents.items.len() - contents.state.kept >= self.capacity {
             contents.state.dropped += 1;
             contents.state.losses.add(Loss::Dropped(1));
             if self.when_full == WhenFull::DropNewest {
                 return None;
             }
-            contents.items.pop_front();
+            let oldest = contents.items.iter().position(|it| !self.keeps(it))?;
+            contents.items.remove(oldest);
         }
         contents.items.push_back(arrival);
         contents.take_reader()

@@ -75,8 +75,10 @@ impl PlainFeed {
         {
             return Poll::Ready(Some(Err(loss)));
         }
-        let is_holding = self.queue.held(contents.items.len()) > 0;
         let next = ready!(contents.poll_recv(waker));
+        let is_kept = next.as_ref().is_some_and(|arrival| self.queue.keeps(arrival));
+        let is_holding = is_kept && self.queue.held(contents.state.kept) > 0;
+        contents.state.kept -= usize::from(is_kept);
         drop(contents);
         if is_holding {
             self.client.inbox().release(1);

@@ -30,6 +30,8 @@ use tokio::time::{Instant, sleep_until};
 const MAX_PENDING_SUBSCRIBES: usize = 64;
 /// Maximum events that are delivered before the connection's other work gets a turn.
 const MAX_EVENTS_PER_TURN: usize = 4_096;
+/// The time that a client gets for its last messages, once its queue at the broker has lost one and is empty.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout used when keep-alive is disabled.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
@@ -75,8 +77,8 @@ pub(super) struct Connection {
     pub(super) offline_backlog: u64,
     /// The time since which events may have waited for this client, until none is left.
     pub(super) held_up_since: Option<Instant>,
-    /// Whether the client's queue has dropped a message with QoS 1 or 2. MQTT can report that only by disconnecting.
-    pub(super) has_lost_message: bool,
+    /// Set if the client's queue has dropped a message with QoS 1 or 2, which MQTT can report only by disconnecting.
+    pub(super) closes_by: Option<Instant>,
 }
 
 /// The reason why a connection ended.
@@ -144,7 +146,7 @@ impl Connection {
                 return Err(interruption.into());
             }
             self.process_ready().await?;
-            if self.has_lost_message && self.has_delivered_all() {
+            if self.closes_by.is_some_and(|deadline| self.has_delivered_all() || deadline <= Instant::now()) {
                 let detail = "the client is too slow, and has lost a message with QoS 1 or 2";
                 tracing::warn!(client = self.software, "disconnecting an MQTT client: {detail}");
                 return Err(Malformed::new(Reason::QuotaExceeded, detail).into());
@@ -185,9 +187,10 @@ impl Connection {
                     tracing::warn!(client = self.software, "disconnecting an MQTT client: {detail}");
                     return Err(Malformed::new(Reason::QuotaExceeded, detail).into());
                 }
+                () = until(self.closes_by) => {}
                 error = ended_by_rules(client) => match error {
                     ClientError::Refused(Refusal::Limit { what, .. }) if what == QUEUED_MESSAGES => {
-                        self.has_lost_message = true;
+                        self.closes_by = Some(Instant::now() + CLOSING_TIMEOUT);
                         self.held_up_since.get_or_insert_with(Instant::now);
                     }
                     error => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
@@ -317,5 +320,13 @@ impl Connection {
         if let Err(error) = self.wire.put(packet) {
             tracing::debug!(caller = %self.caller, ?error, "a packet exceeds the client's maximum packet size");
         }
+    }
+}
+
+/// Waits for a deadline, if there is one. The timer is boxed, because every connection would otherwise reserve its size.
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => Box::pin(sleep_until(deadline)).await,
+        None => std::future::pending().await,
     }
 }

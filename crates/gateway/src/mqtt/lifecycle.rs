@@ -329,7 +329,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
         since: Instant::now(),
         offline_backlog: state.backlog,
         held_up_since: None,
-        has_lost_message: false,
+        closes_by: None,
     });
     connection.resume(entries.subscriptions, entries.retained).await;
     connection.put(connack.into());

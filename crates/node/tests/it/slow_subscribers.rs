@@ -152,6 +152,21 @@ async fn the_full_buffer_of_a_consumer_keeps_durable_events() {
     }
 }
 
+#[tokio::test]
+async fn an_unread_consumer_with_few_durable_events_holds_up_no_other() {
+    let (node, slow) = with_log("unread-consumer", None).await;
+    let mut unread = within("subscribe", slow.consumer(filter("TRUE")).capacity(3).ignore_losses()).await.unwrap();
+    let mut busy = within("subscribe", slow.consumer(filter("TRUE"))).await.unwrap();
+    for n in 0..EVENTS {
+        let mode = if n < 2 { Mode::Durable } else { Mode::BestEffort };
+        within("publish", slow.publish_as(mode, event(n))).await.unwrap();
+        assert_eq!(number(message(&mut busy).await.event()), n);
+    }
+    for n in (0..2).chain(EVENTS - 3..EVENTS) {
+        assert_eq!(number(message(&mut unread).await.event()), n);
+    }
+}
+
 /// The events that are not durable and that a replay receives without an acknowledgement.
 const REPLAY_WINDOW: i64 = 4_096;
 

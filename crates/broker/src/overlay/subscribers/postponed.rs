@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Up to this many filters of one client are tested one by one. The matcher would also find those of all other clients.
+/// A client's filters are tested one by one up to this number, or to that of all clients, whose matches the matcher would
+/// find too.
 const MAX_TESTED: usize = 16;
 /// The cover of more subscriptions would take too long to compute.
 const MAX_COVERED: usize = 65_536;
@@ -142,7 +143,7 @@ impl Clients {
     /// The sorted names of a client's subscriptions that match an event, and existed at `latest`.
     pub(crate) fn matching_names(&mut self, client: ClientId, event: &Event, latest: Time) -> Vec<Arc<str>> {
         let Some(names) = self.clients.get(&client).map(|it| &it.subscriptions) else { return Vec::new() };
-        let slots = if names.len() <= MAX_TESTED {
+        let slots = if names.len() <= MAX_TESTED.max(self.clients.len()) {
             names.slots().filter(|slot| self.index[*slot].filter.matches(event)).collect()
         } else {
             self.index.matches(event)

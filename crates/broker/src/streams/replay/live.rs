@@ -37,6 +37,7 @@ impl Replays {
         keys.retain(|key| {
             let Some(replay) = self.replays.get(key) else { return false };
             match replay.target {
+                Target::Local(_) if replay.options.only_durable => is_ordered,
                 // A reliable event is not history. The client may have had an earlier one before it reconnected.
                 Target::Local(_) if stream == Some(Stream::Reliable) => {
                     replay.options.takes_earlier_reliable || replay.created <= net.cx.latest_publish_time(age.running)

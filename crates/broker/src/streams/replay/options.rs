@@ -69,7 +69,10 @@ pub(crate) struct ReplayOptions {
     /// Whether its window includes events by their source's running time alone, which no wall clock affects. An
     /// internal receiver then gets that part of an event's age.
     pub(crate) ignores_downtime: bool,
-    /// Whether its events may have to wait for an internal receiver, and so count as a reader's memory.
+    /// Whether it omits the events that no log has.
+    pub(crate) only_durable: bool,
+    /// Whether its events may have to wait for an internal receiver. They then count as a reader's memory, and its window
+    /// is small.
     pub(crate) holds_events: bool,
     /// The age of its receiver at the start, if that waits for an absent source rather than skip its events since then.
     pub(crate) subscribed_for: Option<Duration>,
@@ -90,6 +93,7 @@ impl ReplayOptions {
         expects_members: false,
         doubts_downtime: false,
         ignores_downtime: false,
+        only_durable: false,
         holds_events: false,
         subscribed_for: None,
         pruned_by: None,

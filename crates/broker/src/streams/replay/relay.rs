@@ -448,7 +448,7 @@ impl Replays {
 
     /// Lets the core broker send more, if the client has room and a batch is complete.
     pub(super) fn acknowledge_relay(&mut self, key: &Key, net: &mut Network) {
-        let replay = self.replays.get_mut(key).filter(|replay| replay.window.has_room());
+        let replay = self.replays.get_mut(key).filter(|replay| replay.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
         if let Some(number) = relay.messages.take_ack() {
             relay.active_at = net.cx.now;
@@ -501,7 +501,7 @@ impl Replays {
         match relay.state {
             RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Paused => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
-            RelayState::Running if !replay.window.has_room() => {}
+            RelayState::Running if !replay.has_room() => {}
             _ if !has_path && !expects_path => self.on_relay_unavailable(key, base, net),
             RelayState::Requested if has_path && is_unanswered => {
                 self.on_relay_unavailable(key, base, net);

@@ -12,6 +12,8 @@ use bytes::Bytes;
 
 /// A source gets credit only while the window has room for this many deliveries. Credit lets it exceed the window.
 const ROOM_FOR_CREDIT: usize = 3_096;
+/// The window of a replay that holds its events. A response can exceed it.
+const HELD_BYTES: usize = 256 << 10;
 
 impl Replay {
     fn window_size(&self) -> usize {
@@ -19,7 +21,7 @@ impl Replay {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.window.is_below(self.window_size())
+        self.window.is_below(self.window_size()) && !(self.options.holds_events && self.window.bytes() >= HELD_BYTES)
     }
 
     pub(super) fn grants_credit(&self) -> bool {

@@ -101,7 +101,7 @@ fn postponed_events_arrive_once_and_in_order_and_later_ones_are_live_again() {
 }
 
 #[test]
-fn each_request_brings_one_batch() {
+fn each_request_brings_one_batch_whatever_else_is_published() {
     let mut setup = Setup::at(Place::Core);
     setup.overflow(|it| {
         for x in 1..=10 {
@@ -110,7 +110,46 @@ fn each_request_brings_one_batch() {
         }
         it.world.advance(SECOND);
     });
-    assert_eq!([(); 3].map(|()| setup.read_once().len()), [4, 8, 10]);
+    assert_eq!(setup.read_once().len(), 4);
+    // The ids of these events lie beyond the range, but must not end it.
+    for mode in [Mode::BestEffort, Mode::Reliable] {
+        setup.world.publish_in(mode, setup.source, 100);
+    }
+    setup.world.advance(SECOND);
+    assert_eq!(setup.read_once().len(), 10);
+    assert_eq!(setup.read_once(), [1, 2, 3, 4, 100, 100, 5, 6, 7, 8, 9, 10]);
+}
+
+#[test]
+fn stalled_clients_give_their_turns_to_others() {
+    let Setup { mut world, home, .. } = Setup::at(Place::Source);
+    let clients = 100..400;
+    for client in clients.clone() {
+        world.subscribe(home, client, "a", "x < 0");
+        world.inboxes.entry((home, ClientId(client))).or_default().is_full = true;
+    }
+    for _ in 0..3 {
+        let large = event("x", -1).with_payload(&[0; 40 << 10], &Limits::default()).unwrap();
+        world.publish_as(home, 9, Purpose::Event(Mode::Durable), large);
+    }
+    world.advance(SECOND);
+    for client in clients.clone().map(ClientId) {
+        let events = std::mem::take(&mut world.inboxes.entry((home, client)).or_default().postponed);
+        world.input(home, Input::Postponed { client, events });
+        world.input(home, Input::Reading(client));
+    }
+    let served = |world: &mut World, count| {
+        clients.clone().filter(|client| world.deliveries(home, *client).len() == count).count()
+    };
+    world.advance(SECOND);
+    assert_eq!(served(&mut world, 2), 256);
+    world.advance(30 * SECOND);
+    assert_eq!(served(&mut world, 2), 300);
+    for client in clients.clone().map(ClientId) {
+        world.input(home, Input::Reading(client));
+    }
+    world.advance(SECOND);
+    assert_eq!(served(&mut world, 3), 300);
 }
 
 #[test]
