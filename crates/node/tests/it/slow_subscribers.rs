@@ -154,7 +154,7 @@ async fn the_full_buffer_of_a_consumer_keeps_durable_events() {
 
 #[tokio::test]
 async fn an_unread_consumer_with_few_durable_events_holds_up_no_other() {
-    let (node, slow) = with_log("unread-consumer", None).await;
+    let (_node, slow) = with_log("unread-consumer", None).await;
     let mut unread = within("subscribe", slow.consumer(filter("TRUE")).capacity(3).ignore_losses()).await.unwrap();
     let mut busy = within("subscribe", slow.consumer(filter("TRUE"))).await.unwrap();
     for n in 0..EVENTS {
