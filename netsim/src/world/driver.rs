@@ -186,8 +186,9 @@ impl World {
                         self.oracle.replays.gap(replaying, gap);
                     }
                 }
-                // A replay that finds a source offline is not a loss for the operator.
-                if replaying.is_none() || !gap.is_unreachable() {
+                // A replay or a rewind that finds a source offline is not a loss for the operator.
+                let has_postponed = self.clients.of(client).is_some_and(|it| self.clients[it].queue.has_postponed);
+                if replaying.is_none() && !has_postponed || !gap.is_unreachable() {
                     self.check_gap_is_counted(host, client);
                 }
             }

@@ -17,6 +17,8 @@ pub(crate) struct Queue {
     room: usize,
     /// The durable deliveries of the current connection that the core has yet to get back.
     postponed: Vec<(EventId, Time)>,
+    /// Whether that connection has had any.
+    pub(crate) has_postponed: bool,
     /// Whether the request for the next postponed events is scheduled.
     will_ask: bool,
     /// The deliveries that it has dropped.
@@ -40,6 +42,7 @@ impl Queue {
 
     pub(super) fn reconnect(&mut self) {
         self.postponed.clear();
+        self.has_postponed = false;
         self.will_ask = false;
     }
 }
@@ -71,6 +74,7 @@ impl World {
             client.handles.extend(handles.definitions.iter().cloned());
         }
         client.queue.postponed.push(event);
+        client.queue.has_postponed = true;
         if client.queue.postponed.len() == 1 {
             self.while_connected(number, REPORT_TIME, move |world, host| {
                 let events = std::mem::take(&mut world.clients[number].queue.postponed);
@@ -83,7 +87,7 @@ impl World {
 
     /// Handles a postponed event that the broker has read again.
     pub(crate) fn on_rewound(&mut self, host: usize, session: ClientId, delivery: Delivery) {
-        self.oracle.history.count("postponed event");
+        self.oracle.history.count("postponed events delivered");
         if let Some(client) = self.clients.of(session) {
             // It needs no room in the queue.
             self.clients[client].queue.room += 1;
