@@ -83,8 +83,10 @@ pub(crate) struct Queues {
     pub(crate) backfills: Vec<(u64, Received)>,
     /// The same for the rewinds, each after its client.
     pub(crate) rewinds: Vec<(ClientId, Received)>,
-    /// The clients whose postponed events a restore has cut off.
+    /// The clients whose postponed events a restore may have taken.
     pub(crate) abandoned_ranges: Vec<ClientId>,
+    /// The gaps in durable streams, which may concern postponed events too.
+    pub(crate) durable_gaps: Vec<Gap>,
     /// The numbers of the responses to sessions whose filters have propagated.
     pub(crate) sessions: Vec<u64>,
 }
@@ -98,12 +100,12 @@ impl Queues {
         }
     }
 
+    #[inline]
+    pub(crate) fn has_any_for_rewinds(&self) -> bool {
+        !(self.rewinds.is_empty() && self.abandoned_ranges.is_empty() && self.durable_gaps.is_empty())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        let Queues { intake, backfills, rewinds, abandoned_ranges, sessions } = self;
-        intake.is_empty()
-            && backfills.is_empty()
-            && rewinds.is_empty()
-            && abandoned_ranges.is_empty()
-            && sessions.is_empty()
+        self.intake.is_empty() && self.backfills.is_empty() && self.sessions.is_empty() && !self.has_any_for_rewinds()
     }
 }

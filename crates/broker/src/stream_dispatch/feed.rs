@@ -218,6 +218,7 @@ impl Streams {
         } else if !is_new {
             return;
         }
+        cx.queues.durable_gaps.push(gap);
         let events = self.journal.gap_filter(gap);
         let clients = local.clients.subscribed_by(latest, |filter| events.concerns(filter));
         let mut audience = match after.is_unset() && self.journal.is_only_history(latest, cx) {

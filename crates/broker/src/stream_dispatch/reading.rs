@@ -479,6 +479,7 @@ impl Streams {
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
         let cx = &mut net.cx;
+        cx.queues.durable_gaps.push(gap);
         let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
         self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
         let events = self.journal.gap_filter(gap);

@@ -116,12 +116,16 @@ impl Rewinds {
 
     #[inline]
     pub(crate) fn has_work(&self, cx: &Context) -> bool {
-        !(self.due.is_empty() && cx.queues.rewinds.is_empty() && cx.queues.abandoned_ranges.is_empty())
+        !self.due.is_empty()
+            || cx.queues.has_any_for_rewinds()
             || !self.waiting.is_empty() && self.running.len() < MAX_RUNNING
     }
 
     /// Takes the results of the replays, and serves the clients that have room.
     pub(crate) fn run(&mut self, lower: &mut Lower, net: &mut Network) {
+        for gap in std::mem::take(&mut net.cx.queues.durable_gaps) {
+            lower.clients.note_durable_gap(gap, &mut net.cx);
+        }
         self.due.extend(net.cx.queues.abandoned_ranges.drain(..));
         for (client, received) in std::mem::take(&mut net.cx.queues.rewinds) {
             if let Some(rewind) = self.running.get_mut(&client) {
@@ -150,7 +154,9 @@ impl Rewinds {
         if let Some(room) = self.room.get_mut(&client).filter(|room| **room > 0) {
             if self.running.len() < MAX_RUNNING || self.running.contains_key(&client) {
                 let begin = || Rewind::begin(client, &postponed, lower, net);
-                self.running.entry(client).or_insert_with(begin).deliver(client, &mut postponed, room, lower, net);
+                if !self.running.entry(client).or_insert_with(begin).deliver(client, &mut postponed, room, lower, net) {
+                    self.restart(client, lower, net);
+                }
             } else if !self.waiting.contains(&client) {
                 self.waiting.push_back(client);
             }
@@ -208,7 +214,8 @@ impl Rewind {
         Rewind { filter, results: VecDeque::new(), is_caught_up: false, begun_at: net.cx.now }
     }
 
-    /// Passes results on while the client has room, and ends the ranges that are complete.
+    /// Passes results on while the client has room, and ends the ranges that are complete. Returns false if the replay
+    /// has to start again.
     fn deliver(
         &mut self,
         client: ClientId,
@@ -216,7 +223,7 @@ impl Rewind {
         room: &mut usize,
         lower: &mut Lower,
         net: &mut Network,
-    ) {
+    ) -> bool {
         let mut taken = None;
         while *room > 0
             && let Some(received) = self.results.pop_front()
@@ -235,6 +242,8 @@ impl Rewind {
                         net.cx.out.push(Output::Rewound { client, id, event, subscriptions: names.into(), age });
                     }
                 }
+                // A replay that has chosen to ask a source does not return to the archive, but a new one reads that.
+                Received::Gap(gap, _) if gap.is_unreachable() && is_newly_absent(postponed, gap) => return false,
                 Received::Gap(gap, crossing) => pass_gap(client, postponed, gap, crossing, &mut net.cx),
                 Received::CaughtUp => self.is_caught_up = true,
                 Received::Copy { .. } | Received::Reply => {}
@@ -250,6 +259,7 @@ impl Rewind {
         if let Some(upto) = taken.filter(|_| !postponed.ranges.is_empty()) {
             lower.replays.acknowledge_replay(&key_of(client), upto, lower.base, net);
         }
+        true
     }
 
     /// Whether the replay brings nothing more of a range, whose last event may have expired or lost its subscription.
@@ -282,6 +292,12 @@ fn pass(postponed: &mut Postponed, id: EventId) -> Option<Time> {
         postponed.ranges.remove(&id.origin);
     }
     dated
+}
+
+/// Notes that the source of a range is unreachable. Returns false if an earlier replay has stopped at the same position.
+fn is_newly_absent(postponed: &mut Postponed, gap: Gap) -> bool {
+    let range = postponed.ranges.get_mut(&gap.after.origin);
+    range.is_some_and(|range| range.absent_at.replace(range.after) != Some(range.after))
 }
 
 /// Reports a gap of the replay, as far as it concerns a range. The client gets all others as if it had kept up.

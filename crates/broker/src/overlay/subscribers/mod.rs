@@ -20,7 +20,9 @@ use crate::common::CleanupBudget;
 use crate::context::{Context, Received, Receiver};
 use crate::envelope::uses_reserved_attribute;
 use crate::output::{Output, put};
-use crate::{ClientId, Delivery, EventId, MatchedSubscriptions, Problem, Refusal, Reply, RequestId, Time};
+use crate::{
+    BrokerId, ClientId, Delivery, EventId, MatchedSubscriptions, Position, Problem, Refusal, Reply, RequestId, Time,
+};
 use enroute_collections::{Order, prefetch_all};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
@@ -94,6 +96,8 @@ pub(crate) struct Clients {
     /// Whether the driver understands [`Output::FanOut`].
     pub(crate) uses_fan_out: bool,
     pub(crate) postponed: BTreeMap<ClientId, Postponed>,
+    /// For each source, the start of its last gap that has ended in another run.
+    interrupted_runs: BTreeMap<BrokerId, Position>,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }

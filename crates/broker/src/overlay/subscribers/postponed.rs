@@ -5,7 +5,8 @@
 
 use super::Clients;
 use crate::common::{MAX_COVER_BYTES, cover};
-use crate::envelope::event_id;
+use crate::context::Context;
+use crate::envelope::{event_id, is_same_run};
 use crate::{BrokerId, ClientId, EventId, Gap, MatchedSubscriptions, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ const MAX_COVERED: usize = 65_536;
 #[derive(Debug, Default)]
 pub(crate) struct Postponed {
     pub(crate) ranges: BTreeMap<BrokerId, Range>,
-    /// The ranges that a restore of their source has cut off.
+    /// The ranges whose events a restore of their source may have taken.
     pub(crate) abandoned: Vec<Gap>,
     /// The creation times of the client's subscriptions.
     starts: BTreeSet<Time>,
@@ -36,6 +37,8 @@ pub(crate) struct Range {
     pub(crate) last: Position,
     /// The time at which the last event was postponed.
     pub(crate) extended_at: Time,
+    /// The value of `after` when a replay last found the source unreachable.
+    pub(crate) absent_at: Option<Position>,
     /// From each position on, the events are for the subscriptions that existed at that time. A second reading of an
     /// event could not tell that, because a pause of this machine would count towards its age.
     dates: Vec<(Position, Time)>,
@@ -45,7 +48,7 @@ impl Range {
     fn of(id: EventId, dated: Time, now: Time) -> Range {
         let at = Position::from(id);
         let after = Position { number: at.number.saturating_sub(1), ..at };
-        Range { after, last: at, extended_at: now, dates: vec![(at, dated)] }
+        Range { after, last: at, extended_at: now, absent_at: None, dates: vec![(at, dated)] }
     }
 
     /// The events that the client still lacks.
@@ -88,10 +91,29 @@ impl Clients {
             self.postponed.insert(client, Postponed { starts, ..Postponed::default() });
         }
         let postponed = self.postponed.entry(client).or_default();
+        let mut restored = BTreeSet::new();
         for &(id, dated) in events {
             postponed.add(id, dated, now);
+            let end = self.interrupted_runs.get(&id.origin).filter(|end| is_same_run(**end, id.into()));
+            restored.extend(end.filter(|end| Position::from(id) <= **end).map(|_| id.origin));
         }
+        postponed.abandoned.extend(restored.into_iter().map(|source| postponed.ranges[&source].rest(source)));
         true
+    }
+
+    /// Handles a gap in a durable stream. If it ends in another run, a restore may also have taken the events before it,
+    /// which only the clients that kept up have got. A replay that starts before all of them would not notice that.
+    pub(crate) fn note_durable_gap(&mut self, Gap { after, until }: Gap, cx: &mut Context) {
+        if is_same_run(after.into(), until.into()) {
+            return;
+        }
+        self.interrupted_runs.insert(after.origin, after.into());
+        for (client, postponed) in &mut self.postponed {
+            if let Some(range) = postponed.ranges.get(&after.origin).filter(|it| it.after < after.into()) {
+                postponed.abandoned.push(range.rest(after.origin));
+                cx.queues.abandoned_ranges.push(*client);
+            }
+        }
     }
 
     /// Removes the recipients of a durable event that still lack earlier ones of its source, and extends their ranges.
