@@ -6,26 +6,23 @@ mod direct;
 mod postponing;
 mod replays;
 mod replies;
+mod write_batch;
 
 use crate::queues::backlog::{Amount, Backlog, PushOutcome, Queued, Room, WakeUp};
 use crate::queues::frame_queue::CHUNK_BYTES;
-use crate::queues::shared_queue::{
-    SharedQueue, encode_shared, is_encodable, named_delivery_size, share, shared_delivery,
-};
+use crate::queues::shared_queue::{SharedQueue, is_encodable, named_delivery_size, share, shared_delivery};
 use crate::security::access::Permit;
 pub(crate) use budget::Budget;
 use budget::{GUARANTEED_BYTES, Stall};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use definitions::PendingDefinitions;
 use enroute_client_core::SlowSubscriber;
-use enroute_client_core::consumer::PublishTime;
 use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
 use enroute_client_core::memory::Untaken;
 use enroute_filter::{Event, Limits};
 use enroute_types::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
 use enroute_wire::{
-    Goodbye, ServerFrame, ShortText, WireError, encode_age, encode_delivery, encode_handle_delivery,
-    encode_unknown_age, handle_delivery_size,
+    Goodbye, ServerFrame, ShortText, WireError, encode_delivery, encode_handle_delivery, handle_delivery_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use postponing::Postponing;
@@ -40,6 +37,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
+pub(crate) use write_batch::WriteBatch;
 
 /// The id of requests that the node makes on a client's behalf. Their replies are discarded.
 pub(crate) const INTERNAL_REQUEST: RequestId = RequestId(u64::MAX);
@@ -85,43 +83,6 @@ struct State {
     writer: Option<Waker>,
     /// The inbox of a session in this process. Such a session is its own writer.
     inbox: Option<direct::Target>,
-}
-
-/// The next write to a client.
-#[derive(Debug, Default)]
-pub(crate) struct WriteBatch {
-    /// Replies, or the goodbye.
-    pub(crate) replies: BytesMut,
-    /// The number of requests that these replies answer.
-    pub(crate) answered: usize,
-    pub(crate) deliveries: BytesMut,
-    /// The deliveries that follow the encoded ones.
-    pub(crate) shared: Vec<SharedDelivery>,
-}
-
-impl WriteBatch {
-    fn is_empty(&self) -> bool {
-        self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
-    }
-
-    fn encode_shared(mut self) -> Result<WriteBatch, WireError> {
-        let shared = std::mem::take(&mut self.shared);
-        self.deliveries.reserve(shared.iter().map(|delivery| delivery.size).sum());
-        let mut now = None;
-        // The references are released afterwards, because each atomic operation would wait for the copy before it.
-        for delivery in &shared {
-            match delivery.event.2.map(|durable| durable.published) {
-                Some(Some(published)) => {
-                    let age = published.age_at(*now.get_or_insert_with(PublishTime::now));
-                    encode_age(delivery.event.0, age, &mut self.deliveries);
-                }
-                Some(None) => encode_unknown_age(&mut self.deliveries),
-                None => {}
-            }
-            encode_shared(delivery, &mut self.deliveries)?;
-        }
-        Ok(self)
-    }
 }
 
 /// The counters of an [`Outbox`].

@@ -1,4 +1,5 @@
 use super::*;
+use enroute_client_core::consumer::PublishTime;
 use enroute_client_core::in_process::Durable;
 use enroute_types::{BrokerId, EventId, Receipt, Time};
 use enroute_wire::{FrameReader, Traffic};
