@@ -87,8 +87,8 @@ async fn an_option_without_an_effect_is_refused_with_the_cause() {
 #[tokio::test]
 async fn a_plain_consumer_reports_drops_and_its_end() {
     let (site, client) = start().await;
-    let mut small = client.consumer(all()).capacity(2).await.unwrap();
-    let mut quiet = client.consumer(all()).capacity(2).ignore_losses().await.unwrap();
+    let mut small = client.consumer(all()).capacity(2).when_full(WhenFull::DropOldest).await.unwrap();
+    let mut quiet = client.consumer(all()).capacity(2).when_full(WhenFull::DropOldest).ignore_losses().await.unwrap();
     let mut last = client.consumer("n = 0".parse().unwrap()).await.unwrap();
     site.publish([1, 2, 3, 4, 5, 0]).await;
     expect(&mut last, 0).await;
