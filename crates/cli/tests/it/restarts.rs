@@ -71,10 +71,12 @@ impl Ring {
     }
 }
 
-/// Counts a subscriber's events up to the round's end marker.
-fn count_round(subscriber: &mut Running, round: usize) -> usize {
+/// Counts a subscriber's events up to the round's end marker. That can overtake some if a measured cost changes the
+/// route, so this also waits for those that are still expected.
+fn count_round(subscriber: &mut Running, round: usize, expected: usize) -> usize {
     let closing = format!("{{\"closing\":{round}}}");
-    (0..).take_while(|_| subscriber.line() != closing).count()
+    let before = (0..).take_while(|_| subscriber.line() != closing).count();
+    before + (before..expected).map(|_| subscriber.line()).filter(|line| !line.contains("closing")).count()
 }
 
 #[test]
@@ -104,7 +106,7 @@ fn events_arrive_exactly_once_after_each_restart() {
         write_month(&month, round);
         run(&["pub", "--broker", publisher, &month], "").succeeds();
         for (subscriber, (at, filter, expected)) in subscribers.iter_mut().zip(SUBSCRIPTIONS) {
-            let received = count_round(subscriber, round);
+            let received = count_round(subscriber, round, expected);
             assert_eq!(received, expected, "round {round}, {filter} at {}", NAMES[at]);
         }
     }
