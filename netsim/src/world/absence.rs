@@ -249,7 +249,11 @@ impl World {
                 later.is_some_and(|id| self.hosts[event.host].disk.losses.has(id.into()))
             })
         };
+        // Without an archive, only the source has a client's postponed events.
+        let needs_source = self.clients.of(client).is_some_and(|it| self.clients[it].queue.has_postponed)
+            && !self.hosts.iter().any(|it| it.has_archive);
         if readers.contains(&host)
+            && !(gap.is_unreachable() && needs_source)
             && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation)
             && !has_later_loss()
             && !(gap.is_unreachable()

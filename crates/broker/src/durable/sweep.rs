@@ -235,6 +235,10 @@ impl Sweep {
     pub(super) fn keep_gaps(&self, consumers: &Consumers, journal: &mut Journal, cx: &mut Context) {
         let concerned = self.names();
         for (&at, &gap) in &self.gaps {
+            // A delay can end while the copies are stored.
+            if journal.is_past_delay(gap) {
+                continue;
+            }
             let is_delay = journal.log_history().is_delay(gap);
             // Earlier releases have stored some losses without an end.
             let gap = if gap.is_unreachable() && !is_delay { Gap::dismissed(gap.after) } else { gap };

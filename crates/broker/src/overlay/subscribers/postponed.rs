@@ -67,8 +67,14 @@ impl Postponed {
     fn add(&mut self, id: EventId, dated: Time, now: Time) {
         let at = Position::from(id);
         let Some(range) = self.ranges.get_mut(&id.origin).filter(|range| range.last < at) else {
-            let replaced = self.ranges.insert(id.origin, Range::of(id, dated, now));
-            return self.abandoned.extend(replaced.map(|range| range.rest(id.origin)));
+            let mut new = Range::of(id, dated, now);
+            if let Some(old) = self.ranges.get(&id.origin) {
+                // A restore has led the source back, but may have kept the first events of the range.
+                new.after = new.after.min(old.after);
+                self.abandoned.push(old.rest(id.origin));
+            }
+            self.ranges.insert(id.origin, new);
+            return;
         };
         range.last = at;
         range.extended_at = now;
