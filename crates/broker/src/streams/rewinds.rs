@@ -51,6 +51,8 @@ struct Rewind {
     /// The results of the replay that the client has not got yet.
     results: VecDeque<Received>,
     is_caught_up: bool,
+    /// Whether its ranges are to be compared with the replay's positions, which takes time for each source.
+    is_comparison_due: bool,
     begun_at: Time,
 }
 
@@ -184,6 +186,7 @@ impl Rewinds {
             if lower.replays.relay_of(&key).is_some_and(Relay::needs_new_request) {
                 lower.replays.ask_relay_about(&key, [], net);
             }
+            self.running.entry(client).and_modify(|rewind| rewind.is_comparison_due = true);
             self.due.insert(client);
         }
         net.cx.timers.set(Timer::ReviewRewinds, (!self.running.is_empty()).then_some(net.cx.now + REVIEW_INTERVAL));
@@ -211,7 +214,7 @@ impl Rewind {
             lower.replays.on_replay(request, RequestId(0), lower.base, net);
         }
         net.cx.timers.start(Timer::ReviewRewinds, net.cx.now + REVIEW_INTERVAL);
-        Rewind { filter, results: VecDeque::new(), is_caught_up: false, begun_at: net.cx.now }
+        Rewind { filter, results: VecDeque::new(), is_caught_up: false, is_comparison_due: false, begun_at: net.cx.now }
     }
 
     /// Passes results on while the client has room, and ends the ranges that are complete. Returns false if the replay
@@ -243,14 +246,31 @@ impl Rewind {
                     }
                 }
                 // A replay that has chosen to ask a source does not return to the archive, but a new one reads that.
-                Received::Gap(gap, _) if gap.is_unreachable() && is_newly_absent(postponed, gap) => return false,
+                Received::Gap(gap, _) if gap.is_unreachable() && is_newly_absent(postponed, gap) => {
+                    // One new replay serves all sources that are absent now.
+                    for received in &self.results {
+                        if let Received::Gap(gap, _) = received
+                            && gap.is_unreachable()
+                        {
+                            is_newly_absent(postponed, *gap);
+                        }
+                    }
+                    return false;
+                }
                 Received::Gap(gap, crossing) => pass_gap(client, postponed, gap, crossing, &mut net.cx),
-                Received::CaughtUp => self.is_caught_up = true,
+                Received::CaughtUp => {
+                    self.is_caught_up = true;
+                    self.is_comparison_due = true;
+                }
                 Received::Copy { .. } | Received::Reply => {}
             }
         }
         // The replay's positions include the results that still wait.
-        if self.results.is_empty() && !net.cx.queues.rewinds.iter().any(|(of, _)| *of == client) {
+        if self.is_comparison_due
+            && self.results.is_empty()
+            && !net.cx.queues.rewinds.iter().any(|(of, _)| *of == client)
+        {
+            self.is_comparison_due = false;
             postponed.ranges.retain(|&source, range| {
                 let rest = range.rest(source);
                 !self.is_over(client, rest, range.extended_at, lower, net)
