@@ -126,7 +126,9 @@ impl Rewinds {
     /// Takes the results of the replays, and serves the clients that have room.
     pub(crate) fn run(&mut self, lower: &mut Lower, net: &mut Network) {
         for gap in std::mem::take(&mut net.cx.queues.durable_gaps) {
-            lower.clients.note_durable_gap(gap, &mut net.cx);
+            for (client, rest) in lower.clients.note_durable_gap(gap, &mut net.cx) {
+                report(rest, Cause::Loss, Audience::of([client]), &mut net.cx);
+            }
         }
         self.due.extend(net.cx.queues.abandoned_ranges.drain(..));
         for (client, received) in std::mem::take(&mut net.cx.queues.rewinds) {
@@ -162,6 +164,9 @@ impl Rewinds {
             } else if !self.waiting.contains(&client) {
                 self.waiting.push_back(client);
             }
+        }
+        for rest in postponed.skipped.drain(..) {
+            lower.clients.note_skipped(client, rest);
         }
         if postponed.ranges.is_empty() {
             net.cx.check_delays_soon();
@@ -273,7 +278,9 @@ impl Rewind {
             self.is_comparison_due = false;
             postponed.ranges.retain(|&source, range| {
                 let rest = range.rest(source);
-                !self.is_over(client, rest, range.extended_at, lower, net)
+                let is_over = self.is_over(client, rest, range.extended_at, lower, net);
+                postponed.skipped.extend(is_over.then_some(rest));
+                !is_over
             });
         }
         if let Some(upto) = taken.filter(|_| !postponed.ranges.is_empty()) {
@@ -307,6 +314,7 @@ fn pass(postponed: &mut Postponed, id: EventId) -> Option<Time> {
     let at = Position::from(id);
     let range = postponed.ranges.get_mut(&id.origin).filter(|range| range.after < at)?;
     let dated = (at <= range.last).then(|| range.date_of(at));
+    postponed.skipped.extend(dated.is_none().then(|| range.rest(id.origin)));
     range.after = at;
     if range.last <= at {
         postponed.ranges.remove(&id.origin);

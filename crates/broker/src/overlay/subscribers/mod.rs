@@ -21,7 +21,8 @@ use crate::context::{Context, Received, Receiver};
 use crate::envelope::uses_reserved_attribute;
 use crate::output::{Output, put};
 use crate::{
-    BrokerId, ClientId, Delivery, EventId, MatchedSubscriptions, Position, Problem, Refusal, Reply, RequestId, Time,
+    BrokerId, ClientId, Delivery, EventId, Gap, MatchedSubscriptions, Position, Problem, Refusal, Reply, RequestId,
+    Time,
 };
 use enroute_collections::{Order, prefetch_all};
 use enroute_covering::RootChange;
@@ -47,6 +48,8 @@ struct Client {
     retrieving: BTreeSet<Arc<str>>,
     /// At a leaf, the earlier filters of its subscriptions.
     replaced: BTreeMap<Arc<str>, tracked::Replaced>,
+    /// For each source, the last [postponed] events that no replay has found.
+    skipped: BTreeMap<BrokerId, Gap>,
     /// Whether it receives late copies of retained messages.
     follows_retained: bool,
     /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.

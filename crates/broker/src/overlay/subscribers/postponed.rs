@@ -25,6 +25,8 @@ pub(crate) struct Postponed {
     pub(crate) ranges: BTreeMap<BrokerId, Range>,
     /// The ranges whose events a restore of their source may have taken.
     pub(crate) abandoned: Vec<Gap>,
+    /// The rests of the ranges that have ended without their last events.
+    pub(crate) skipped: Vec<Gap>,
     /// The creation times of the client's subscriptions.
     starts: BTreeSet<Time>,
 }
@@ -109,9 +111,10 @@ impl Clients {
 
     /// Handles a gap in a durable stream. If it ends in another run, a restore may also have taken the events before it,
     /// which only the clients that kept up have got. A replay that starts before all of them would not notice that.
-    pub(crate) fn note_durable_gap(&mut self, Gap { after, until }: Gap, cx: &mut Context) {
-        if is_same_run(after.into(), until.into()) {
-            return;
+    /// Returns the ranges of that run that have already ended without their last events.
+    pub(crate) fn note_durable_gap(&mut self, Gap { after, until }: Gap, cx: &mut Context) -> Vec<(ClientId, Gap)> {
+        if after.incarnation == 0 || is_same_run(after.into(), until.into()) {
+            return Vec::new();
         }
         self.interrupted_runs.insert(after.origin, after.into());
         for (client, postponed) in &mut self.postponed {
@@ -119,6 +122,16 @@ impl Clients {
                 postponed.abandoned.push(range.rest(after.origin));
                 cx.queues.abandoned_ranges.push(*client);
             }
+        }
+        let skipped = self.clients.iter_mut().filter_map(|(id, it)| Some((*id, it.skipped.remove(&after.origin)?)));
+        skipped.filter(|(_, rest)| is_same_run(rest.until.into(), after.into())).collect()
+    }
+
+    /// Remembers a range whose last events a replay has not found. They have expired or lost their subscription, unless
+    /// a gap still shows that a restore has taken them.
+    pub(crate) fn note_skipped(&mut self, client: ClientId, rest: Gap) {
+        if let Some(client) = self.clients.get_mut(&client) {
+            client.skipped.insert(rest.after.origin, rest);
         }
     }
 

@@ -226,3 +226,26 @@ fn the_events_of_a_retired_source_are_a_gap() {
     let is_loss = |gap: &&Gap| !gap.is_unreachable() && gap.until.sequence - gap.after.sequence >= 2;
     assert_eq!(setup.gaps().iter().filter(is_loss).count(), 1, "{:?}", setup.gaps());
 }
+
+#[test]
+fn a_restore_is_a_gap_even_if_the_rewind_learns_of_it_first() {
+    let mut setup = Setup::at(Place::Core);
+    setup.world.await_subscribe(setup.home, SLOW, "b", "x < 0");
+    setup.publish([1]);
+    let entries = setup.world.disks[&setup.source].end().number;
+    let mut postponed = Vec::new();
+    setup.overflow(|it| {
+        it.publish([-1]);
+        postponed.clone_from(&it.inbox().postponed);
+    });
+    // The replay does not find the event, as if the restore had taken it already.
+    setup.world.unsubscribe(setup.home, SLOW, "b");
+    assert_eq!((setup.read_once(), setup.gaps().len()), (vec![1], 0));
+    setup.world.kill(setup.source);
+    let disk = setup.world.disks.get_mut(&setup.source).unwrap();
+    disk.lose_last((disk.end().number - entries) as usize);
+    setup.world.start("source");
+    setup.connect(Place::Core);
+    let [(id, _)] = postponed[..] else { panic!("{postponed:?}") };
+    assert!(setup.gaps().iter().any(|gap| gap.after < id && gap.until == id), "{:?}", setup.gaps());
+}
