@@ -250,8 +250,7 @@ impl World {
             })
         };
         // Without an archive, only the source has a client's postponed events.
-        let needs_source = self.clients.of(client).is_some_and(|it| self.clients[it].queue.has_postponed)
-            && !self.hosts.iter().any(|it| it.has_archive);
+        let needs_source = self.has_postponed(client, gap.after.origin) && !self.hosts.iter().any(|it| it.has_archive);
         if readers.contains(&host)
             && !(gap.is_unreachable() && needs_source)
             && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation)

@@ -187,7 +187,7 @@ impl World {
                     }
                 }
                 // A replay or a rewind that finds a source offline is not a loss for the operator.
-                let has_postponed = self.clients.of(client).is_some_and(|it| self.clients[it].queue.has_postponed);
+                let has_postponed = self.has_postponed(client, gap.after.origin);
                 if replaying.is_none() && !has_postponed || !gap.is_unreachable() {
                     self.check_gap_is_counted(host, client);
                 }

@@ -3,7 +3,8 @@
 use crate::World;
 use enroute_broker::Input;
 use enroute_broker::output::Output;
-use enroute_types::{ClientId, Delivery, EventId, MatchedSubscriptions, Time};
+use enroute_types::{BrokerId, ClientId, Delivery, EventId, MatchedSubscriptions, Time};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time that a report of a queue takes to reach the core.
@@ -17,8 +18,8 @@ pub(crate) struct Queue {
     room: usize,
     /// The durable deliveries of the current connection that the core has yet to get back.
     postponed: Vec<(EventId, Time)>,
-    /// Whether that connection has had any.
-    pub(crate) has_postponed: bool,
+    /// The sources of which that connection has had any.
+    postponed_sources: BTreeSet<BrokerId>,
     /// Whether the request for the next postponed events is scheduled.
     will_ask: bool,
     /// The deliveries that it has dropped.
@@ -42,7 +43,7 @@ impl Queue {
 
     pub(super) fn reconnect(&mut self) {
         self.postponed.clear();
-        self.has_postponed = false;
+        self.postponed_sources.clear();
         self.will_ask = false;
     }
 }
@@ -53,6 +54,11 @@ impl World {
         let queue = &mut self.clients[client].queue;
         queue.stalled_until = self.now + span;
         queue.room = room;
+    }
+
+    /// Whether a connection has had to get events of a source from its log.
+    pub(crate) fn has_postponed(&self, session: ClientId, source: BrokerId) -> bool {
+        self.clients.of(session).is_some_and(|it| self.clients[it].queue.postponed_sources.contains(&source))
     }
 
     /// Takes the durable deliveries of the clients with a full queue out of a broker's outputs.
@@ -74,7 +80,7 @@ impl World {
             client.handles.extend(handles.definitions.iter().cloned());
         }
         client.queue.postponed.push(event);
-        client.queue.has_postponed = true;
+        client.queue.postponed_sources.insert(event.0.origin);
         if client.queue.postponed.len() == 1 {
             self.while_connected(number, REPORT_TIME, move |world, host| {
                 let events = std::mem::take(&mut world.clients[number].queue.postponed);
