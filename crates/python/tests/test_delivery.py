@@ -60,6 +60,13 @@ def test_a_full_buffer_drops_counts_and_warns(client, caplog):
     assert "7 events have been dropped" in caplog.text
 
 
+def test_a_full_buffer_keeps_durable_events(client):
+    small = client.subscribe("TRUE", capacity=3)
+    for n in range(20):
+        client.publish({"n": n}, durable=True)
+    assert (numbers(small, 20), small.dropped) == (list(range(20)), 0)
+
+
 def test_failures_of_queued_events_are_raised_once():
     with enroute.node() as node:
         node.publish_nowait({"n": 1}, durable=True)
