@@ -192,7 +192,9 @@ async fn consume<S: Source>(
         limit.stored(received_count, began.elapsed());
         // Only another message's success tells a forbidden message from a mistake in the bridge's right.
         if count == 0 || unstored.len() < count {
-            for it in &unstored {
+            // The right may have been corrected between a message's refusal and that success.
+            let again = unstored.into_iter().filter_map(|it| convert(it.message, route, unseen)).collect();
+            for it in store(again, route, &progress).await? {
                 route.log(format_args!("error: {}; skipped it", it.failure));
             }
             match source.acknowledge().await {
