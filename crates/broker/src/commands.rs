@@ -105,7 +105,7 @@ impl Broker {
         streams.on_unsubscribed(&mut net.cx);
         streams.cancel_upload_calls(client, net);
         net.cx.delays.forget_client(client);
-        local.groups.leave_groups(client, &mut local.requests, net);
+        local.groups.leave_groups(&[client], &mut local.requests, net);
         if local.clients.remove_client(client, net) {
             self.collect_garbage();
         }

@@ -99,7 +99,8 @@ impl Broker {
             }
             Input::DiskRoom { bytes } => self.streams.on_disk_room(bytes, &mut self.net),
             Input::Dismissed(clients) => {
-                self.streams.durables.dismiss(&clients, &mut self.streams.journal, &mut self.net)
+                self.streams.durables.dismiss(&clients, &mut self.streams.journal, &mut self.net);
+                self.local.groups.leave_groups(&clients, &mut self.local.requests, &mut self.net);
             }
             Input::Taken(tokens) => self.on_taken(tokens),
             Input::Postponed { client, events } => self.on_postponed(client, &events),

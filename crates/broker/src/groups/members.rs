@@ -190,19 +190,24 @@ impl Groups {
         is_member
     }
 
-    /// Removes a disconnected client from all groups. Its unacknowledged events count as lost, because it may have
-    /// processed them.
-    pub(crate) fn leave_groups(&mut self, client: ClientId, requests: &mut Requests, net: &mut Network) {
-        let consumer = Consumer::Client(client);
-        let is_member =
-            |(name, group): (&Arc<str>, &Group)| group.members.contains_key(&consumer).then(|| name.clone());
-        let names: Vec<Arc<str>> = self.local.iter().filter_map(is_member).collect();
-        for name in names {
-            let lost = self.remove_member(&name, consumer, net);
-            net.cx.counters.lost_with_member += lost.len() as u64;
-            for (_, assignment) in lost {
-                self.settle_inbound(consumer, &assignment.ticket(), requests, net);
+    /// Removes disconnected clients from all groups, so that none of them gets the events that wait. Their
+    /// unacknowledged events count as lost, because they may have processed them.
+    pub(crate) fn leave_groups(&mut self, clients: &[ClientId], requests: &mut Requests, net: &mut Network) {
+        let mut changed = BTreeSet::new();
+        let mut lost = Vec::new();
+        for consumer in clients.iter().copied().map(Consumer::Client) {
+            let is_member =
+                |(name, group): (&Arc<str>, &Group)| group.members.contains_key(&consumer).then(|| name.clone());
+            for name in self.local.iter().filter_map(is_member).collect::<Vec<_>>() {
+                lost.extend(self.remove_member(&name, consumer, net).into_iter().map(|(_, held)| (consumer, held)));
+                changed.insert(name);
             }
+        }
+        net.cx.counters.lost_with_member += lost.len() as u64;
+        for (consumer, assignment) in lost {
+            self.settle_inbound(consumer, &assignment.ticket(), requests, net);
+        }
+        for name in changed {
             self.remove_group_if_empty(&name, requests, net);
             self.rebalance(&name, requests, net);
         }

@@ -174,7 +174,7 @@ mod tests {
             let n = random.below(3) as i64;
             match random.below(16) {
                 0 => {
-                    groups.leave_groups(client, &mut requests, &mut net);
+                    groups.leave_groups(&[client], &mut requests, &mut net);
                     models.remove(&client.0);
                 }
                 1..3 => {
@@ -205,7 +205,7 @@ mod tests {
                 }
             }
         }
-        (0..20).for_each(|client| groups.leave_groups(ClientId(client), &mut requests, &mut net));
+        groups.leave_groups(&Vec::from_iter((0..20).map(ClientId)), &mut requests, &mut net);
         assert!(groups.deliveries > 1_000 && groups.index.is_empty() && groups.local.is_empty());
     }
 
@@ -239,7 +239,7 @@ mod tests {
         let (mut groups, mut requests, mut net) = busy_group();
         groups.leave_group(ClientId(1), &"jobs".into(), &mut requests, &mut net);
         assert_eq!((groups.status()[0].waiting, net.cx.counters.lost_with_member), (2, 0));
-        groups.leave_groups(ClientId(2), &mut requests, &mut net);
+        groups.leave_groups(&[ClientId(2)], &mut requests, &mut net);
         assert_eq!(net.cx.counters.lost_with_member, 1);
     }
 }
