@@ -194,6 +194,9 @@ impl Durables {
             return Ok(());
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);
-        Err(RejectionKind::AlreadyExists.refusal(message))
+        // The caller goes on to use the subscription, which a crash must not undo.
+        let reply = Reply::Refused(RejectionKind::AlreadyExists.refusal(message));
+        self.when_stored(OnCommit::Reply(caller.client, caller.request, reply), lower, net);
+        Ok(())
     }
 }
