@@ -203,6 +203,8 @@ fn remove_log(steps: &mut Vec<Step>, name: &str) {
                 *from_start = false;
                 plain_readers.push(reader.clone());
             }
+            // `history_age` is also the time for which a broker expects an absent source.
+            Step::SetRetention { segments: None, disk_segments: None, .. } => {}
             // Without a stored incarnation, a clock that goes back would repeat an earlier one.
             Step::SetClock { .. }
             | Step::SetArchive { .. }
