@@ -120,6 +120,10 @@ fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
     ok(&broker, &["durable", "redeliver", "jobs"]);
     let input: Value = serde_json::from_str(&ok(&broker, &exec("cat"))).unwrap();
     assert!(input["attributes"]["n"] == 1 && input["id"].is_string(), "{input}");
+    store(&broker, 2..=2);
+    fails(&broker, &exec("false"), "the program failed for 1 event");
+    let deleted = broker.run(&["durable", "delete", "jobs"], "").succeeds().stderr;
+    assert!(deleted.contains("deleted 'jobs'") && deleted.contains("discarded 1 dead letter of 'jobs'"), "{deleted}");
 }
 
 #[cfg(unix)]

@@ -77,7 +77,7 @@ pub(crate) enum DurableCommand {
     },
     /// Append a subscription's dead letters to its backlog
     Redeliver(Target),
-    /// Delete a subscription and its backlog, and disconnect its consumers
+    /// Delete a subscription with its backlog and its dead letters, and disconnect its consumers
     Delete(Target),
 }
 
@@ -195,7 +195,7 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
         DurableCommand::Purge { target, dead_letters: true } => target.run(async |handle| {
             let events = handle.purge_dead_letters().await;
             let events = events.map_err(|error| target.failed("purge the dead letters of", &error))?;
-            tell(format_args!("discarded {} of '{}'", counted(events, "dead letter", "dead letters"), target.name));
+            report_discarded_letters(&target.name, events);
             Ok(())
         }),
         DurableCommand::Purge { target, dead_letters: false } => target.run(async |handle| {
@@ -216,16 +216,20 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
 /// Of two homes, this takes the connected broker.
 async fn delete(target: &Target, client: &Client) -> Result<(), Failure> {
     let local = open(client, &target.name, true).await?;
-    let mut before = backlog(&local).await;
+    let mut before = local.show().await.ok();
     if before.is_none()
         && !target.here
         && let Ok(home) = client.durable_handle(&target.name).await
     {
-        before = backlog(&home).await;
+        before = home.show().await.ok();
     }
     let deleted = if target.here { local.delete().await } else { client.delete_durable(&target.name).await };
     deleted.map_err(|error| target.failed("delete", &error))?;
-    report_discarded(&target.name, before);
+    tell(format_args!("deleted '{}'", target.name));
+    report_discarded(&target.name, before.as_ref().map(|info| info.waiting));
+    if let Some(letters @ 1..) = before.map(|info| info.dead_letters) {
+        report_discarded_letters(&target.name, letters);
+    }
     if let Some(table) = target.name.strip_prefix(TABLE_SUBSCRIPTION_PREFIX) {
         tell(format_args!("discarded the stored rows of the table '{table}'"));
     }
@@ -241,6 +245,10 @@ fn report_discarded(name: &str, events: Option<u64>) {
     if let Some(events) = events {
         tell(format_args!("discarded {} of '{name}'", counted(events, "event", "events")));
     }
+}
+
+fn report_discarded_letters(name: &str, letters: u64) {
+    tell(format_args!("discarded {} of '{name}'", counted(letters, "dead letter", "dead letters")));
 }
 
 /// Publishers and consumers change the backlog too, so this gives both sizes instead of their difference.
@@ -397,7 +405,7 @@ pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure
             "`enroute durable list` shows the homes; choose one with --broker and --here".to_owned()
         }
         (_, Some(RejectionKind::FilterChange)) => {
-            format!("omit the filter and --key to keep the current ones, or add {force} to change them anyway")
+            format!("check the filter and --key, or add {force} to change them anyway")
         }
         (_, Some(RejectionKind::AlreadyExists)) => {
             "use `enroute durable update`, or add --force to apply this configuration to it".to_owned()

@@ -101,8 +101,8 @@ impl Losses {
         let failure = Failure::new("the output may be incomplete: see the gaps above");
         match self.durable.as_ref().filter(|_| self.has_loss) {
             Some(name) => failure.hint(format!(
-                "the subscription repeats this gap until a newer event is acknowledged: consume one without \
-                 --fail-on-gap, or discard the gap and the backlog with `enroute durable purge {name}`"
+                "the subscription repeats this gap until a newer event is acknowledged; if none is expected, \
+                 `enroute durable purge {name}` discards the gap together with the backlog"
             )),
             None => failure,
         }
