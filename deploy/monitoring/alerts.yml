@@ -76,7 +76,7 @@ groups:
 
       - alert: EnrouteStorageFailing
         expr: >-
-          enroute_problem{kind=~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"} == 1
+          enroute_problem{kind=~"disk_full|disk_stalled|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -143,7 +143,7 @@ groups:
           enroute_problem{
             kind!~"broker_unreachable|peer_unreachable|no_uplink|region_unreachable|lag_growing",
             kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
-            kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
+            kind!~"disk_full|disk_stalled|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
             kind!~"memory_full|memory_low|rows_evicted|site_invitation_expiring"
           } == 1
         for: 5m

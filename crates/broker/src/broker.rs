@@ -230,6 +230,17 @@ impl Broker {
         self.streams.idle_record_interval(&self.net.cx)
     }
 
+    /// Whether the archive of this hub can store events, or `None` if it has none. Its leaves should prefer a hub that can.
+    pub fn can_archive(&self) -> Option<bool> {
+        let cx = &self.net.cx;
+        (cx.config.archive.is_some() && !cx.config.leaf).then(|| !self.streams.journal.cannot_store(cx))
+    }
+
+    /// The time at which [`Broker::can_archive`] changes without an input, because the disk has stalled.
+    pub fn archive_stalls_at(&self) -> Option<Time> {
+        self.net.cx.config.archive.and_then(|_| self.streams.journal.stall_deadline(&self.net.cx))
+    }
+
     /// Whether so many matches of filter sets wait for the disk that the driver should hold publications back. One
     /// small event can have megabytes of them.
     pub fn is_behind_with_matches(&self) -> bool {

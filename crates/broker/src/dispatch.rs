@@ -119,6 +119,7 @@ impl Broker {
             || self.streams.has_loopback()
             || self.net.cx.reader_memory.has_released()
             || self.streams.durables.has_backfills()
+            || self.streams.has_syncs()
             || self.streams.has_rewinds_due(&self.net.cx)
             || self.sessions.may_have_work(&self.streams, &self.net.cx)
         {
@@ -323,6 +324,7 @@ impl Broker {
         {
             self.settle();
         }
+        self.streams.review_syncs(&mut self.net);
         self.net.router.send_batches(&mut self.net.cx);
     }
 

@@ -1,8 +1,9 @@
-//! The jump to a higher incarnation when another party uses this broker's identity, and its consequences in all layers.
+//! The jump to a higher incarnation, and its consequences in all layers. A core broker jumps when another party uses its
+//! identity, and a leaf when an archive has a later run of it.
 
 use crate::broker::Broker;
 use crate::output::Output;
-use crate::{BrokerId, Position};
+use crate::{BrokerId, CloseReason, Position};
 
 impl Broker {
     pub(super) fn on_impersonated(&mut self, incarnation: u64) {
@@ -33,9 +34,12 @@ impl Broker {
         }
     }
 
-    /// Starts an incarnation above that of an impersonator, and announces everything again.
+    /// Starts a higher incarnation, and announces everything again.
     fn restart_above(&mut self, incarnation: u64) {
         self.sessions.on_network_changed();
+        if self.net.cx.config.leaf {
+            return self.restart_leaf_above(incarnation);
+        }
         let Broker { net, streams, .. } = self;
         for broker in net.router.jump_above(incarnation, &mut net.cx) {
             net.interest.on_channel_dropped(broker);
@@ -48,5 +52,15 @@ impl Broker {
         for broker in publishers {
             net.interest.sync_if_scope_changed(broker, &mut net.router, &mut net.cx);
         }
+    }
+
+    /// The hello of its next uplink states the incarnation of a leaf, and a new path repeats everything else.
+    fn restart_leaf_above(&mut self, incarnation: u64) {
+        if let Some(link) = self.net.interest.uplink.as_ref().and_then(|uplink| uplink.link()) {
+            self.close(link, CloseReason::NewIncarnation);
+        }
+        self.net.router.jump_above(incarnation, &mut self.net.cx);
+        self.streams.journal.begin_run(&mut self.net.cx);
+        self.streams.on_jump(&mut self.net);
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! The driver disconnects the clients, closes the links to leaves, and sends [`Input::Leaving`](crate::Input).
 //! That withdraws all subscriptions except the stored ones, and steers routes away. The broker keeps forwarding until
-//! both have taken effect, or for [`MAX_LEAVING_TIME`]. It also stays until the reachable brokers have acknowledged its
-//! reliable events, for as long as the driver allows. The driver then sends `Stopping`, and closes the other links.
+//! both have taken effect, or for [`MAX_LEAVING_TIME`]. It also stays until it has sent its reliable events and the
+//! reachable brokers have acknowledged them, for as long as the driver allows. The driver then sends `Stopping`, and
+//! closes the other links.
 //!
 //! Within [`MAX_LEAVING_TIME`], a broker also sends the reliable and durable events that it has accepted since its
 //! start, and the driver finishes its first dial for that. Those events are all that a broker waits for if it had
@@ -63,7 +64,7 @@ impl Broker {
         let has_unacknowledged_events = self.streams.unacknowledging_readers(&self.net).next().is_some();
         let waits = match elapsed < MAX_LEAVING_TIME {
             true => has_unacknowledged_events || !is_done,
-            false => has_unacknowledged_events && !is_alone,
+            false => has_unacknowledged_events && !is_alone || self.streams.is_sending_reliable_events(&self.net),
         };
         if waits {
             self.net.cx.timers.set(Timer::CheckDeparture, Some(self.net.cx.now + CHECK_INTERVAL));

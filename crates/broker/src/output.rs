@@ -87,6 +87,14 @@ pub enum Output {
         /// The time since its publication, as far as this broker knows.
         age: Duration,
     },
+    /// Postponed events of a client are lost. It has a subscription that has
+    /// [asked for missed messages](crate::Command::RetrieveMissed), and so learns of no gap.
+    RewindFailed {
+        /// The client.
+        client: ClientId,
+        /// That subscription, which the driver should end.
+        subscription: Arc<str>,
+    },
     /// Deliver an event that the client acknowledges, such as one of a durable subscription. The driver must not drop
     /// it. The core limits the number of unacknowledged deliveries.
     DeliverDurably {

@@ -112,6 +112,30 @@ pub unsafe extern "C" fn enroute_durable(
     })
 }
 
+/// Like enroute_durable(). If the call creates the subscription, that starts with the durable events of the last
+/// `since_ms` milliseconds. One that exists keeps its position.
+///
+/// # Safety
+/// As for enroute_durable(), but `filter` is a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_durable_since(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+    since_ms: u64,
+    consumer: *mut *mut enroute_consumer,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter) = unsafe { (&handle(client)?.client, text(name)?, text(filter)?) };
+        required(consumer)?;
+        let builder = client.consumer(filter.parse()?).durable(name).since(Duration::from_millis(since_ms));
+        let attached = runtime.block_on_connect(enroute_consumer::start(builder, 0, None))?;
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(consumer, attached) }
+    })
+}
+
 /// Like enroute_durable(), but as one of several consumers, each of which receives different events. The consumer has
 /// up to `max_in_flight` unacknowledged events, or 16 if that is 0. If it settles none for `ack_wait_ms`, the broker
 /// redelivers them to other consumers; 0 means no limit. Events with the same value of the attribute `key` are

@@ -58,7 +58,7 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         let code = match &error {
-            ClientError::Refused(refusal) if is_not_uploaded(refusal) => enroute_code::ENROUTE_TIMEOUT,
+            ClientError::Refused(refusal) if is_timeout(refusal) => enroute_code::ENROUTE_TIMEOUT,
             ClientError::Address { .. } | ClientError::Unsendable(_) => enroute_code::ENROUTE_INVALID,
             ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => enroute_code::ENROUTE_UNREACHABLE,
             ClientError::HelloRefused(_) | ClientError::Refused(_) => enroute_code::ENROUTE_REFUSED,
@@ -86,8 +86,8 @@ impl From<ParseError> for Failure {
     }
 }
 
-fn is_not_uploaded(refusal: &Refusal) -> bool {
-    refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::NotUploaded)
+fn is_timeout(refusal: &Refusal) -> bool {
+    refusal.rejection().is_some_and(|rejection| rejection.kind.is_timeout())
 }
 
 fn kind_of(refusal: &Refusal) -> &'static str {

@@ -130,7 +130,8 @@ pub unsafe extern "C" fn enroute_node_client(
 }
 
 /// Sends the pending events, stops the node and frees it. Its clients must be closed separately. For reliable and durable
-/// events that are still unsent, it waits up to five seconds. Only enroute_wait_uploaded() confirms their arrival.
+/// events that are still unsent, it waits a few seconds. Only enroute_sync() and enroute_wait_uploaded() confirm their
+/// arrival.
 ///
 /// # Safety
 /// `node` is NULL, or a node that has not been stopped and that no other call uses.

@@ -1,7 +1,9 @@
 //! Publishing with a delivery guarantee.
 
 use crate::failure::{Failure, ffi_call, set_warning};
-use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
+use crate::pointers::{bytes, handle, into_handle, required, take_handle, text, write};
+use crate::runtime::Runtime;
+use crate::topic::read_message;
 use crate::{enroute_client, enroute_code};
 use ::enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use ::enroute_client::filter::{JsonEvents, JsonReader, JsonWarning};
@@ -114,9 +116,38 @@ pub unsafe extern "C" fn enroute_wait_uploaded(client: *const enroute_client, ti
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let client = unsafe { handle(client) }?;
-        let timeout = u64::try_from(timeout_ms).map_or(Duration::MAX, Duration::from_millis);
-        Ok(runtime.block_on(client.client.wait_uploaded(timeout))?)
+        Ok(runtime.block_on(client.client.wait_uploaded(unless_negative(timeout_ms)))?)
     })
+}
+
+/// Like enroute_wait_uploaded(), and also waits until the leaf's durable subscriptions have stored the events that its
+/// hub can reach. It always needs a hub. `waiting` gets the number of events that those subscriptions have not
+/// acknowledged, and `delayed_sources` that of the brokers which may have more, but were given up as absent.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `waiting` and `delayed_sources` are writable or NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_sync(
+    client: *const enroute_client,
+    timeout_ms: i64,
+    waiting: *mut u64,
+    delayed_sources: *mut u64,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let client = unsafe { handle(client) }?;
+        let synced = runtime.block_on(client.client.sync(unless_negative(timeout_ms)))?;
+        // SAFETY: as the caller promises.
+        unsafe { write(waiting, synced.waiting) };
+        // SAFETY: as the caller promises.
+        unsafe { write(delayed_sources, synced.delayed_sources) };
+        Ok(())
+    })
+}
+
+/// A negative time has no limit.
+fn unless_negative(ms: i64) -> Duration {
+    u64::try_from(ms).map_or(Duration::MAX, Duration::from_millis)
 }
 
 /// Like enroute_publish_durable(), but the broker keeps the event in memory. It survives failed links, and not a
@@ -184,6 +215,44 @@ pub unsafe extern "C" fn enroute_publisher_last(publisher: *const enroute_publis
     unsafe { handle(publisher) }.map_or(0, |publisher| publisher.last)
 }
 
+impl enroute_publisher {
+    fn publish(&self, event: Event, timeout_ms: i64, runtime: &Runtime) -> Result<(), Failure> {
+        let mut is_queued = false;
+        let stored = runtime.wait(timeout_ms, async {
+            let publication = self.publisher.lock().await.publish_nowait(event).await?;
+            is_queued = true;
+            publication.await
+        });
+        if stored.is_err() && !is_queued {
+            let failure = Failure::new(enroute_code::ENROUTE_UNREACHABLE, "the event could not be queued in time");
+            return Err(failure.hint("publish it again when the broker has caught up"));
+        }
+        stored??;
+        Ok(())
+    }
+}
+
+/// Like enroute_publisher_publish(), for a message on an MQTT topic, as enroute_publish_topic() makes it.
+///
+/// # Safety
+/// `publisher` is a publisher that has not been closed. `topic` is a string. `payload` points to `payload_length` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publisher_publish_topic(
+    publisher: *const enroute_publisher,
+    topic: *const c_char,
+    payload: *const u8,
+    payload_length: usize,
+    timeout_ms: i64,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let publisher = unsafe { handle(publisher) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_message(&publisher.client, topic, payload, payload_length, Mode::Durable) }?;
+        publisher.publish(event, timeout_ms, runtime)
+    })
+}
+
 /// Publishes the producer's next durable event, and waits until the broker has stored it. The arguments are those of
 /// enroute_publish_durable(). After ENROUTE_TIMEOUT, do not publish the event again: it is queued, and the client
 /// resends it until it is stored. After any other failure the event is not queued. That includes the failure of an
@@ -204,18 +273,7 @@ pub unsafe extern "C" fn enroute_publisher_publish(
         let publisher = unsafe { handle(publisher) }?;
         // SAFETY: as the caller promises.
         let event = unsafe { read_event(&publisher.client, json, payload, payload_length) }?;
-        let mut is_queued = false;
-        let stored = runtime.wait(timeout_ms, async {
-            let publication = publisher.publisher.lock().await.publish_nowait(event).await?;
-            is_queued = true;
-            publication.await
-        });
-        if stored.is_err() && !is_queued {
-            let failure = Failure::new(enroute_code::ENROUTE_UNREACHABLE, "the event could not be queued in time");
-            return Err(failure.hint("publish it again when the broker has caught up"));
-        }
-        stored??;
-        Ok(())
+        publisher.publish(event, timeout_ms, runtime)
     })
 }
 

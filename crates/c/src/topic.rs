@@ -5,7 +5,7 @@ use crate::pointers::{bytes, handle, optional_text, text, write_text};
 use crate::publish::warn;
 use crate::{enroute_client, enroute_code};
 use ::enroute_client::conversion::topics;
-use ::enroute_client::{Filter, Limits, Mode};
+use ::enroute_client::{Client, Event, Filter, Limits, Mode};
 use std::ffi::c_char;
 
 /// Publishes a message to an MQTT topic, and waits for the broker's receipt. Subscribers receive the payload byte for
@@ -25,16 +25,30 @@ pub unsafe extern "C" fn enroute_publish_topic(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let client = &unsafe { handle(client) }?.client;
-        // SAFETY: as the caller promises.
-        let topic = unsafe { text(topic) }?;
-        // SAFETY: as the caller promises.
-        let payload = unsafe { bytes(payload, payload_length) }?;
         let mode = if durable { Mode::Durable } else { Mode::BestEffort };
-        let message = topics::message(topic, payload.to_vec().into(), mode).map_err(Failure::invalid)?;
-        warn(message.warning, client, &message.event);
-        runtime.wait(timeout_ms, client.publish_as(mode, message.event))??;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_message(client, topic, payload, payload_length, mode) }?;
+        runtime.wait(timeout_ms, client.publish_as(mode, event))??;
         Ok(())
     })
+}
+
+/// # Safety
+/// `topic` is a string. `payload` points to `payload_length` bytes.
+pub(crate) unsafe fn read_message(
+    client: &Client,
+    topic: *const c_char,
+    payload: *const u8,
+    payload_length: usize,
+    mode: Mode,
+) -> Result<Event, Failure> {
+    // SAFETY: as the caller promises.
+    let topic = unsafe { text(topic) }?;
+    // SAFETY: as the caller promises.
+    let payload = unsafe { bytes(payload, payload_length) }?;
+    let message = topics::message(topic, payload.to_vec().into(), mode).map_err(Failure::invalid)?;
+    warn(message.warning, client, &message.event);
+    Ok(message.event)
 }
 
 /// Writes the filter for an MQTT topic filter, such as "home/+/celsius", to a buffer. Every function that takes a filter

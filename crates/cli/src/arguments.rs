@@ -60,7 +60,12 @@ pub(crate) enum Command {
     ///
     /// This covers the durable events that the leaf has accepted so far. Events that no core broker wants, and local
     /// events, are stored nowhere else.
-    WaitUploaded(crate::commands::wait_uploaded::Options),
+    WaitUploaded(crate::commands::wake::Options),
+    /// Wait until a leaf and its hubs have stored each other's durable events, so that it can be switched off
+    ///
+    /// This is `wait-uploaded`, and also waits until the leaf's durable subscriptions have their events. It prints how
+    /// many of those wait for a consumer.
+    Sync(crate::commands::wake::Options),
     /// Show a broker's health, links, clients and counters
     Status(status::Options),
     /// Show live rates and backlogs of clients, links and groups

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Get started", &["demo", "run", "pub", "sub"]),
     ("Build applications", &["filter", "durable", "set", "live", "table", "request", "advertise", "producer"]),
     ("Diagnose", &["status", "top", "trace"]),
-    ("Operate brokers", &["config", "fleet", "replicas", "backup", "log", "wait-uploaded"]),
+    ("Operate brokers", &["config", "fleet", "replicas", "backup", "log", "sync", "wait-uploaded"]),
     ("Control access", &["network", "invite", "key", "token", "access"]),
     (OTHER, &[]),
 ];

@@ -51,7 +51,7 @@ pub use enroute_types::{BrokerTrace, Gap, Mode, SubscriptionTrace, Trace, Verdic
 pub use enroute_types::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_types::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_types::{OpenMode, OpenSession, SessionChange, SessionEntry, SessionInfo, SessionPage, SessionState};
-pub use enroute_types::{ProducerInfo, chain_digest};
+pub use enroute_types::{ProducerInfo, Synced, chain_digest};
 pub use enroute_types::{RetainedPage, RetainedQuery};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;

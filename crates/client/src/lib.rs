@@ -49,7 +49,8 @@ pub use enroute_client_core::{
     DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Health, HealthState, IncompleteReplay,
     InvalidResumeToken, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice, Options,
     PeerStatus, ProducerInfo, Publication, Publisher, RefusedStatus, RequestError, ResumeToken, SlowSubscriber,
-    StartPosition, StatusReport, Subscribed, SubscriptionTrace, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
+    StartPosition, StatusReport, Subscribed, SubscriptionTrace, Synced, Trace, Verdict, WaitingEvent, WhenFull,
+    chain_digest,
 };
 pub use enroute_client_core::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
 pub use enroute_client_core::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};

@@ -133,7 +133,8 @@ pub use enroute_client::{
 #[cfg(feature = "client")]
 pub mod producer {
     pub use enroute_client::{
-        Answers, KeyedReceipt, ProducerInfo, Publication, Publisher, Receipt, RequestError, TraceContext, chain_digest,
+        Answers, KeyedReceipt, ProducerInfo, Publication, Publisher, Receipt, RequestError, Synced, TraceContext,
+        chain_digest,
     };
 }
 

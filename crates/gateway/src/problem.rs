@@ -222,6 +222,7 @@ fn refused(refusal: &enroute_types::Refusal) -> (StatusCode, &'static str) {
             Some(RejectionKind::HomeUnreachable) => (StatusCode::SERVICE_UNAVAILABLE, "home_unreachable"),
             Some(RejectionKind::LogFull) => (StatusCode::SERVICE_UNAVAILABLE, "log_full"),
             Some(RejectionKind::NotUploaded) => (StatusCode::GATEWAY_TIMEOUT, "not_uploaded"),
+            Some(RejectionKind::NotSynced) => (StatusCode::GATEWAY_TIMEOUT, "not_synced"),
             Some(RejectionKind::UploadLost) => (StatusCode::GONE, "upload_lost"),
             Some(RejectionKind::NotRecorded) => (StatusCode::SERVICE_UNAVAILABLE, "not_recorded"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),

@@ -53,11 +53,10 @@ impl StatusClient {
         Ok(json)
     }
 
-    /// Returns whether the broker is starting, and whether it is ready. Probes are frequent and need no token, so this
+    /// Returns the part of the status that decides the readiness. Probes are frequent and need no token, so this
     /// avoids the whole status, whose cost grows with the number of clients.
-    pub(crate) async fn readiness(&self) -> Result<(bool, bool), Problem> {
-        let status = timeout(STATUS_TIMEOUT, self.client.status_ext()).await.map_err(|_| busy())??;
-        Ok((status.starting, status.ready))
+    pub(crate) async fn readiness(&self) -> Result<enroute_types::StatusExt, Problem> {
+        Ok(timeout(STATUS_TIMEOUT, self.client.status_ext()).await.map_err(|_| busy())??)
     }
 
     pub(crate) async fn report(&self) -> Result<StatusReport, Problem> {

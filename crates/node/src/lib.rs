@@ -101,7 +101,7 @@ pub use enroute_client_core::{
     Options, PeerStatus, Publication, Publisher, RefusedStatus, RequestError, SlowSubscriber, Subscribed,
     SubscriptionTrace, Trace, Verdict, WhenFull,
 };
-pub use enroute_client_core::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
+pub use enroute_client_core::{DiskUsage, LinkTraffic, ProducerInfo, Resources, Synced, chain_digest};
 pub use enroute_client_core::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_client_core::{
     DurableHandle, DurableInfo, DurableListing, DurableOptions, IncompleteReplay, InvalidResumeToken, ResumeToken,

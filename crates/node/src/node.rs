@@ -289,8 +289,9 @@ impl Node {
 
     /// Shuts down gracefully: handles the pending requests of in-process clients, ends the clients, forwards events until
     /// the other brokers have changed their routes, and drains and closes the links. If reliable or durable events that
-    /// the node has accepted since its start are still unsent, it first spends up to five seconds on finishing its first
-    /// dial and sending them. Only [`Client::wait_uploaded`] confirms that they have arrived.
+    /// the node has accepted since its start are still unsent, it first finishes its first dial and sends them. It spends
+    /// up to five seconds on that for durable events, and half of `shutdown_timeout` for reliable ones. Only
+    /// [`Client::wait_uploaded`] confirms that durable events have arrived.
     ///
     /// Returns when every task has ended, which takes at most about twenty seconds, or longer while a
     /// link drains a backlog within [`Settings::shutdown_timeout`](crate::Settings::shutdown_timeout).
@@ -302,10 +303,10 @@ impl Node {
         self.stopped().await;
     }
 
-    /// The number of events that a completed shutdown has lost because it could not send them: the best-effort and
-    /// reliable events in the queues of links, and the unsent reliable events of a leaf broker. Events on the wire are
-    /// not counted. Best-effort events that arrive while the links close, wait for a route or are in an offline leaf's
-    /// buffer are only logged.
+    /// The number of events that a completed shutdown may have lost because it could not send them: the best-effort and
+    /// reliable events in the queues of links, and the reliable events that a reachable broker may still lack. Best-effort
+    /// events that are on the wire are not counted. Those that arrive while the links close, wait for a route or are in an
+    /// offline leaf's buffer are only logged.
     pub fn lost_at_shutdown(&self) -> u64 {
         self.handles.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
     }

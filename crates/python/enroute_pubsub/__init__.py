@@ -30,7 +30,7 @@ from ._errors import (
 from ._filter import Filter
 from ._filter_set import PutReport, ReplaceReport
 from ._live import Change
-from ._model import Connection, Event, Gap, Message, Receipt
+from ._model import Connection, Event, Gap, Message, Receipt, Synced
 from ._values import register_converter
 
 __version__ = _native.VERSION
@@ -64,6 +64,7 @@ __all__ = [
     "RefusedError",
     "ReplaceReport",
     "Subscription",
+    "Synced",
     "TimedOutError",
     "UnavailableError",
     "aio",

@@ -16,7 +16,7 @@ from ._filter import Filter
 from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all, warnings_of
 from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
-from ._model import Event, Message, Receipt
+from ._model import Event, Message, Receipt, Synced
 from ._options import (
     Body,
     ConnectOptions,
@@ -32,6 +32,7 @@ from ._options import (
     count,
     durable_options,
     optional_filter,
+    optional_seconds,
     outgoing,
     parse_filter,
     route,
@@ -96,16 +97,23 @@ def connect(
     return Client(block(_native.connect(options), Deadline(timeout)), on_gap)
 
 
-def node(*, access_file: FilePath | None = None, on_gap: GapHandler | None = None, **settings: object) -> Node:
+def node(
+    *,
+    config: FilePath | None = None,
+    access_file: FilePath | None = None,
+    on_gap: GapHandler | None = None,
+    **settings: object,
+) -> Node:
     """Starts a broker in this process, and returns a client of it.
 
     Args:
+        config: A configuration file, such as that of a site, in place of the settings.
         access_file: A file of access rules for the clients that connect over the network.
         on_gap: As in `connect`.
         **settings: The settings of a broker's configuration file, such as `data_dir`, `listen`, `peers`, `leaf` and
             `invitation`. Without `listen`, the broker accepts no connections.
     """
-    return Node(block(start_node(settings, access_file)), on_gap)
+    return Node(block(start_node(config, settings, access_file)), on_gap)
 
 
 class Delivery(BaseDelivery):
@@ -416,6 +424,10 @@ class Client(BaseClient):
         """
         block(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 
+    def sync(self, timeout: Duration | None = 30) -> Synced:
+        """Like `wait_uploaded`, and also waits until the leaf's durable subscriptions have stored their events."""
+        return Synced(*block(self._native.sync(seconds("timeout", math.inf if timeout is None else timeout))))
+
     def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time.
 
@@ -488,7 +500,13 @@ class Client(BaseClient):
         return LiveQuery(self, block(self._native.live(source, query)))
 
     def durable(
-        self, name: str, filter: str | Filter | None = None, *, params: Params | None = None, force: bool = False
+        self,
+        name: str,
+        filter: str | Filter | None = None,
+        *,
+        params: Params | None = None,
+        force: bool = False,
+        since: Duration | None = None,
     ) -> Subscription[Delivery]:
         """Attaches to a durable subscription as its only consumer. Delivery is at-least-once and in order.
 
@@ -499,8 +517,10 @@ class Client(BaseClient):
             filter: Creates the subscription or changes its filter. Without it, the subscription must exist.
             params: The values of the filter's parameters.
             force: Whether to narrow or replace the stored filter, even if that discards waiting events.
+            since: If this call creates the subscription, it starts with the durable events of this period.
         """
-        consumer = block(self._native.durable(name, optional_filter(filter, params), force))
+        age = optional_seconds("since", since)
+        consumer = block(self._native.durable(name, optional_filter(filter, params), force, age))
         return Subscription(self, consumer, Delivery, "durable")
 
     def shared(

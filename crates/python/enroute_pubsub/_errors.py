@@ -182,9 +182,14 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
         "the upload is not confirmed",
         "the events stay in the leaf's log, and it sends them when it can",
     ),
+    "not_synced": (
+        TimedOutError,
+        "the durable subscriptions have not caught up",
+        "the missing events wait at their sources, and arrive while the leaf is connected",
+    ),
     "upload_lost": (
         RefusedError,
-        "some events were deleted before their upload",
+        "the hubs lack some earlier events",
         "the hubs have all other events, and the next call succeeds",
     ),
     "no_responders": (

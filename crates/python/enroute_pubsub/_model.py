@@ -31,6 +31,19 @@ class Receipt:
 
 
 @dataclass(frozen=True, slots=True)
+class Synced:
+    """The state of a leaf that has exchanged all durable events with its hubs.
+
+    Attributes:
+        waiting: The number of events that the leaf's durable subscriptions have not acknowledged yet.
+        delayed_sources: The number of brokers that may have further events, but have been absent for over `grace`.
+    """
+
+    waiting: int
+    delayed_sources: int
+
+
+@dataclass(frozen=True, slots=True)
 class Gap:
     """A range of one broker's reliable or durable events that cannot be delivered.
 

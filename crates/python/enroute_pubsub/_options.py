@@ -195,15 +195,19 @@ def _variable(name: str) -> str | None:
     return os.environ.get(f"ENROUTE_{name}") or None
 
 
-def start_node(settings: Mapping[str, object], access_file: FilePath | None) -> _native.Operation[_native.Client]:
+def start_node(
+    config: FilePath | None, settings: Mapping[str, object], access_file: FilePath | None
+) -> _native.Operation[_native.Client]:
     """Writes the settings as a configuration file would have them, so that they have the same names and checks."""
     lines = []
     for name, value in settings.items():
         if value is not None:
             is_one_of_many = name in ("listen", "peers", "leaf", "announce", "allow") and isinstance(value, str)
             lines.append(f"{_toml(name)} = {_toml([value] if is_one_of_many else value)}\n")
+    if config is not None and lines:
+        raise error("invalid_settings", "config= cannot be combined with other settings; write them in that file")
     _node_log.start()
-    return _native.start_node("".join(lines), access_file, client_name())
+    return _native.start_node(config, "".join(lines), access_file, client_name())
 
 
 def _toml(value: object) -> str:

@@ -26,7 +26,7 @@ from ._filter import Filter
 from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all, warnings_of
 from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
-from ._model import Event, Message, Receipt
+from ._model import Event, Message, Receipt, Synced
 from ._opening import opening
 from ._options import (
     Body,
@@ -43,6 +43,7 @@ from ._options import (
     count,
     durable_options,
     optional_filter,
+    optional_seconds,
     outgoing,
     parse_filter,
     route,
@@ -103,9 +104,15 @@ async def connect(
 
 
 @opening
-async def node(*, access_file: FilePath | None = None, on_gap: GapHandler | None = None, **settings: object) -> Node:
+async def node(
+    *,
+    config: FilePath | None = None,
+    access_file: FilePath | None = None,
+    on_gap: GapHandler | None = None,
+    **settings: object,
+) -> Node:
     """Starts a broker in this process, and returns a client of it."""
-    return Node(await suspend(start_node(settings, access_file)), on_gap)
+    return Node(await suspend(start_node(config, settings, access_file)), on_gap)
 
 
 class Delivery(BaseDelivery):
@@ -378,6 +385,10 @@ class Client(BaseClient):
         """
         await suspend(self._native.wait_uploaded(seconds("timeout", math.inf if timeout is None else timeout)))
 
+    async def sync(self, timeout: Duration | None = 30) -> Synced:
+        """Like `wait_uploaded`, and also waits until the leaf's durable subscriptions have stored their events."""
+        return Synced(*await suspend(self._native.sync(seconds("timeout", math.inf if timeout is None else timeout))))
+
     async def publisher(self, name: str, *, allow_failover: bool = False) -> Publisher:
         """Claims a producer id for exactly-once publishing. A client has one publisher at a time."""
         operation, token = self._claim(name, allow_failover)
@@ -424,10 +435,17 @@ class Client(BaseClient):
 
     @opening
     async def durable(
-        self, name: str, filter: str | Filter | None = None, *, params: Params | None = None, force: bool = False
+        self,
+        name: str,
+        filter: str | Filter | None = None,
+        *,
+        params: Params | None = None,
+        force: bool = False,
+        since: Duration | None = None,
     ) -> Subscription[Delivery]:
         """Attaches to a durable subscription as its only consumer. Delivery is at-least-once and in order."""
-        consumer = await suspend(self._native.durable(name, optional_filter(filter, params), force))
+        age = optional_seconds("since", since)
+        consumer = await suspend(self._native.durable(name, optional_filter(filter, params), force, age))
         return Subscription(self, consumer, Delivery, "durable")
 
     @opening

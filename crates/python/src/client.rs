@@ -44,6 +44,18 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Waits for the receipts of all queued events, and returns the rest of the time.
+    async fn flush_within(&self, timeout: Duration) -> Result<Duration, Failure> {
+        let began = std::time::Instant::now();
+        let receipts = async {
+            self.outbox.flush().await?;
+            self.producer_outbox.flush().await
+        };
+        let late = |_| Failure::new("not_uploaded", "this client's broker has not stored the queued events yet");
+        tokio::time::timeout(timeout, receipts).await.map_err(late)??;
+        Ok(timeout.saturating_sub(began.elapsed()))
+    }
+
     fn outbox(&self, route: usize) -> &Outbox {
         if route < MODES.len() { &self.outbox } else { &self.producer_outbox }
     }
@@ -252,14 +264,18 @@ impl Client {
         let session = self.session()?;
         let timeout = duration(seconds)?;
         Ok(Operation::unit(async move {
-            let began = std::time::Instant::now();
-            let receipts = async {
-                session.outbox.flush().await?;
-                session.producer_outbox.flush().await
-            };
-            let late = |_| Failure::new("not_uploaded", "this client's broker has not stored the queued events yet");
-            tokio::time::timeout(timeout, receipts).await.map_err(late)??;
-            Ok(session.client.wait_uploaded(timeout.saturating_sub(began.elapsed())).await?)
+            let remaining = session.flush_within(timeout).await?;
+            Ok(session.client.wait_uploaded(remaining).await?)
+        }))
+    }
+
+    fn sync(&self, seconds: f64) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        let timeout = duration(seconds)?;
+        Ok(Operation::new(async move {
+            let remaining = session.flush_within(timeout).await?;
+            let synced = session.client.sync(remaining).await?;
+            Ok((synced.waiting, synced.delayed_sources))
         }))
     }
 
@@ -317,11 +333,21 @@ impl Client {
         }))
     }
 
-    fn durable(&self, name: String, filter: Option<&Filter>, force: bool) -> Result<Operation, Failure> {
+    fn durable(
+        &self,
+        name: String,
+        filter: Option<&Filter>,
+        force: bool,
+        since: Option<f64>,
+    ) -> Result<Operation, Failure> {
         let (session, filter) = (self.session()?, filter.map(Filter::parsed));
+        let since = since.map(duration).transpose()?;
         Ok(Operation::new(async move {
-            let handle = session.client.durable_handle(&name).await?.force(force);
-            session.start(handle.consumer(filter)).await
+            let mut builder = session.client.durable_handle(&name).await?.force(force).consumer(filter);
+            if let Some(age) = since {
+                builder = builder.since(age);
+            }
+            session.start(builder).await
         }))
     }
 

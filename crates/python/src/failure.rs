@@ -64,6 +64,7 @@ fn refusal_code(refusal: &Refusal) -> &'static str {
         (_, Some(RejectionKind::OutOfSequence)) => "out_of_sequence",
         (_, Some(RejectionKind::HomeUnreachable)) => "home_unreachable",
         (_, Some(RejectionKind::NotUploaded)) => "not_uploaded",
+        (_, Some(RejectionKind::NotSynced)) => "not_synced",
         (_, Some(RejectionKind::UploadLost)) => "upload_lost",
         _ => "refused",
     }

@@ -75,12 +75,22 @@ fn software(name: &str) -> String {
     Software::client(concat!("enroute-python ", env!("CARGO_PKG_VERSION")), name).to_string()
 }
 
-/// Starts a broker from the text of a configuration file, and connects a client to it.
+/// Starts a broker from a configuration file, or else from the text of one, and connects a client to it.
 #[pyfunction]
-pub(crate) fn start_node(settings: &str, access_file: Option<PathBuf>, name: &str) -> Result<Operation, Failure> {
+pub(crate) fn start_node(
+    config_file: Option<PathBuf>,
+    settings: &str,
+    access_file: Option<PathBuf>,
+    name: &str,
+) -> Result<Operation, Failure> {
     check_broker_can_start()?;
-    let (config, settings) = Settings::from_toml(settings)?;
-    let mut builder = Node::builder().config(config).settings(settings);
+    let mut builder = match config_file {
+        Some(path) => Node::builder().config_file(path)?,
+        None => {
+            let (config, settings) = Settings::from_toml(settings)?;
+            Node::builder().config(config).settings(settings)
+        }
+    };
     if let Some(path) = access_file {
         builder = builder.access(move || {
             let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;

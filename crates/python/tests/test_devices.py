@@ -51,6 +51,18 @@ def test_a_confirmed_reading_is_at_the_hub(broker, client, tmp_path):
     asyncio.run(wake())
 
 
+def test_a_site_starts_from_its_file_and_gets_an_earlier_command(broker, client, tmp_path):
+    client.publish({"n": 1}, durable=True)
+    file = tmp_path / "enroute.toml"
+    file.write_text(f"leaf = ['{broker.address}']\ndata_dir = 'data'\ndata_dir_relative_to = 'file'\n")
+    with enroute.node(config=file) as node:
+        commands = node.durable("commands", "n > 0", since=3600)
+        assert node.sync(WAIT) == enroute.Synced(waiting=1, delayed_sources=0)
+        assert numbers(commands, 1) == [1]
+    with pytest.raises(enroute.EnrouteError, match="cannot be combined"):
+        enroute.node(config=file, name="van")
+
+
 def test_a_stop_sends_the_events_of_its_run(broker, client, tmp_path):
     events = client.subscribe("n > 0")
     for n, mode in enumerate(["reliable", "durable", "reliable", "durable"], 1):

@@ -44,4 +44,7 @@ pub enum CloseReason {
         /// The maximum number of leaves.
         limit: u64,
     },
+    /// A leaf broker has moved to a higher incarnation, which only a new link can state.
+    #[error("the leaf reconnects with a higher incarnation, so that it is archived again")]
+    NewIncarnation,
 }

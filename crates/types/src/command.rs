@@ -235,6 +235,12 @@ pub enum Command {
         /// The time after which the broker refuses with [`RejectionKind::NotUploaded`].
         timeout_ms: u64,
     },
+    /// Like [`Command::WaitUploaded`], and also waits until the leaf's durable subscriptions have their events. The reply
+    /// is [`Reply::Synced`].
+    Sync {
+        /// The time after which the broker refuses with [`RejectionKind::NotUploaded`] or [`RejectionKind::NotSynced`].
+        timeout_ms: u64,
+    },
 }
 
 impl Command {
@@ -279,7 +285,7 @@ impl Command {
             },
             Command::RetireBroker { broker } => broker,
             Command::State(name, _) => name,
-            Command::Age | Command::AwaitSources(_) | Command::WaitUploaded { .. } => "",
+            Command::Age | Command::AwaitSources(_) | Command::WaitUploaded { .. } | Command::Sync { .. } => "",
             Command::ListSessions { after } | Command::ListFleet { after } => after.as_deref().unwrap_or_default(),
             Command::LocateDurable { name } | Command::RetrieveMissed { name } => name,
             Command::WatchSessions | Command::FollowRetained | Command::PublishOnce(_) => "",

@@ -45,7 +45,7 @@ pub use message::{
     replicated_start_nonce, start_nonce,
 };
 pub use placement::Placement;
-pub use reply::Reply;
+pub use reply::{Reply, Synced};
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,
     LinkStatus, MergingStatus, NO_PUBLISHERS, PredicateStatus, ReliableStatus, RootStatus, Status, UplinkStatus,

@@ -99,4 +99,15 @@ pub enum Reply {
     /// A notification that the client has been sent all events of a source that was
     /// [unreachable](crate::Gap::unreachable), apart from those in other gaps.
     SourceComplete(crate::BrokerId),
+    /// The result of [`Command::Sync`](crate::Command::Sync).
+    Synced(Synced),
+}
+
+/// The state of a leaf that has exchanged all durable events with its hubs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Synced {
+    /// The events that the leaf's durable subscriptions have not acknowledged yet.
+    pub waiting: u64,
+    /// The brokers that may have further events for them, but have been absent for longer than `grace`.
+    pub delayed_sources: u64,
 }

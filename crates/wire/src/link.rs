@@ -17,6 +17,7 @@ use enroute_types::MAX_INVITATION;
 
 const ACK: u8 = 0x08;
 const RENEWAL: u8 = 0x09;
+const STORAGE: u8 = 0x0a;
 const PROBE: u8 = 0x12;
 const COMPRESSED: u8 = 0x13;
 
@@ -40,6 +41,8 @@ impl LinkFeatures {
     pub const ALWAYS_COMPRESS: LinkFeatures = LinkFeatures(4);
     /// The dialler accepts a renewal of its invitation.
     pub const RENEWALS: LinkFeatures = LinkFeatures(8);
+    /// The dialler accepts [`LinkFrame::Storage`]. The acceptor has an archive that can store events.
+    pub const STORAGE: LinkFeatures = LinkFeatures(16);
 
     /// The features that follow the fields of a [`DataHello`] in its frame.
     pub fn of_data_hello(frame: &Frame) -> LinkFeatures {
@@ -85,6 +88,11 @@ pub enum LinkFrame {
     Compressed(Bytes),
     /// A later invitation of either end, from a parent. The leaf returns its own when it has stored it.
     Renewal(Bytes),
+    /// A hub tells a leaf that its archive has ceased to store events, or has resumed.
+    Storage {
+        /// Whether it can store now.
+        can_store: bool,
+    },
 }
 
 impl LinkFrame {
@@ -103,6 +111,7 @@ impl LinkFrame {
             }
             LinkFrame::Compressed(block) => put(COMPRESSED, block),
             LinkFrame::Renewal(invitation) => put(RENEWAL, invitation),
+            LinkFrame::Storage { can_store } => put(STORAGE, &[u8::from(*can_store)]),
         }
     }
 }
@@ -120,6 +129,7 @@ impl FrameReader {
         let (lengths, reported_kind) = match (kind, traffic) {
             (ACK, Traffic::Control) => (5..=5, Kind::Message),
             (RENEWAL, Traffic::Control) => (1..=MAX_INVITATION, Kind::Message),
+            (STORAGE, Traffic::Control) => (1..=1, Kind::Message),
             (PROBE, Traffic::Data) => (0..=0, Kind::Event),
             (COMPRESSED, Traffic::Data) => (1..=MAX_COMPRESSED_BYTES, Kind::Event),
             _ => return Err(WireError::UnknownKind { kind, traffic }),
@@ -136,6 +146,7 @@ impl FrameReader {
             (ACK, &[a, b, c, d, flags]) => {
                 LinkFrame::Ack { probes: u32::from_le_bytes([a, b, c, d]), is_behind: flags & 1 != 0 }
             }
+            (STORAGE, &[flags]) => LinkFrame::Storage { can_store: flags & 1 != 0 },
             (PROBE, _) => LinkFrame::Probe,
             (RENEWAL, _) => LinkFrame::Renewal(content),
             _ => LinkFrame::Compressed(content),
@@ -157,7 +168,8 @@ mod tests {
 
     #[test]
     fn link_frames_keep_their_encodings_and_their_streams() {
-        let cases: [(LinkFrame, Traffic, &[u8]); 4] = [
+        let cases: [(LinkFrame, Traffic, &[u8]); 5] = [
+            (LinkFrame::Storage { can_store: true }, Traffic::Control, &[2, 0, 0, 0, 0x0a, 1]),
             (LinkFrame::Renewal(Bytes::from_static(b"ab")), Traffic::Control, &[3, 0, 0, 0, 0x09, b'a', b'b']),
             (LinkFrame::Probe, Traffic::Data, &[1, 0, 0, 0, 0x12]),
             (LinkFrame::Ack { probes: 3, is_behind: true }, Traffic::Control, &[6, 0, 0, 0, 8, 3, 0, 0, 0, 1]),

@@ -6,7 +6,7 @@
 use super::loss::{Log, covers, ends_with};
 use super::reliable::ReliableEvent;
 use enroute_filter::Event;
-use enroute_types::{BrokerId, Gap};
+use enroute_types::{BrokerId, Gap, Position};
 
 /// The first byte of an entry of the archive.
 pub(super) const ARCHIVED_TAG: u8 = 33;
@@ -27,8 +27,18 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 
 impl Log<'_> {
     /// Whether this log has committed an event to its archive, even if it has lost that entry since.
-    pub(super) fn has_archived(&self, event: &Event) -> bool {
-        self.committed().any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && ends_with(&entry.bytes, event))
+    pub(crate) fn has_archived(&self, event: &Event) -> bool {
+        self.archived_at(event).is_some()
+    }
+
+    /// The position of that entry.
+    pub(super) fn archived_at(&self, event: &Event) -> Option<Position> {
+        let mut archived = self.committed().filter(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]));
+        archived.find(|entry| ends_with(&entry.bytes, event)).map(|entry| entry.at)
+    }
+
+    pub(super) fn has_any_archive(&self) -> bool {
+        self.committed().any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]))
     }
 
     /// Whether this log has lost an entry of its archive that concerns a source.

@@ -13,6 +13,8 @@ pub(crate) struct Hubs {
     announced: BTreeMap<(BrokerId, BrokerId, bool, u64), Time>,
     /// The hubs of each leaf in order, each with the time at which the leaf lost it.
     leaves: BTreeMap<usize, Vec<(BrokerId, Option<Time>)>>,
+    /// The start of each leaf's last path.
+    attached_at: BTreeMap<usize, Time>,
 }
 
 impl Hubs {
@@ -38,6 +40,11 @@ impl Hubs {
             end.get_or_insert(now);
         }
         hubs.extend(hub.map(|hub| (hub, None)));
+        self.attached_at.extend(hub.map(|_| (leaf, now)));
+    }
+
+    pub(super) fn attached_at(&self, leaf: usize) -> Option<Time> {
+        self.attached_at.get(&leaf).copied()
     }
 
     /// The last hub that a leaf has had.

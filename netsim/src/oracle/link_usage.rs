@@ -135,6 +135,14 @@ impl World {
         }
     }
 
+    /// Stops measuring, and checks the bytes that have crossed a link.
+    pub(crate) fn expect_bytes(&mut self, link: usize, at_most: u64) {
+        let Some(usage) = self.oracle.link_usage.take() else { return };
+        if let Some(sent) = usage.bytes.get(&link).filter(|sent| **sent > at_most) {
+            self.complain(format!("too many bytes crossed {}: {sent} instead of {at_most}", self.link_name(link)));
+        }
+    }
+
     /// The needed bytes of a link, from its first end and from its second.
     fn needed_bytes(&self, link: usize, usage: &LinkUsage) -> [u64; 2] {
         let others = self.net.edges.iter().enumerate().filter(|(number, _)| *number != link);

@@ -19,6 +19,7 @@
 mod ages;
 mod archive;
 pub(crate) mod bundles;
+mod calls;
 pub(crate) mod contract;
 mod control_delay;
 mod copies;

@@ -10,13 +10,17 @@
 //!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
 //!    until it has asked its proxy again, which it must do within a minute.
 //! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it and still has are uploaded.
-//!    Under either policy, that includes the absent homes.
+//!    Under either policy, that includes the absent homes. The [rules for calls](super::calls) add to this.
 //!
 //! # Exceptions
 //!
+//! - Local events stay at their site.
 //! - A subscription or an archive that began after the event gets what remains, and so does a subscription at a leaf.
 //! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse` or for rule 4, and only if it knows that home.
-//! - It cannot [know](World::may_be_unknown) a subscription that was created or widened during that absence. The rules
+//! - Under `evict`, rule 4 omits a home with an archive if the proxy has one too.
+//! - After a call has reported a loss, later calls owe nothing for the segments that were deleted with the alarm.
+//! - A leaf that was restored may delete events that no archive could take, and a call that has failed has reported them.
+//! - The proxy cannot [know](World::may_be_unknown) a subscription that was created or widened during that absence. The rules
 //!   for durable subscriptions then demand a gap.
 //! - A broker cannot tell what a leaf has deleted during its absence, so it gets a gap even if it wanted none of that.
 //! - Nothing is promised for the events from before a restore or damage, for those of a retired leaf, or in a network
@@ -60,6 +64,10 @@ pub(crate) struct Uploads {
     reply_times: BTreeMap<u64, Time>,
     /// The core brokers in whose absence a leaf has deleted an event that they had not announced an interest in.
     passed_over: BTreeSet<usize>,
+    /// The moment at which a call of each leaf last reported a loss, and its `alarmed_upto` then.
+    reported_losses: BTreeMap<usize, (u64, Option<Position>)>,
+    /// The last failure of each leaf's calls, unless one has succeeded since.
+    pub(crate) failures: BTreeMap<usize, String>,
 }
 
 impl Uploads {
@@ -86,6 +94,10 @@ impl Uploads {
         self.releasable.remove(&host);
     }
 
+    pub(super) fn note_reported_loss(&mut self, leaf: usize, moment: u64) {
+        self.reported_losses.insert(leaf, (moment, self.alarmed_upto.get(&leaf).copied()));
+    }
+
     pub(crate) fn note_reply(&mut self, moment: u64, now: Time) {
         self.reply_times.insert(moment, now);
     }
@@ -110,7 +122,11 @@ impl Uploads {
         self.releasable.remove(&leaf);
     }
 
-    fn is_damaged_since(&self, host: usize, event: &ReliableEvent) -> bool {
+    pub(super) fn has_archived_since(&self, host: usize, event: &ReliableEvent) -> bool {
+        has_had_setting(&self.archives_since, host, event)
+    }
+
+    pub(super) fn is_damaged_since(&self, host: usize, event: &ReliableEvent) -> bool {
         self.damaged_at.get(&host).is_some_and(|moment| event.is_older(*moment))
     }
 }
@@ -157,12 +173,17 @@ impl World {
 
     /// Checks rule 4 for a wait that began at a moment.
     pub(crate) fn check_confirmed_upload(&mut self, host: usize, asked: u64) {
+        self.oracle.uploads.failures.remove(&host);
         if self.has_clone() {
             return;
         }
         self.oracle.history.count("uploads_confirmed");
         let entries = Vec::from_iter(self.hosts[host].disk.log.entries().cloned());
-        let events = self.events_among(host, &entries).filter(|(_, event)| event.was_acknowledged_by(asked));
+        let reported = self.oracle.uploads.reported_losses.get(&host).filter(|(moment, _)| *moment <= asked);
+        let lost_upto = reported.and_then(|(_, upto)| *upto);
+        let is_due =
+            |event: &ReliableEvent| event.was_acknowledged_by(asked) && lost_upto < event.id.map(Position::from);
+        let events = self.events_among(host, &entries).filter(|(_, event)| is_due(event));
         if let Some(missing) = self.missing_upload(host, events, Asker::Client) {
             let name = &self.hosts[host].name;
             self.complain(format!("leaf {name} confirms the upload of {missing}"));
@@ -234,12 +255,12 @@ impl World {
         self.is_over_size(host) || self.needs_room(host)
     }
 
-    fn has_clone(&self) -> bool {
+    pub(crate) fn has_clone(&self) -> bool {
         self.hosts.iter().any(|it| it.has_clone)
     }
 
     /// Whether the brokers that are not retired are all connected, and have working disks and room in their logs.
-    fn can_all_store(&mut self) -> bool {
+    pub(crate) fn can_all_store(&mut self) -> bool {
         let parts = self.net.graph_with_leaves().parts();
         let expected: Vec<usize> = (0..self.hosts.len()).filter(|host| !self.is_gone(*host)).collect();
         expected.iter().all(|&host| {
@@ -266,13 +287,16 @@ impl World {
         if self.oracle.gap_causes.retired.contains_key(&leaf) {
             return None;
         }
-        let is_promised =
-            |event: &ReliableEvent| !event.has_expired(self.now) && !self.oracle.uploads.is_damaged_since(leaf, event);
+        let is_promised = |event: &ReliableEvent| {
+            !event.has_expired(self.now)
+                && !self.oracle.uploads.is_damaged_since(leaf, event)
+                && self.site_of_local(event).is_none()
+        };
         events.filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);
             let reader = self
                 .lacking_subscription(number, event, &proxies, asker)
-                .or_else(|| self.lacking_archive(event, &proxies))?;
+                .or_else(|| self.lacking_archive(event, &proxies, asker))?;
             Some(format!("publication {number}, which is not stored for {reader}"))
         })
     }
@@ -293,7 +317,7 @@ impl World {
     }
 
     /// The stored subscriptions that are owed an event.
-    fn subscriptions_owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
+    pub(super) fn subscriptions_owed(&self, number: usize, event: &ReliableEvent) -> impl Iterator<Item = DurableId> {
         self.oracle.durable.owed(number, event).chain(self.readers.owed(number, event))
     }
 
@@ -322,6 +346,7 @@ impl World {
     ) -> Option<String> {
         let (home, name) = self.subscriptions_owed(number, event).find(|place @ (home, name)| {
             !self.net.is_leaf(*home)
+                && !(asker == Asker::Client && self.may_rely_on_archive(*home, event, proxies))
                 && is_permitted(&self.settings.bounds, [event.host, *home], &event.event)
                 && proxies
                     .iter()
@@ -329,6 +354,15 @@ impl World {
                 && !self.log(*home).has_committed_for(&event.event, name)
         })?;
         Some(format!("{name} at broker {home}"))
+    }
+
+    /// Whether a call may leave a home to copy an event from the archive of a proxy.
+    fn may_rely_on_archive(&self, home: usize, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> bool {
+        let has_had_archive = |host: usize| self.hosts[host].has_archive || self.log(host).has_any_archive();
+        !has_had_setting(&self.oracle.uploads.refuses_since, event.host, event)
+            && !self.hosts[event.host].profile.keep_unwanted_local
+            && has_had_archive(home)
+            && proxies.iter().any(|proxy| *proxy != home && has_had_archive(*proxy))
     }
 
     /// Whether a proxy must have the answer of a home before it confirms an event.
@@ -348,16 +382,22 @@ impl World {
     }
 
     /// Describes a proxy's archive, if all proxies have one that covers an event and none has committed it.
-    fn lacking_archive(&self, event: &ReliableEvent, proxies: &BTreeSet<usize>) -> Option<String> {
+    fn lacking_archive(&self, event: &ReliableEvent, proxies: &BTreeSet<usize>, asker: Asker) -> Option<String> {
         let leaf = &self.hosts[event.host];
-        // An archive leaves a source to its readers if that withholds events, or if its positions may not ascend.
-        let may_diverge = leaf.was_restored || self.oracle.uploads.damaged_at.contains_key(&event.host);
-        let is_covered = !leaf.profile.keep_unwanted_local && !may_diverge && self.settings.bounds.is_empty();
+        let uploads = &self.oracle.uploads;
+        let may_diverge = leaf.was_restored || uploads.damaged_at.contains_key(&event.host);
+        let is_reported = uploads.reported_losses.get(&event.host).is_some_and(|(moment, _)| event.is_older(*moment));
+        let is_passed_over = may_diverge && (asker == Asker::Retention || is_reported);
+        let is_covered = !leaf.profile.keep_unwanted_local && !is_passed_over && self.settings.bounds.is_empty();
         let lacks = |proxy: &usize| {
             has_had_setting(&self.oracle.uploads.archives_since, *proxy, event)
                 && !self.log(*proxy).has_archived(&event.event)
         };
-        let proxy = proxies.first().filter(|_| is_covered && proxies.iter().all(lacks))?;
-        Some(format!("the archive at broker {proxy}"))
+        let proxy = proxies.first().filter(|_| is_covered)?;
+        if proxies.iter().all(lacks) {
+            return Some(format!("the archive at broker {proxy}"));
+        }
+        (asker == Asker::Client && proxies.len() == 1 && self.lacks_second_archive(event, *proxy))
+            .then(|| "a second archive".into())
     }
 }

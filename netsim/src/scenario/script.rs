@@ -373,7 +373,13 @@ impl Script {
             Step::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
             Step::Stop { .. } => simulator_only(move |world| world.stop(broker)),
             Step::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
-            Step::WaitUploaded { ms, .. } => simulator_only(move |world| world.wait_uploaded(client, ms.into())),
+            Step::WaitUploaded { ms, sync, .. } => {
+                simulator_only(move |world| world.wait_uploaded(client, ms.into(), sync))
+            }
+            Step::ExpectSync { ms, .. } => simulator_only(move |world| world.expect_sync(client, ms.into())),
+            Step::CheckDisks {} => simulator_only(World::check_disks),
+            Step::CheckArchived {} => simulator_only(World::check_archived),
+            Step::ExpectBytes { at_most, .. } => simulator_only(move |world| world.expect_bytes(link, at_most)),
             Step::Sleep { ms, retired_by, .. } => {
                 let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
                 simulator_only(move |world| world.sleep(broker, span, retired_by))

@@ -481,6 +481,31 @@ pub enum Step {
         client: String,
         /// The timeout, in milliseconds.
         ms: u32,
+        /// Whether it also waits for the events of the leaf's durable subscriptions, like `enroute sync`.
+        #[serde(default)]
+        sync: bool,
+    },
+    /// Calls `sync` and waits for the answer, which must be a success.
+    #[non_exhaustive]
+    ExpectSync {
+        /// The client that asks.
+        client: String,
+        /// The timeout, in milliseconds.
+        ms: u32,
+    },
+    /// Checks that a broker reports a stalled disk if a write has hung for half a minute, and not if its disk works.
+    #[non_exhaustive]
+    CheckDisks {},
+    /// Waits two minutes, and checks that the readers have the archived events, even if their sources are away.
+    #[non_exhaustive]
+    CheckArchived {},
+    /// Ends the measurement that `measure-links` has begun, and checks the bytes that have crossed one link.
+    #[non_exhaustive]
+    ExpectBytes {
+        /// The brokers at its ends.
+        link: [String; 2],
+        /// The limit for both directions together.
+        at_most: u64,
     },
     /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
     ///
@@ -908,6 +933,7 @@ impl Step {
             | Step::Retain { client, .. }
             | Step::Retire { client, .. }
             | Step::WaitUploaded { client, .. }
+            | Step::ExpectSync { client, .. }
             | Step::Sleep { retired_by: Some(client), .. }
             | Step::Seek { client, .. }
             | Step::CreateFromStart { client, .. }
@@ -926,6 +952,7 @@ impl Step {
             | Step::DialAgain { link }
             | Step::Slow { link, .. }
             | Step::Stall { link, .. }
+            | Step::ExpectBytes { link, .. }
             | Step::Flap { link, .. } => Some(link),
             Step::Later { step, .. } => step.link(),
             _ => None,

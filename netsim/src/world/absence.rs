@@ -228,10 +228,11 @@ impl World {
         self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker });
     }
 
-    /// Lets a client wait until the durable events of its leaf are stored.
-    pub(crate) fn wait_uploaded(&mut self, client: usize, timeout_ms: u64) {
+    /// Lets a client wait until the durable events of its leaf are stored, and perhaps for those of the other direction.
+    pub(crate) fn wait_uploaded(&mut self, client: usize, timeout_ms: u64, is_sync: bool) {
         let request = PendingRequest::Upload { host: self.clients[client].host, asked: self.oracle.history.moment() };
-        self.ask_alone(client, request, Command::WaitUploaded { timeout_ms });
+        let command = if is_sync { Command::Sync { timeout_ms } } else { Command::WaitUploaded { timeout_ms } };
+        self.ask_alone(client, request, command);
     }
 
     /// Checks that a gap at a broker is not about the sleeper.

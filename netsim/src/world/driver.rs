@@ -202,7 +202,10 @@ impl World {
             }
             Output::StoreIncarnation(incarnation) => {
                 let left = self.hosts[host].incarnation;
-                self.hosts[host].superseded.insert(left);
+                // A leaf jumps above its own lost runs, and loses nothing by that.
+                if !self.net.is_leaf(host) {
+                    self.hosts[host].superseded.insert(left);
+                }
                 self.hosts[host].used_incarnations.insert(incarnation);
                 self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
             }

@@ -30,7 +30,8 @@ pub(crate) enum EntryKind {
     Missing,
     /// This hub has given the source up. Other hubs decide that for themselves.
     Unreachable,
-    /// The source's positions no longer ascend, after a restore with a slow clock.
+    /// The source's log continues below the head, after a restore with a slow clock. An entry that moves the head ends
+    /// that. If it has this kind too, the archive lacks the events in between, and their positions may be lower.
     Diverged,
 }
 

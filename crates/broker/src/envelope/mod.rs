@@ -62,7 +62,7 @@ pub(crate) use roster::{EndedRun, Goodbye, Revision, RosterEntry, RosterMessage,
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Clocks, Inquiry, LagReport, Missed, Request, Signal};
 pub(crate) use statement::Statement;
-pub(crate) use stored::{AskStored, Awaited, Stored};
+pub(crate) use stored::{AskStored, Asker, Awaited, Stored, call_name};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, JoinedFeeds, MAX_FEED_STARTS, Origin, SharedReplay,
     SharedResponse, Stream, StreamEnvelope, StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy,

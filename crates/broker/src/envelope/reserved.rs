@@ -140,6 +140,7 @@ pub(super) mod signal_kind {
     pub(crate) const OUTCOME: u64 = 41;
     pub(crate) const PARTITION: u64 = 42;
     pub(crate) const LAG: u64 = 43;
+    pub(crate) const REJOIN: u64 = 44;
     /// No probe has this number. Its echo is a statement.
     pub(crate) const NO_PROBE: u64 = 0;
     /// The number of an announcement of standby that answers no question.

@@ -19,8 +19,9 @@
 //! | unknown ages | source, first, last |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
-//! | ask stored | offer, target, 1 if the leaf refuses |
+//! | ask stored | offer, target, the [`Asker`](super::Asker) |
 //! | stored | offer, position, 1 if a broker is awaited; then that broker, 1 if it is absent, and its name |
+//! | rejoin | position |
 //! | roster | none; a [`RosterMessage`] follows |
 //! | archive | none; an [`ArchiveMessage`] follows |
 
@@ -178,6 +179,9 @@ pub(crate) enum Signal {
     Verdict(Verdict),
     AskStored(AskStored),
     Stored(Box<Stored>),
+    /// A hub tells its leaf the head of an archive that has diverged from the leaf's log. The leaf answers with the
+    /// position after which the archive is to continue.
+    Rejoin(Position),
     Roster(Box<RosterMessage>),
     Archive(Box<ArchiveMessage>),
 }
@@ -240,6 +244,7 @@ impl Signal {
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
             Signal::AskStored(question) => (ASK_STORED, question.numbers().collect()),
             Signal::Stored(answer) => (STORED, answer.numbers().collect()),
+            Signal::Rejoin(at) => (REJOIN, SmallVec::from([at.incarnation, at.number])),
             Signal::Archive(_) => (ARCHIVE, SmallVec::new()),
             Signal::Roster(_) => (ROSTER, SmallVec::new()),
             Signal::Standby(number) => (STANDBY, SmallVec::from([number.unwrap_or(UNASKED)])),
@@ -281,6 +286,7 @@ impl Signal {
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
             ASK_STORED => Signal::AskStored(AskStored::read(&mut numbers)?),
             STORED => Signal::Stored(Box::new(Stored::read(numbers)?)),
+            REJOIN => Signal::Rejoin(numbers.position()?),
             ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
             ARCHIVE => Signal::Archive(Box::new(ArchiveMessage::read(&numbers.rest)?)),
             STANDBY => Signal::Standby(Some(numbers.number()?).filter(|number| *number != UNASKED)),

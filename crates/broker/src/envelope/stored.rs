@@ -12,8 +12,23 @@ pub(crate) struct AskStored {
     pub(crate) offer: Position,
     /// The position that the leaf waits for.
     pub(crate) target: Position,
-    /// Whether the leaf's retention policy is `refuse`, so that it also waits for absent brokers.
-    pub(crate) refuses: bool,
+    pub(crate) asker: Asker,
+}
+
+/// The purpose of a question, which decides who has to answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asker {
+    /// Retention under `evict`, which waits only for the reachable brokers.
+    Evicting = 0,
+    /// Retention under `refuse`, which also waits for absent ones.
+    Refusing = 1,
+    /// A client under `evict`. It gets the same answer, and a further one from those who [need the device](call_name).
+    Call = 2,
+}
+
+/// The name under which a proxy sends the further answer to a [call](Asker::Call).
+pub(crate) fn call_name(offer: Position) -> Position {
+    Position { number: offer.number.wrapping_add(1), ..offer }
 }
 
 /// See the [module documentation](self).
@@ -22,6 +37,7 @@ pub(crate) struct Stored {
     pub(crate) offer: Position,
     /// No reader needs the leaf's events up to here. `None` while a reader has not answered.
     pub(crate) position: Option<Position>,
+    /// A reader names itself to say that it cannot store, and has no durable subscription that needs the device.
     pub(crate) awaited: Option<Awaited>,
 }
 
@@ -36,12 +52,19 @@ pub(crate) struct Awaited {
 
 impl AskStored {
     pub(super) fn numbers(self) -> impl Iterator<Item = u64> {
-        let AskStored { offer, target, refuses } = self;
-        [offer.incarnation, offer.number, target.incarnation, target.number, u64::from(refuses)].into_iter()
+        let AskStored { offer, target, asker } = self;
+        [offer.incarnation, offer.number, target.incarnation, target.number, asker as u64].into_iter()
     }
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<AskStored> {
-        Some(AskStored { offer: numbers.position()?, target: numbers.position()?, refuses: numbers.number()? != 0 })
+        let offer = numbers.position()?;
+        let target = numbers.position()?;
+        let asker = match numbers.number()? {
+            0 => Asker::Evicting,
+            2 => Asker::Call,
+            _ => Asker::Refusing,
+        };
+        Some(AskStored { offer, target, asker })
     }
 }
 

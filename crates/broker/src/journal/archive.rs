@@ -50,7 +50,8 @@ impl ArchiveIndex {
                 head.at = entry.at;
                 head.last = at;
                 head.stored = stored;
-                head.has_diverged |= entry.kind == EntryKind::Diverged;
+                head.has_diverged =
+                    entry.previous == entry.at && (head.has_diverged || entry.kind == EntryKind::Diverged);
                 head.is_given_up = entry.kind == EntryKind::Unreachable;
                 if let Some((hub, position)) = entry.via {
                     self.followed.entry(hub).or_default().runs.push(position);
@@ -100,6 +101,16 @@ impl Journal {
     /// Moves the position in another hub's archive without an entry. A crash only makes that hub repeat some pages.
     pub(crate) fn note_followed(&mut self, hub: BrokerId, at: Position) {
         self.ledger.archive.follow(hub, at);
+    }
+
+    /// Makes room for new leaves, by dropping the heads of the retired ones whose entries retention has deleted. A head
+    /// keeps a leaf that returns from being archived twice, so they stay while half of the table is free.
+    pub(crate) fn forget_retired_heads(&mut self, cx: &Context) {
+        if 2 * self.ledger.archive.heads.len() >= cx.config.brokers {
+            let mut heads = std::mem::take(&mut self.ledger.archive.heads);
+            heads.retain(|source, head| self.ledger.evicted_upto < head.last || !self.is_retired(*source));
+            self.ledger.archive.heads = heads;
+        }
     }
 
     /// The position after which a reader of the archive continues, unless it has read another log.

@@ -37,6 +37,8 @@ pub(crate) enum OnCommit {
     Verdict(BrokerId, Box<Verdict>),
     /// Tells the proxy of a leaf how far this broker has stored that leaf's events.
     StoredAnswer(Box<StoredAnswer>),
+    /// Tells this leaf's hub the position after which its archive is to continue.
+    Rejoin(Position),
     /// Moves the durable stream to the record of a run or a branch, which may report a loss.
     Milestone(Option<LostRange>),
     /// Publishes the reliable events that wait for their marker.

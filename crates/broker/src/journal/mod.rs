@@ -45,6 +45,7 @@ mod set_bundles;
 mod sets;
 mod space;
 mod span;
+mod stall;
 mod states;
 mod subscription;
 mod summary;
@@ -155,6 +156,7 @@ pub(crate) struct Journal {
     /// At a leaf, the bounds that its parent has stated on the current path. They are not stored.
     bounds_from_parent: BTreeMap<BrokerId, PublishBound>,
     space: Space,
+    commits: stall::Commits,
     /// Whether a loss has been appended since the scope was last announced.
     has_new_loss: bool,
     /// The part of this run's suspends by which the idempotency keys have been postponed.
@@ -222,6 +224,9 @@ impl Journal {
             return;
         }
         self.note_expiry(cx.uptime(), event, cx);
+        if self.unstored.is_empty() {
+            self.commits.awaited_since = cx.time_awake();
+        }
         self.unstored_bytes += action.bytes();
         self.unstored_match_bytes += action.match_bytes();
         self.unstored_published_bytes += action.published_bytes();

@@ -65,12 +65,21 @@ impl Streams {
     pub(super) fn on_archived(&mut self, net: &mut Network) {
         let Some(entry) = self.replays.on_archived(base!(self), net) else { return };
         let is_new = !self.replays.archive.knows(entry.source);
-        if is_new || entry.kind == EntryKind::Diverged {
+        // Another hub may have a run that the leaf has lost. Only a fetch from that leaf can tell.
+        let is_doubtful = entry.previous.incarnation < entry.at.incarnation
+            && self.readers.is_above_offer(entry.source, entry.at)
+            && self.sources.serves((entry.source, Stream::Durable));
+        if is_new || is_doubtful || entry.kind == EntryKind::Diverged || self.replays.archive.lacks(entry.source) {
             self.replays.reclassify(entry.source, base!(self), net);
+        }
+        if entry.kind == EntryKind::Diverged {
+            // A lower position no longer shows that a reader has passed the entries so far.
+            self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         }
         if is_new {
             self.journal.note_source(entry.source, &mut net.cx);
         }
+        self.answer_call_again(entry.source, entry.at, net);
         self.check_stand_in(entry.source, net);
         if entry.via.is_some() {
             self.review_absence(entry.source, net);

@@ -61,6 +61,10 @@ impl Streams {
         self.sources.backlog_problem(&self.pacer, &self.journal, net)
     }
 
+    pub(crate) fn is_sending_reliable_events(&self, net: &Network) -> bool {
+        self.sources.has_to_send(Stream::Reliable, &self.pacer, &self.journal, net)
+    }
+
     pub(crate) fn cancel_upload_calls(&mut self, client: ClientId, net: &mut Network) {
         self.sources.cancel_calls(client, &self.journal, net);
     }
@@ -198,8 +202,9 @@ impl Streams {
             Command::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
             Command::WaitUploaded { timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms);
-                self.sources.on_wait_uploaded(caller, timeout, &mut self.pacer, &mut self.journal, net)
+                self.sources.on_wait_uploaded(caller, timeout, None, &mut self.pacer, &mut self.journal, net)
             }
+            Command::Sync { timeout_ms } => self.on_sync(caller, Duration::from_millis(timeout_ms), net),
             Command::FollowRetained => {
                 local.clients.follow_retained(caller.0);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);

@@ -42,6 +42,8 @@ impl Streams {
                 .archive
                 .problem(self.replays.count_feed_positions() + self.reliable_feeds.count_feed_positions(), net),
         );
+        status.problems.extend(self.replays.archive.lacking_problem(&self.journal));
+        status.problems.extend(self.journal.stall_problem(&net.cx));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
         status.problems.extend(self.statements.problem(net));
         status.problems.extend(self.listing(net).expiry_problem());

@@ -64,6 +64,7 @@ impl Streams {
     /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.journal.announce_lost_scope(net);
+        self.journal.note_progress(&net.cx);
         self.commit_upto(upto, local, net);
         self.sources.answer_calls(&mut self.journal, net);
         net.cx.check_delays_soon();
@@ -82,6 +83,7 @@ impl Streams {
             } else {
                 self.sources.on_new_segment(&mut self.pacer, net);
                 self.replays.pass_soon(&mut net.cx);
+                self.journal.forget_retired_heads(&net.cx);
             }
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             // The positions of a leaf's plain subscriptions end with them.
@@ -105,6 +107,7 @@ impl Streams {
                     send_verdict(to, net.cx.own_stream(Stream::Durable), *verdict, &mut self.pacer, net)
                 }
                 OnCommit::StoredAnswer(answer) => self.send_stored_answer(*answer, net),
+                OnCommit::Rejoin(resume) => self.ask_to_rejoin(resume, net),
                 OnCommit::Milestone(loss) => {
                     if loss.is_some() {
                         // The lost branch may have had the first events of the stream.

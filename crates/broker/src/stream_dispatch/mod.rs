@@ -12,9 +12,11 @@ mod losses;
 mod publish;
 mod reading;
 mod recovery;
+mod rejoin;
 mod rewinds;
 mod stand_in;
 mod statements;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -177,7 +179,10 @@ impl Streams {
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::RepeatStatement => self.statements.on_repetition_due(net),
             Timer::AskStored => self.sources.on_question_due(&mut self.pacer, &mut self.journal, net),
-            Timer::UploadDeadline => self.sources.on_calls_due(&self.pacer, &self.journal, net),
+            Timer::UploadDeadline => {
+                self.sources.on_calls_due(&self.pacer, &self.journal, net);
+                self.review_syncs(net);
+            }
             Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => {
                 self.replays.archive.on_follower_due(hub, &mut self.pacer, &mut self.journal, net)
@@ -424,7 +429,10 @@ impl Streams {
             }
             Signal::AskStored(question) => self.on_ask_stored(from, theirs, question, net),
             Signal::Stored(answer) => self.on_stored_answer(from, requested, *answer, net),
+            Signal::Rejoin(head) if is_leaf => self.on_diverged_archive(head, net),
+            Signal::Rejoin(resume) if is_from_leaf => self.on_leaf_rejoining(id, resume, net),
             Signal::Archive(_)
+            | Signal::Rejoin(_)
             | Signal::Hold(_)
             | Signal::Lag(_)
             | Signal::Standby(_)

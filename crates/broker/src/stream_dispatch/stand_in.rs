@@ -83,12 +83,13 @@ impl Streams {
     fn stand_in(&mut self, item: Item, local: &mut Recipients, net: &mut Network) -> bool {
         let ArchiveEntry { source, previous, at, kind, .. } = item.entry;
         let (offset, age) = (self.durable_offset(source), item.age(&self.journal, &net.cx));
-        if at <= offset {
+        if at <= offset || self.readers.is_abandoned(source, at) {
             return true;
         }
         let is_wanted = age.running <= self.journal.first_contact_span(Stream::Durable, &net.cx);
         let gap = match kind {
             _ if !is_wanted => None,
+            EntryKind::Diverged => Some((at, None)),
             _ if offset < previous && self.replays.archive.stand_in.reach_back(source) => return false,
             EntryKind::Step => (offset < previous).then_some((previous, None)),
             EntryKind::Gap(lost) if previous <= offset => Some((at, lost)),

@@ -5,6 +5,7 @@
 //! 3. A range ends when the replay has reached its last event. Nothing beyond that is delivered, so each source keeps its
 //!    order without duplicates.
 //! 4. The replay's gaps and delays go to the client if they concern a range. The rest of a retired source is a gap.
+//!    An MQTT client can be told of that only by the end of its connection.
 //! 5. Each rewind holds events in memory, so only a limited number run. If more clients need one, they take turns.
 
 use super::base::Base;
@@ -127,7 +128,7 @@ impl Rewinds {
     pub(crate) fn run(&mut self, lower: &mut Lower, net: &mut Network) {
         for gap in std::mem::take(&mut net.cx.queues.durable_gaps) {
             for (client, rest) in lower.clients.note_durable_gap(gap, &mut net.cx) {
-                report(rest, Cause::Loss, Audience::of([client]), &mut net.cx);
+                report_loss(client, rest, lower.clients, &mut net.cx);
             }
         }
         self.due.extend(net.cx.queues.abandoned_ranges.drain(..));
@@ -153,7 +154,7 @@ impl Rewinds {
             self.stop(client, lower, net);
         }
         for gap in postponed.abandoned.drain(..) {
-            report(gap, Cause::Loss, Audience::of([client]), &mut net.cx);
+            report_loss(client, gap, lower.clients, &mut net.cx);
         }
         if let Some(room) = self.room.get_mut(&client).filter(|room| **room > 0) {
             if self.running.len() < MAX_RUNNING || self.running.contains_key(&client) {
@@ -262,7 +263,7 @@ impl Rewind {
                     }
                     return false;
                 }
-                Received::Gap(gap, crossing) => pass_gap(client, postponed, gap, crossing, &mut net.cx),
+                Received::Gap(gap, crossing) => pass_gap(client, postponed, gap, crossing, lower.clients, &mut net.cx),
                 Received::CaughtUp => {
                     self.is_caught_up = true;
                     self.is_comparison_due = true;
@@ -299,7 +300,7 @@ impl Rewind {
             Reach::Reached => return true,
             // The archive may be about to bring the last events of a retired leaf.
             Reach::Retired(_) if self.is_caught_up && !lower.replays.archive.is_catching_up() => {
-                report(rest, Cause::Loss, Audience::of([client]), &mut net.cx);
+                report_loss(client, rest, lower.clients, &mut net.cx);
                 return true;
             }
             Reach::Absent(_) => lower.replays.inquire_about(&key, rest.until.origin, pacer, net),
@@ -329,18 +330,31 @@ fn is_newly_absent(postponed: &mut Postponed, gap: Gap) -> bool {
 }
 
 /// Reports a gap of the replay, as far as it concerns a range. The client gets all others as if it had kept up.
-fn pass_gap(client: ClientId, postponed: &mut Postponed, gap: Gap, crossing: Option<Crossing>, cx: &mut Context) {
+fn pass_gap(
+    client: ClientId,
+    postponed: &mut Postponed,
+    gap: Gap,
+    crossing: Option<Crossing>,
+    clients: &Clients,
+    cx: &mut Context,
+) {
     let source = gap.until.origin;
     let Some(range) = postponed.ranges.get(&source).filter(|range| Position::from(gap.after) < range.last) else {
         return;
     };
     if !gap.is_unreachable() {
         let until = gap.until.min(event_id(source, range.last));
-        report(Gap { until, ..gap }, Cause::Loss, Audience::of([client]), cx);
+        report_loss(client, Gap { until, ..gap }, clients, cx);
         if let Some(crossing) = crossing {
             pass(postponed, crossing.resume);
         }
     } else if !cx.delays.is_open(&Waiter::Client(client), (source, Stream::Durable)) {
         report(Gap::unreachable(event_id(source, range.after)), Cause::Absence, Audience::of([client]), cx);
     }
+}
+
+/// Reports events that a client would have got if its queue had not been full.
+fn report_loss(client: ClientId, gap: Gap, clients: &Clients, cx: &mut Context) {
+    report(gap, Cause::Loss, Audience::of([client]), cx);
+    cx.out.extend(clients.any_retrieving(client).map(|subscription| Output::RewindFailed { client, subscription }));
 }

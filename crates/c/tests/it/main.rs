@@ -169,11 +169,11 @@ fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
         assert!(line.starts_with("command: ") && line.contains(&format!(r#""n":{n}"#)), "{line}");
     }
     drop(input);
-    let status: serde_json::Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+    assert!(lines.next().is_none());
     let mut log = String::new();
     site.stderr.take().unwrap().read_to_string(&mut log).unwrap();
     assert!(site.wait().unwrap().success() && log.starts_with("<4>the library has no gateway"), "{log}");
-    assert!(status["broker"]["counters"]["published"] == 3 && directory.join("data/log").exists(), "{status}");
+    assert!(directory.join("data/log").exists());
     assert_eq!(runtime.block_on(hub.status_ext()).unwrap().durable_waiting, 1);
     runtime.block_on(hub.shutdown());
 

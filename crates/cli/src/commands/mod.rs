@@ -32,4 +32,4 @@ pub(crate) mod tables;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace;
-pub(crate) mod wait_uploaded;
+pub(crate) mod wake;

@@ -446,5 +446,7 @@ fn a_site_waits_until_its_hub_has_stored_its_readings() {
     wait("10ms").fails("not connected to a hub");
     let hub = office.start("hubs/hub-1");
     wait("2m").succeeds();
+    let synced = office.run(&format!("sync --site sites/north --http {}", north.http)).succeeds().stdout;
+    assert_eq!(synced, "in sync: 0 events wait for a consumer\n");
     office.run_as("backend", &hub, "wait-uploaded").fails("core broker");
 }

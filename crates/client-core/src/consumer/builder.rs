@@ -6,7 +6,7 @@ use crate::consume::queue::SubscriptionQueue;
 use crate::filter_set::FilterSet;
 use crate::{Client, ClientError, DurableHandle};
 use enroute_filter::Filter;
-use enroute_types::{Command, ConsumerLimits, DurableOptions, EventId, MemberOptions};
+use enroute_types::{Command, ConsumerLimits, DurableOptions, EventId, MemberOptions, RejectionKind, StartPosition};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +19,8 @@ const DEFAULT_CAPACITY: usize = 1_024;
 /// | kind | selected by | further options |
 /// | --- | --- | --- |
 /// | plain | default | `name`, `capacity`, `when_full` |
-/// | durable | [`durable`](Self::durable) | `max_in_flight` |
-/// | shared | `durable` and [`shared`](Self::shared) | `max_in_flight`, `key`, `ack_wait` |
+/// | durable | [`durable`](Self::durable) | `since`, `max_in_flight` |
+/// | shared | `durable` and [`shared`](Self::shared) | `since`, `max_in_flight`, `key`, `ack_wait` |
 /// | group | [`group`](Self::group) | `max_in_flight`, `key` |
 /// | replay | [`since`](Self::since) or [`resume`](Self::resume) | `name`, `after` |
 ///
@@ -126,6 +126,9 @@ impl ConsumerBuilder {
 
     /// Replays the [durable](crate::Mode::Durable) events that were published within this time before now, and then
     /// delivers new events. No durable event is lost while the consumer is slow or its client reconnects.
+    ///
+    /// With [`durable`](Self::durable), this is the start of a subscription that the consumer creates. One that exists
+    /// keeps its position.
     pub fn since(mut self, age: Duration) -> Self {
         self.options.since = Some(age);
         self
@@ -234,11 +237,12 @@ impl Options {
         let has_buffer = self.capacity.is_some() || self.when_full.is_some();
         let conflicts = [
             (durable && group, "durable() cannot be combined with group(): use durable() and shared()"),
-            (durable && replay, "durable() cannot be combined with since() or resume(): use DurableHandle::seek"),
+            (durable && self.resume.is_some(), "durable() cannot be combined with resume(): use DurableHandle::seek"),
             (group && replay, "group() cannot be combined with since() or resume(), because a group stores nothing"),
             (self.since.is_some() && self.resume.is_some(), "since() cannot be combined with resume()"),
             (shared && !durable, "shared() needs durable()"),
             (!self.after.is_empty() && !replay, "after() needs since() or resume()"),
+            (!self.after.is_empty() && durable, "after() cannot be combined with durable(): use DurableHandle::seek"),
             (self.ack_wait.is_some() && !shared, "ack_wait() needs durable() and shared()"),
             (self.key.is_some() && !shared && !group, "key() needs shared() or group()"),
             (self.max_in_flight.is_some() && !durable && !group, "max_in_flight() needs durable() or group()"),
@@ -259,6 +263,15 @@ impl Options {
     }
 
     async fn attach(&self, mut handle: DurableHandle, filter: Option<Filter>) -> Result<Consumer, ClientError> {
+        if let Some(age) = self.since {
+            let needs_filter = || ClientError::invalid("since() needs the filter of a new durable subscription");
+            let filter = filter.clone().ok_or_else(needs_filter)?;
+            match handle.create(filter, StartPosition::Ago(age), DurableOptions::default()).await {
+                Err(ClientError::Refused(it))
+                    if it.rejection().is_some_and(|it| it.kind == RejectionKind::AlreadyExists) => {}
+                created => drop(created?),
+            }
+        }
         if let Some(messages) = self.max_in_flight.filter(|_| !self.is_shared) {
             handle = handle.prefetch(messages);
         }

@@ -1,7 +1,8 @@
-//! Waiting until the hubs have stored a leaf's durable events.
+//! Waiting until a leaf and its hubs have stored each other's durable events.
 
+use crate::client::unexpected;
 use crate::{Client, ClientError};
-use enroute_types::{Command, RejectionKind};
+use enroute_types::{Command, RejectionKind, Reply, Synced};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,9 +17,10 @@ impl Client {
     /// Waits until the core brokers have stored all durable events that this client's broker, a leaf, has accepted so
     /// far from any client. After that, the leaf's machine can be switched off.
     ///
-    /// Under either retention policy, the call waits for each hub's archive and for each core broker with durable
-    /// subscriptions. That includes an absent broker if the hub remembers its subscriptions. Events that no core broker
-    /// wants, and local events, are stored nowhere else, and do not make it fail.
+    /// The call waits for the archive of the leaf's hub, for a second one if another reachable hub can store, and for the
+    /// core brokers without an archive. Under the policy `refuse`, or if its hub does not archive the leaf, it waits for
+    /// every core broker. That includes an absent one if the hub remembers its durable subscriptions. Events that no core
+    /// broker wants, and local events, are stored nowhere else, and do not make it fail.
     /// After each minute, the call also includes the events that the leaf has accepted meanwhile.
     ///
     /// ```no_run
@@ -33,28 +35,45 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`], with [`RejectionKind::NotUploaded`] after the timeout.
     /// Its message names what the leaf was waiting for, and the events stay in the leaf's log. If the leaf's retention
-    /// has deleted unsent events, one call ends with [`RejectionKind::UploadLost`] instead of a success. A core broker and a
+    /// has deleted unsent events, or no archive could take those that followed a reset, one call ends with [`RejectionKind::UploadLost`] instead of a success. A core broker and a
     /// leaf without a data directory refuse without waiting for the timeout. The client needs the right to publish or the
     /// admin right.
     pub async fn wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
-        let began = Instant::now();
-        loop {
-            let remaining = timeout.saturating_sub(began.elapsed());
-            match self.call_wait_uploaded(remaining.min(MAX_CALL_TIME)).await {
-                Err(ClientError::Refused(refusal))
-                    if remaining > MAX_CALL_TIME
-                        && refusal.rejection().is_some_and(|it| it.kind == RejectionKind::NotUploaded) => {}
-                result => return result,
-            }
+        self.call_until(timeout, |timeout_ms| Command::WaitUploaded { timeout_ms }).await.map(drop)
+    }
+
+    /// Like [`wait_uploaded`](Self::wait_uploaded), and also waits until the leaf's durable subscriptions have stored the
+    /// events that its hub can reach. It is the one call of a device that wakes, and it always needs a hub.
+    ///
+    /// ```no_run
+    /// # async fn example(client: enroute_client_core::Client) -> Result<(), enroute_client_core::ClientError> {
+    /// let synced = client.sync(std::time::Duration::from_secs(30)).await?;
+    /// println!("{} commands wait", synced.waiting);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of `wait_uploaded`, and [`RejectionKind::NotSynced`] if only the subscriptions are behind at the timeout.
+    pub async fn sync(&self, timeout: Duration) -> Result<Synced, ClientError> {
+        match self.call_until(timeout, |timeout_ms| Command::Sync { timeout_ms }).await? {
+            Reply::Synced(synced) => Ok(synced),
+            reply => Err(unexpected(reply)),
         }
     }
 
-    async fn call_wait_uploaded(&self, timeout: Duration) -> Result<(), ClientError> {
-        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let reply = self.execute(Command::WaitUploaded { timeout_ms });
-        match tokio::time::timeout(timeout.saturating_add(REPLY_TIME), reply).await {
-            Ok(reply) => reply.map(drop),
-            Err(_) => Err(RejectionKind::NotUploaded.refusal(NO_REPLY).into()),
+    /// Repeats a command with a part of the timeout, until it ends for another reason or no time is left.
+    async fn call_until(&self, timeout: Duration, command: fn(u64) -> Command) -> Result<Reply, ClientError> {
+        let began = Instant::now();
+        loop {
+            let remaining = timeout.saturating_sub(began.elapsed());
+            let part = remaining.min(MAX_CALL_TIME);
+            let reply = tokio::time::timeout(part + REPLY_TIME, self.execute(command(part.as_millis() as u64))).await;
+            match reply.unwrap_or_else(|_| Err(RejectionKind::NotUploaded.refusal(NO_REPLY).into())) {
+                Err(ClientError::Refused(refusal))
+                    if part < remaining && refusal.rejection().is_some_and(|it| it.kind.is_timeout()) => {}
+                result => return result,
+            }
         }
     }
 }

@@ -21,11 +21,14 @@ pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /readyz`: the readiness probe, which fails until subscriptions are synchronised with all reachable brokers.
 pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Problem> {
-    let (is_starting, is_ready) = app.observer().readiness().await?;
-    if is_starting {
+    let status = app.observer().readiness().await?;
+    if status.starting {
         return Err(not_ready("starting", "the broker is starting and has not joined its network yet"));
     }
-    if !is_ready {
+    if status.problems.iter().any(|it| it.kind == "disk_stalled") {
+        return Err(not_ready("disk_stalled", "the broker's disk does not complete its writes"));
+    }
+    if !status.ready {
         return Err(not_ready("incomplete", "subscriptions are not yet synchronized with every reachable broker"));
     }
     Ok("ok\n")

@@ -61,6 +61,7 @@ fn routes() -> Routes {
         (publish::otlp::PATH, post(publish::otlp::export).layer(Extension(publish::otlp::Buffers::default()))),
         ("/v1/requests", post(requests::request)),
         ("/v1/wait-uploaded", post(upload::wait)),
+        ("/v1/sync", post(upload::sync)),
         ("/v1/consumers", leased(post(consumers::create))),
         ("/v1/consumers/{id}", post(consumers::call).delete(consumers::delete)),
         ("/v1/durable", get(durable::list)),

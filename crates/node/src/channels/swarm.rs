@@ -21,6 +21,8 @@ pub(crate) enum SwarmCommand {
     LinkUp { peer: PeerId, target: Option<DialTarget>, is_demanded: bool },
     /// A link is down.
     LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
+    /// The archive of this leaf's hub has ceased to store, or has resumed.
+    HubStorage { hub: PeerId, can_store: bool },
     /// A handshake has failed.
     DialFailed { target: DialTarget, reason: String, failure: DialFailure },
     /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.

@@ -17,7 +17,7 @@ use enroute_wire::{ControlFrame, Goodbye};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// The state of a link that its tasks share with the event loop.
@@ -36,6 +36,8 @@ pub(crate) struct Link {
     pub(crate) gate: Option<LeafGate>,
     /// Takes the renewed invitations that the neighbour sends.
     pub(crate) renewals: mpsc::Sender<Bytes>,
+    /// At a leaf, what its hub has last said about its archive.
+    pub(crate) can_hub_store: watch::Sender<bool>,
     pub(crate) counts: Counts,
     /// The first goodbye of either side.
     pub(crate) goodbye: OnceLock<Goodbye>,

@@ -30,6 +30,8 @@ impl EventLoop {
         let neighbour = closed.neighbour_name();
         if matches!(reason, CloseReason::Duplicate) {
             tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
+        } else if matches!(reason, CloseReason::NewIncarnation) {
+            tracing::info!(link = link.0, neighbour, %reason, "closing a link");
         } else if self.context.refusals.record(closed.neighbour.peer_id.to_string(), reason.to_string()) {
             tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
         }

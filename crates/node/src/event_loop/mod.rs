@@ -152,6 +152,7 @@ impl EventLoop {
         let mut last_yield = Instant::now();
         // From the first call on, the core leaves the pace of that work to this loop.
         self.do_idle_work();
+        self.review_archive();
         while !self.has_left() {
             let awaits_disk = self.awaits_disk();
             let wake = self.wake_at().into_iter().chain(awaits_disk.and(self.disk_deadline)).min();
@@ -183,6 +184,7 @@ impl EventLoop {
             let has_input = !(control.is_empty() && traffic.is_empty());
             self.flush_fan_out(has_input);
             self.review_memory();
+            self.review_archive();
             let is_idle = !has_input && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
             // Woken writers, and the polling of sockets, may be waiting for this thread.
@@ -194,6 +196,16 @@ impl EventLoop {
             }
         }
         self.close_all(control, traffic).await;
+    }
+
+    /// Lets the links tell the leaves when the archive ceases or resumes to store.
+    fn review_archive(&self) {
+        if let can_archive @ Some(_) = self.broker.can_archive() {
+            self.context
+                .local
+                .can_archive
+                .send_if_modified(|known| std::mem::replace(known, can_archive) != can_archive);
+        }
     }
 
     fn has_recent_events(&self) -> bool {
@@ -235,7 +247,8 @@ impl EventLoop {
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        let core = self.broker.wake_at().map(|time| self.clock.instant_at(Duration::from_micros(time.0)));
+        let core = self.broker.wake_at().into_iter().chain(self.broker.archive_stalls_at()).min();
+        let core = core.map(|time| self.clock.instant_at(Duration::from_micros(time.0)));
         let held = self.held.front().map(|(until, _)| *until);
         core.into_iter().chain(held).min()
     }

@@ -169,6 +169,11 @@ impl EventLoop {
                 let delivery = shared_delivery(event, MatchedSubscriptions::Names(subscriptions));
                 self.enqueue(client, |outbox| outbox.push_rewound(delivery));
             }
+            Output::RewindFailed { client, subscription } => {
+                if let Some(outbox) = self.outbox(client) {
+                    outbox.end_after_queue(subscription);
+                }
+            }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
             Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
@@ -208,7 +213,7 @@ impl EventLoop {
                 self.context.lost_at_shutdown.fetch_add(events, std::sync::atomic::Ordering::Relaxed);
                 tracing::warn!(
                     events,
-                    "the broker is stopping, so the events that it has been unable to send are lost"
+                    "the broker is stopping, so the events that it has been unable to send may be lost"
                 );
             }
             Output::Warning(warning) => tracing::warn!("{warning}"),

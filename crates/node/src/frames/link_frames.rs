@@ -73,6 +73,7 @@ impl LinkFrames {
                 link.compression.received.add(decompressor.decompress(&block, &mut self.expanded)?, block.len());
             }
             LinkFrame::Renewal(invitation) => _ = link.renewals.try_send(Bytes::copy_from_slice(&invitation)),
+            LinkFrame::Storage { can_store } => _ = link.can_hub_store.send_replace(can_store),
             _ => return Err(violation("it uses a feature that was not negotiated")),
         }
         Ok(())

@@ -25,8 +25,8 @@ use enroute_broker::Neighbour;
 use enroute_transport::ConnectionMeter;
 use enroute_types::{BrokerId, Role};
 use enroute_wire::{
-    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, Hello, HelloAck,
-    HelloRefused, Kind, LinkFeatures, RefusalCode, Traffic, WireError,
+    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, Goodbye, Hello,
+    HelloAck, HelloRefused, Kind, LinkFeatures, RefusalCode, ShortText, Traffic, WireError,
 };
 use libp2p::swarm::ConnectionId;
 use libp2p::{PeerId, Stream, StreamProtocol};
@@ -68,6 +68,13 @@ pub(crate) struct Established {
 }
 
 impl Established {
+    /// Ends the link before it has begun.
+    pub(crate) async fn decline(mut self, reason: &str) {
+        if let Ok(goodbye) = encode(&ControlFrame::Goodbye(Goodbye::Other(ShortText::clip(reason)))) {
+            send_and_close(self.control.get_mut(), &goodbye).await;
+        }
+    }
+
     /// The counters of the link's connection.
     pub(crate) fn activity(&mut self) -> Activity {
         let meter = ConnectionMeter::of(self.control.get_mut().get_mut());
@@ -241,7 +248,7 @@ pub(crate) async fn dial(
     }
     let hello = DataHello { dialled_by, dial };
     let features = context.local.settings.compression().features();
-    let first = encode_data_hello(hello, features.with(LinkFeatures::RENEWALS))?;
+    let first = encode_data_hello(hello, features.with(LinkFeatures::RENEWALS).with(LinkFeatures::STORAGE))?;
     let (data, frame, second) = open(&connection, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
@@ -316,7 +323,9 @@ pub(crate) async fn accept(
     let own = Hello { keep_alive_ms, ..context.local.hello(hello.dialled_by, hello.dial, role, false) };
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
-    let data = awaited.expect(connection.id, &hello, context.local.settings.compression().features());
+    let can_archive = *context.local.can_archive.borrow() == Some(true);
+    let storage = if can_archive { LinkFeatures::STORAGE } else { LinkFeatures::default() };
+    let data = awaited.expect(connection.id, &hello, context.local.settings.compression().features().with(storage));
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
     let data = tokio::select! {

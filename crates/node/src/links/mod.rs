@@ -9,6 +9,7 @@ mod event_writer;
 pub(crate) mod handshake;
 pub(crate) mod listen;
 mod renewal;
+mod storage;
 pub(crate) mod swarm;
 pub(crate) mod transport;
 
@@ -45,7 +46,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -136,6 +137,7 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         gate,
         renewals,
+        can_hub_store: watch::Sender::new(true),
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
         goodbye: OnceLock::new(),
@@ -169,6 +171,7 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
             ended = serve(&context, &link, control, data) => ended,
             never = link.measure_round_trips(Pinger::new(connection), report_round_trip) => match never {},
             never = renewal::serve(&context, &link, peer, received_renewals, presented) => match never {},
+            never = storage::serve(&context, &link, peer, features) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);

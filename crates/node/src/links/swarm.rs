@@ -6,9 +6,10 @@ use crate::config::LinkProfile;
 use crate::config::peers::{ConfiguredPeer, with_costs};
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
-use crate::links::{self, LinkContext};
+use crate::links::{self, LinkContext, storage};
 use crate::neighbours::address_book::AddressBook;
 use crate::neighbours::peers::{Peers, peer_id_in};
+use crate::neighbours::refuge::Search;
 use crate::neighbours::{NeighbourSelector, id_of, link_limits};
 use crate::run_clock::RunClock;
 use crate::status::remote_addresses::RemoteAddresses;
@@ -75,6 +76,7 @@ pub(crate) struct SwarmTask<const MAY_CHOOSE_NEIGHBOURS: bool> {
     swarm: Swarm<Behaviour>,
     peers: Peers,
     failed_peers: FailedPeers,
+    search: Search,
     /// `None` if this broker does not choose neighbours itself.
     mesh: Option<NeighbourSelector>,
     fixed_costs: Arc<Mutex<BTreeMap<BrokerId, u32>>>,
@@ -110,6 +112,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             swarm,
             peers,
             failed_peers,
+            search: Search::default(),
             mesh,
             fixed_costs: Arc::default(),
             dialled_peers: BTreeSet::new(),
@@ -136,7 +139,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
             self.report_when_tried();
             self.report_fixed_costs();
             let check = self.peers.waits_after_refusal().then(|| Instant::now() + SUSPEND_CHECK_INTERVAL);
-            let due = self.peers.next_due().into_iter().chain(check).min();
+            let due = self.peers.next_due().into_iter().chain(check).chain(self.search.due()).min();
             let due = due.filter(|_| !self.context.tasks.dials_ended.is_cancelled());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
@@ -153,7 +156,13 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
     /// Dials the peers that are due, each from a new port. Two brokers that dialled each other from their listening
     /// ports would collide in a TCP simultaneous open.
     fn dial_due(&mut self) {
-        for (entry, address) in self.peers.take_due(Instant::now()) {
+        let now = Instant::now();
+        let alternative = self.search.take_due(now, rand::random()).and_then(|(hub, turn)| {
+            // A host name is to lead to another of its hubs.
+            self.failed_peers.insert(hub);
+            self.peers.take_alternative(hub, turn)
+        });
+        for (entry, address) in self.peers.take_due(now).into_iter().chain(alternative) {
             tracing::debug!(%address, "dialling");
             let peer = peer_id_in(&address);
             if peer == Some(self.context.local.peer) {
@@ -326,22 +335,27 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.is_spare(&peer, &self.peers.linked(), Instant::now()));
         let connection = self.swarm.behaviour().connections.dialled(connection);
         let context = self.context.clone();
+        // A leaf with an uplink dials only in search of a hub that can store.
+        let present_hub = self.peers.linked().into_keys().next().filter(|_| context.local.is_leaf());
         self.context.tasks.spawn(async move {
             let dial = async { handshake::dial(&context, connection.ok_or(HandshakeError::Ended)?, spare).await };
             let established = tokio::select! {
                 established = dial => established,
                 () = context.tasks.dials_ended.cancelled() => return,
             };
-            match established {
-                Ok(established) => links::run(context, established, Some(target)).await,
-                Err(error) => {
+            let (reason, failure) = match (established, present_hub) {
+                (Ok(established), None) => return links::run(context, established, Some(target)).await,
+                (Ok(other), Some(hub)) => match storage::replace_hub(&context, hub, other).await {
+                    Some(established) => return links::run(context, established, Some(target)).await,
+                    None => (storage::STAYING_REASON.into(), DialFailure::Transient),
+                },
+                (Err(error), _) => {
                     report_handshake_error(&context, peer, &error);
-                    // The swarm task outlives this one.
-                    let failed =
-                        SwarmCommand::DialFailed { target, reason: error.to_string(), failure: error.dial_failure() };
-                    let _ = context.swarm.send(failed).await;
+                    (error.to_string(), error.dial_failure())
                 }
-            }
+            };
+            // The swarm task outlives this one.
+            let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, failure }).await;
         });
     }
 
@@ -472,6 +486,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
                 if !self.peers.link_down(peer, loss, &reason, now, rand::random()) {
                     return;
                 }
+                self.search.end(peer);
                 self.dialled_peers.remove(&peer);
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_down(&peer, loss, reason, now);
@@ -480,6 +495,11 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
                     // The connection may look alive for minutes, and would keep its socket for that long.
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
+            }
+            SwarmCommand::HubStorage { hub, can_store: true } => self.search.end(hub),
+            SwarmCommand::HubStorage { hub, can_store: false } => {
+                tracing::warn!(%hub, "the hub's archive cannot store, so this leaf looks for another hub");
+                self.search.begin(hub, now);
             }
             SwarmCommand::DialFailed { target, reason, failure } => match (target, &mut self.mesh) {
                 (DialTarget::Peer(entry), _) => self.on_handshake_failed(entry, failure, reason, now),

@@ -15,6 +15,7 @@ use libp2p::{Multiaddr, PeerId};
 use own_invitation::OwnInvitation;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 /// This broker, as its tasks and its peers know it.
 pub(crate) struct LocalBroker {
@@ -32,6 +33,8 @@ pub(crate) struct LocalBroker {
     pub(crate) invitation: OwnInvitation,
     /// The limits on events and filters, which clients receive in the handshake.
     pub(crate) limits: Limits,
+    /// A copy of [`Broker::can_archive`](enroute_broker::Broker::can_archive).
+    pub(crate) can_archive: watch::Sender<Option<bool>>,
     addresses: Mutex<Vec<Multiaddr>>,
     numbers: AtomicU64,
 }
@@ -58,6 +61,7 @@ impl LocalBroker {
             incarnation: AtomicU64::new(incarnation),
             invitation: OwnInvitation::new(invitation),
             limits,
+            can_archive: watch::Sender::new(None),
             addresses: Mutex::default(),
             numbers: AtomicU64::new(0),
         }

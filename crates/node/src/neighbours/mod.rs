@@ -7,6 +7,7 @@
 
 pub(crate) mod address_book;
 pub(crate) mod peers;
+pub(crate) mod refuge;
 pub(crate) mod rejoin;
 mod undialable;
 

@@ -184,6 +184,19 @@ impl Peers {
         due
     }
 
+    /// Like [`Peers::take_due`], for an uplink that may lead to another broker than the linked `hub`. They take turns.
+    pub(crate) fn take_alternative(&mut self, hub: PeerId, turn: usize) -> Option<(usize, Multiaddr)> {
+        let is_other = |(index, entry): &(&usize, &Entry)| {
+            matches!(entry.state, State::Waiting(_))
+                && (entry.peer != Some(hub) || self.answered_for_name(**index).is_some())
+        };
+        let others = Vec::from_iter(self.entries.iter().filter(is_other).map(|(index, _)| *index));
+        let index = others[turn.checked_rem(others.len())?];
+        let entry = self.entries.get_mut(&index)?;
+        entry.state = State::Busy;
+        Some((index, entry.address.clone()))
+    }
+
     /// Whether a leaf broker has its uplink, or is dialling one.
     fn has_enough(&self) -> bool {
         self.one_is_enough && (!self.links.is_empty() || self.entries.values().any(|entry| entry.state == State::Busy))

@@ -1,7 +1,10 @@
 //! A node that starts, publishes and stops.
 
-use crate::support::{address, client, event, filter, loopback, start, take, unresponsive, until, within};
-use enroute_node::{ClientError, Mode, Node, NodeBuilder, RejectionKind};
+use crate::support::{
+    address, client, event, event_with_payload, filter, loopback, message, number, start, take, unresponsive, until,
+    within,
+};
+use enroute_node::{ClientError, Mode, Node, NodeBuilder, NodeStatus, RejectionKind, Settings};
 use enroute_testkit::TempDir;
 use futures::{FutureExt, StreamExt};
 use libp2p::swarm::SwarmEvent;
@@ -56,6 +59,52 @@ async fn a_wait_for_the_upload_covers_pipelined_events_and_outlives_the_leafs_di
         panic!("a core broker")
     };
     assert_eq!(refusal.rejection().unwrap().kind, RejectionKind::InvalidArgument);
+}
+
+#[tokio::test]
+async fn a_first_wake_gets_an_earlier_command_once() {
+    let scratch = TempDir::new("wakes");
+    let hub = start(Node::builder().listen(loopback()).data_dir(scratch.join("hub"))).await;
+    client(&hub).await.publish_as(Mode::Durable, event(1)).await.unwrap();
+    for expected in [1, 0] {
+        let leaf = start(Node::builder().leaf([address(&hub)]).data_dir(scratch.join("leaf"))).await;
+        let device = client(&leaf).await;
+        let commands = device.consumer(filter("n = 1")).durable("commands").since(Duration::from_hours(24));
+        let mut commands = within("the consumer", commands).await.unwrap();
+        assert_eq!(within("the call", device.sync(Duration::MAX)).await.unwrap().waiting, expected);
+        for _ in 0..expected {
+            let command = message(&mut commands).await;
+            assert_eq!(number(command.event()), 1);
+            command.ack().await.unwrap();
+        }
+        leaf.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_leaf_moves_away_from_a_hub_that_cannot_store() {
+    let scratch = TempDir::new("wakes");
+    let hub = |name: &str| {
+        let text = "archive = true\nretention_policy = 'refuse'\nretention_size = '4 MiB'";
+        let (config, settings) = Settings::from_toml(text).unwrap();
+        Node::builder().config(config).settings(settings).listen(loopback()).data_dir(scratch.join(name))
+    };
+    let full = start(hub("full")).await;
+    let other = start(hub("other")).await;
+    let leaf = start(Node::builder().leaf([address(&full), address(&other)]).data_dir(scratch.join("leaf"))).await;
+    let is_at = |hub: &Node, status: &NodeStatus| {
+        status.broker.uplink.as_ref().is_some_and(|it| it.path.last() == Some(&hub.id().to_string()))
+    };
+    until(&leaf, "the first hub", |status| is_at(&full, status)).await;
+    let backend = client(&full).await;
+    let unread = backend.durable_handle("unread").await.unwrap();
+    unread.create(filter("n >= 0"), Default::default(), Default::default()).await.unwrap();
+    let filling = async { while backend.publish_as(Mode::Durable, event_with_payload(0, 64 << 10)).await.is_ok() {} };
+    within("a full log", filling).await;
+    until(&leaf, "the other hub", |status| is_at(&other, status)).await;
+    let device = client(&leaf).await;
+    device.publish_as(Mode::Durable, event(1)).await.unwrap();
+    within("the call", device.sync(Duration::MAX)).await.unwrap();
 }
 
 #[tokio::test]

@@ -47,11 +47,14 @@ pub enum RejectionKind {
     NotUploaded,
     /// Neither the broker's disk nor a neighbour has recorded in time that the broker has reliable events.
     NotRecorded,
-    /// A leaf's retention has deleted durable events before they were uploaded. The hubs have stored all others.
+    /// A leaf's retention has deleted durable events before they were uploaded, or it has accepted some after a reset
+    /// that no archive could take. The hubs have stored all others.
     UploadLost,
+    /// A leaf's uploads are stored, but its durable subscriptions have not caught up in time.
+    NotSynced,
 }
 
-const CODES: [(RejectionKind, &str); 13] = [
+const CODES: [(RejectionKind, &str); 14] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -65,9 +68,15 @@ const CODES: [(RejectionKind, &str); 13] = [
     (RejectionKind::NotUploaded, "not-uploaded"),
     (RejectionKind::NotRecorded, "not-recorded"),
     (RejectionKind::UploadLost, "upload-lost"),
+    (RejectionKind::NotSynced, "not-synced"),
 ];
 
 impl RejectionKind {
+    /// Whether a call that waits for a leaf's hubs has only run out of time.
+    pub fn is_timeout(self) -> bool {
+        matches!(self, RejectionKind::NotUploaded | RejectionKind::NotSynced)
+    }
+
     /// The refusal of this kind with a message.
     pub fn refusal(self, message: impl fmt::Display) -> Refusal {
         let code = CODES.iter().find(|(kind, _)| *kind == self).map_or("unknown", |(_, code)| code);

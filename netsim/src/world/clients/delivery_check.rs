@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// It suffices for the slowest links.
 const SETTLE_TIMEOUT: Duration = Duration::from_hours(1);
+const CALL_TIMEOUT_MS: u64 = 300_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl World {
     /// Gives every running broker a new client, which subscribes and then publishes a reliable and a durable event.
@@ -30,8 +32,43 @@ impl World {
             }
         }
         self.settle_at(step, Some(SETTLE_TIMEOUT));
-        for client in clients {
+        for &client in &clients {
             self.check_has_received(client, first, &event);
+        }
+        self.check_calls_succeed(&clients, step);
+    }
+
+    /// Checks that a client of each leaf can `sync`. Its first call may report a loss.
+    fn check_calls_succeed(&mut self, clients: &[usize], step: usize) {
+        if self.has_clone() || !self.can_all_store() {
+            return;
+        }
+        let can_call = |host: usize| self.net.is_leaf(host) && !self.hosts[host].profile.no_log;
+        let mut callers = Vec::from_iter(clients.iter().copied().filter(|it| can_call(self.clients[*it].host)));
+        for _ in 0..2 {
+            for &client in &callers {
+                self.oracle.uploads.failures.insert(self.clients[client].host, "no reply".into());
+                self.wait_uploaded(client, CALL_TIMEOUT_MS, true);
+            }
+            self.settle_at(step, Some(SETTLE_TIMEOUT));
+            callers.retain(|it| self.oracle.uploads.failures.contains_key(&self.clients[*it].host));
+        }
+        for host in Vec::from_iter(callers.into_iter().map(|client| self.clients[client].host)) {
+            let failure = &self.oracle.uploads.failures[&host];
+            self.complain(format!("leaf {} cannot sync in a converged network: {failure}", self.hosts[host].name));
+        }
+    }
+
+    /// Lets a client `sync`, and checks that this succeeds in time.
+    pub(crate) fn expect_sync(&mut self, client: usize, timeout_ms: u64) {
+        let (host, deadline) = (self.clients[client].host, self.now + Duration::from_millis(timeout_ms));
+        self.oracle.uploads.failures.insert(host, "no reply".into());
+        self.wait_uploaded(client, timeout_ms, true);
+        while self.oracle.uploads.failures.contains_key(&host) && self.now <= deadline {
+            self.run_for(POLL_INTERVAL);
+        }
+        if let Some(failure) = self.oracle.uploads.failures.get(&host) {
+            self.complain(format!("leaf {} cannot sync: {failure}", self.hosts[host].name));
         }
     }
 

@@ -476,6 +476,7 @@ impl World {
             }
             // A retirement waits for the disk, which can outlast its client.
             Reply::Fleet(_) if !self.clients.sessions.contains_key(&client) => {}
+            Reply::Synced(_) => self.on_reply(client, request, reply.clone()),
             Reply::Count(_) | Reply::Fleet(_) => self.on_reply(client, request, Reply::Stored),
             _ => self.complain(format!("an unexpected reply: {reply:?}")),
         }
@@ -499,7 +500,8 @@ impl World {
         match (&answer, &reply) {
             (PendingRequest::Retirement, Reply::Stored | Reply::Refused(_)) => {}
             (&PendingRequest::Upload { host, asked }, Reply::Stored) => self.check_confirmed_upload(host, asked),
-            (PendingRequest::Upload { .. }, Reply::Refused(_)) => self.oracle.history.count("uploads_unconfirmed"),
+            (&PendingRequest::Upload { host, asked }, Reply::Synced(_)) => self.check_sync(host, asked),
+            (&PendingRequest::Upload { host, .. }, Reply::Refused(refusal)) => self.note_failed_call(host, refusal),
             (&PendingRequest::Subscription { number, asked }, Reply::InForce { .. }) => {
                 self.check_prompt_reply(client, "a subscription", asked, self.settings.config.subscribe_wait);
                 self.oracle.history.answer(number, true);

@@ -46,6 +46,19 @@ impl World {
         self.check_next_consumers();
     }
 
+    /// Waits for all readers, and checks that those with a position have each event that an archive has.
+    pub(crate) fn check_archived(&mut self) {
+        self.run_for(DRAIN_TIME);
+        let (readers, working) = (std::mem::take(&mut self.readers), self.brokers(true));
+        for reader in readers.by_name.values().filter(|it| it.plan.kind.has_position() && working.contains(&it.host)) {
+            let is_archived = |it: &ReliableEvent| working.iter().any(|hub| self.log(*hub).has_archived(&it.event));
+            let lacking = self.lacking(reader).find(|(_, event)| is_archived(event));
+            let checked = lacking.map_or(Ok(()), |(number, _)| Err(format!("lacks archived publication {number}")));
+            self.report(reader.describe(&self.hosts), checked);
+        }
+        self.readers = readers;
+    }
+
     /// Whether a broker is retired and down.
     pub(crate) fn is_gone(&self, host: usize) -> bool {
         self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains_key(&host)

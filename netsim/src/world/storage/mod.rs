@@ -8,10 +8,10 @@ pub(crate) mod retention;
 pub(crate) mod segments;
 
 use crate::oracle::loss::Losses;
-use crate::world::SimEvent;
 use crate::world::network::link::draw;
 use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
+use crate::world::{Host, SimEvent};
 use crate::{Random, World, seeded};
 use bytes::Bytes;
 use enroute_broker::{After, Decoded, Input, LOG_FORMAT, LogEntry, ReadFilter, Recovered, SummaryBuilder};
@@ -25,6 +25,9 @@ const BATCH_TIME_US: [u64; 2] = [100, 6_000];
 
 /// The number of entries that one summary covers. Small blocks let a filter skip many of them.
 const BLOCK_ENTRIES: usize = 4;
+
+/// A broker must report a write that has taken this long.
+const STALL_TIME: Duration = Duration::from_secs(30);
 
 /// A broker's request to its disk.
 #[derive(Clone, Debug)]
@@ -307,6 +310,24 @@ impl World {
         let disk = &mut self.hosts[host].disk;
         disk.has_had_fault = true;
         disk.full_until = disk.full_until.max(self.now + span);
+    }
+
+    /// Checks that the brokers report the disks that hang, and no others.
+    pub(crate) fn check_disks(&mut self) {
+        for host in self.brokers(true) {
+            let now = self.now;
+            let Host { name, core: Some(core), disk, .. } = &mut self.hosts[host] else { continue };
+            let is_reported = core.status_ext().problems.iter().any(|it| it.kind == "disk_stalled");
+            let is_write = |work: &DiskRequest| matches!(work, DiskRequest::Append { .. });
+            let write = disk.busy.as_ref().filter(|(works, _)| works.iter().any(is_write));
+            let complaint = match is_reported {
+                false if write.is_some_and(|(_, since)| *since + STALL_TIME <= now) => "does not report its hung disk",
+                true if disk.full_until <= now => "reports a hung disk, although it works",
+                _ => continue,
+            };
+            let complaint = format!("broker {name} {complaint}");
+            self.complain(complaint);
+        }
     }
 
     /// Makes a broker's disk fail until the broker restarts, and notifies the broker.

@@ -56,6 +56,15 @@ pub(super) fn schedule_review(schedule: &mut Schedule, cx: &mut Context) {
     schedule.add(time, Task::ReviewBackfills, cx);
 }
 
+impl Backfill {
+    /// Whether a stream has passed events of this backfill that are available now.
+    fn has_debts(&self, lower: &Lower, net: &Network) -> bool {
+        let key = self.key();
+        let is_behind = |(source, owed): (&BrokerId, &Owed)| reach(&key, *source, *owed, lower, net) == Reach::Behind;
+        matches!(&self.stage, Stage::HandingOver(debts) if debts.iter().any(is_behind))
+    }
+}
+
 impl Backfills {
     /// Records that a stream has passed an event which these subscriptions match, but have not been given.
     pub(crate) fn owe(&mut self, id: EventId, names: &[Arc<str>], now: Time) {
@@ -68,14 +77,18 @@ impl Backfills {
         }
     }
 
-    /// Whether a backfill has yet to bring events that are available now.
+    /// Whether the backfill of a subscription has yet to bring events that are available now.
     pub(crate) fn is_behind(&self, name: &str, lower: &Lower, net: &Network) -> bool {
         self.running.values().filter(|it| *it.name == *name).any(|backfill| {
-            let key = backfill.key();
-            let is_relay_behind = lower.replays.relay_of(&key).is_some_and(Relay::is_behind);
-            let is_behind =
-                |(source, owed): (&BrokerId, &Owed)| reach(&key, *source, *owed, lower, net) == Reach::Behind;
-            is_relay_behind || matches!(&backfill.stage, Stage::HandingOver(debts) if debts.iter().any(is_behind))
+            lower.replays.relay_of(&backfill.key()).is_some_and(Relay::is_behind) || backfill.has_debts(lower, net)
+        })
+    }
+
+    /// Whether any backfill lacks events, even if the hub has not answered its request.
+    pub(crate) fn is_any_incomplete(&self, lower: &Lower, net: &Network) -> bool {
+        self.running.values().any(|backfill| {
+            let relay = lower.replays.relay_of(&backfill.key());
+            relay.is_some_and(|it| it.state() != RelayState::CaughtUp) || backfill.has_debts(lower, net)
         })
     }
 

@@ -151,6 +151,16 @@ impl Durables {
         self.backfills.interrupted(journal).next().is_some()
     }
 
+    /// Whether a backfill has yet to bring events that are available now.
+    pub(crate) fn is_backfill_behind(&self, lower: &Lower, net: &Network) -> bool {
+        self.has_interrupted_backfills(lower.journal) || self.backfills.is_any_incomplete(lower, net)
+    }
+
+    /// The events that wait for the durable subscriptions.
+    pub(crate) fn count_waiting(&self, journal: &Journal) -> u64 {
+        journal.ledger().subscriptions.values().map(|it| it.waiting).sum()
+    }
+
     pub(crate) fn has_sets(&self) -> bool {
         !self.sets.is_empty()
     }
@@ -194,6 +204,7 @@ impl Durables {
             | OnCommit::Respond
             | OnCommit::Verdict(..)
             | OnCommit::StoredAnswer(_)
+            | OnCommit::Rejoin(_)
             | OnCommit::Milestone(_)
             | OnCommit::Marker
             | OnCommit::Archived(_)

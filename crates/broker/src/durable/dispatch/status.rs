@@ -139,7 +139,7 @@ impl Durables {
         let subscriptions = &journal.ledger().subscriptions;
         status.counters.idempotency_keys_evicted = journal.evicted_keys();
         status.durable_subscriptions = subscriptions.len() as u64;
-        status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();
+        status.durable_waiting = self.count_waiting(journal);
         let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
         if listed.len() > MAX_LISTED {
             listed.select_nth_unstable_by_key(MAX_LISTED, |(name, it)| (Reverse(it.waiting), *name));

@@ -86,7 +86,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Audited(a, None),
         Signal::Standby(Some(3)),
         Signal::Standby(None),
-        Signal::AskStored(crate::envelope::AskStored { offer: a, target: c, refuses: true }),
+        Signal::AskStored(crate::envelope::AskStored { offer: a, target: c, asker: crate::envelope::Asker::Refusing }),
         Signal::Stored(Box::new(crate::envelope::Stored { offer: a, position: Some(b), awaited: None })),
         Signal::Stored(Box::new(crate::envelope::Stored {
             offer: a,

@@ -48,6 +48,11 @@ pub(super) struct Incarnations {
 }
 
 impl Incarnations {
+    fn may_jump_now(&mut self, now: Time) -> bool {
+        while self.jumps.pop_front_if(|at| now.since(*at) > JUMP_WINDOW).is_some() {}
+        self.jumps.len() < MAX_IMMEDIATE_JUMPS
+    }
+
     /// The highest plausible incarnation. It advances with time, because incarnations start at the Unix time in
     /// milliseconds.
     fn latest(&self, now: Time) -> u64 {
@@ -101,20 +106,25 @@ impl Router {
 
     /// Another broker uses this identity. Returns an incarnation to [jump above](Router::jump_above) now, if any.
     pub(crate) fn note_impersonation(&mut self, incarnation: u64, cx: &mut Context) -> Option<u64> {
-        let Incarnations { jumps, above, fenced, .. } = &mut self.incarnations;
-        if fenced.is_some() {
-            *above = (*above).max(Some(incarnation));
-            return None;
-        }
-        while jumps.pop_front_if(|at| cx.now.since(*at) > JUMP_WINDOW).is_some() {}
-        if jumps.len() < MAX_IMMEDIATE_JUMPS {
+        let is_fenced = self.incarnations.fenced.is_some();
+        if !is_fenced && self.incarnations.may_jump_now(cx.now) {
             return Some(incarnation);
         }
-        *above = (*above).max(Some(incarnation));
-        if cx.timers.start(Timer::JumpIncarnation, cx.now + JUMP_DELAY) {
+        self.incarnations.above = self.incarnations.above.max(Some(incarnation));
+        if !is_fenced && cx.timers.start(Timer::JumpIncarnation, cx.now + JUMP_DELAY) {
             cx.out.push(Output::IdentityInUse);
         }
         None
+    }
+
+    /// Schedules the jump of a leaf above an incarnation that an earlier copy of its log has used.
+    pub(crate) fn request_jump(&mut self, incarnation: u64, cx: &mut Context) {
+        if incarnation < MAX_INCARNATION {
+            self.incarnations.above = self.incarnations.above.max(Some(incarnation));
+            // Two running copies would otherwise outbid each other without a pause.
+            let delay = if self.incarnations.may_jump_now(cx.now) { Duration::ZERO } else { JUMP_DELAY };
+            cx.timers.start(Timer::JumpIncarnation, cx.now + delay);
+        }
     }
 
     /// Ends the delay between jumps. Returns an incarnation to jump above, if one still has to be superseded.
@@ -133,13 +143,16 @@ impl Router {
         self.incarnations.fenced.take_if(|(fence, _)| *fence <= stored).map(|(_, incarnation)| incarnation)
     }
 
-    /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.
+    /// Starts an incarnation above another one. Returns the brokers whose channels were dropped.
     pub(crate) fn jump_above(&mut self, incarnation: u64, cx: &mut Context) -> Vec<BrokerId> {
         self.incarnations.jumps.push_back(cx.now);
         let incarnation = incarnation + 1;
         cx.identity.incarnation = incarnation;
         cx.begin_sequence();
         cx.out.push(Output::StoreIncarnation(incarnation));
+        if cx.config.leaf {
+            return Vec::new();
+        }
         cx.out.push(Output::Notice(Notice::Impersonated { incarnation }));
         let peers: Vec<BrokerId> = self.channels.keys().copied().collect();
         for &broker in &peers {

@@ -109,6 +109,11 @@ impl Clients {
         kinds.any(|kind| kind == Tracking::Native || TRACKED_MESSAGES.matches(event))
     }
 
+    /// The name of any subscription of a client that has asked for missed messages.
+    pub(crate) fn any_retrieving(&self, id: ClientId) -> Option<Arc<str>> {
+        self.clients.get(&id)?.retrieving.iter().next().cloned()
+    }
+
     /// The name of a client's subscription that matches an event, and has asked for missed messages.
     pub(crate) fn retrieving_match(&mut self, id: ClientId, event: &Event) -> Option<Arc<str>> {
         let names = self.matching_names(id, event, ANY_TIME);

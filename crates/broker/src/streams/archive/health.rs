@@ -1,6 +1,7 @@
 //! The problems of an archive, and of a large fleet without one.
 
 use super::Archive;
+use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::{Problem, Time};
 use std::time::Duration;
@@ -42,6 +43,27 @@ impl Growth {
 }
 
 impl Archive {
+    pub(crate) fn lacking_problem(&self, journal: &Journal) -> Option<Problem> {
+        let mut lacking = self.lacking.iter().filter(|leaf| !journal.is_retired(**leaf));
+        let first = lacking.next()?;
+        let leaves = match lacking.count() {
+            0 => format!("leaf {first}"),
+            others => format!("leaf {first} and {others} more"),
+        };
+        let (reason, remedy) = match journal.archive().head(*first).has_diverged {
+            true => (
+                "its log was replaced by one with lower positions",
+                "let that leaf connect; it and all brokers on its path need release 0.2.0",
+            ),
+            false => ("it has no room for further leaves", "retire the sites that are gone"),
+        };
+        Some(Problem::new(
+            "leaf_not_archived",
+            format!("the archive lacks the new events of {leaves}: {reason}"),
+            remedy,
+        ))
+    }
+
     /// `feed_positions` counts the positions in other brokers' streams that all feeds track.
     pub(crate) fn problem(&self, feed_positions: usize, net: &Network) -> Option<Problem> {
         let Some(config) = net.cx.config.archive else {

@@ -4,7 +4,8 @@
 //!    the other archiving hubs, whose entries arrive along a [tree]. An entry at or below the head is dropped, so each
 //!    stream is stored once and in order.
 //! 2. A source is **covered** if its events reach the archive. All others are **direct**: core brokers, leaves that
-//!    keep unwanted events, leaves below a hub without an archive, and leaves whose positions no longer ascend.
+//!    keep unwanted events, and leaves below a hub without an archive. So are the leaves that the archive **lacks**,
+//!    because it has no room or they have yet to [rejoin](crate::stream_dispatch). A hub confirms none of their events.
 //! 3. Readers see only stored entries. A position in the log therefore stands for a position in every stream.
 //! 4. A **bookmark** has such a position for each hub. A reader at the end of this archive has also passed all that has
 //!    been copied from the others, so its bookmark is valid there too.
@@ -53,6 +54,8 @@ pub(crate) struct Archive {
     was_empty: bool,
     covered: BTreeSet<BrokerId>,
     direct: BTreeSet<BrokerId>,
+    /// The direct sources that should be covered.
+    lacking: BTreeSet<BrokerId>,
     unstored: VecDeque<Item>,
     /// The stored heads of the sources that have unstored entries.
     stored_heads: BTreeMap<BrokerId, Position>,
@@ -138,6 +141,7 @@ impl Archive {
     pub(crate) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
         (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
         (self.growth, self.stand_in) = (Growth::since(cx.now), StandIn::default());
+        self.lacking.clear();
         self.was_empty = self.last().is_unset();
         cx.timers.set(Timer::SettleArchive, Some(cx.now));
     }
@@ -150,6 +154,12 @@ impl Archive {
     pub(crate) fn is_catching_up(&self) -> bool {
         let has_more = |id: &BrokerId| self.hubs[id].following.has_more || self.is_neighbour_catching_up(*id);
         !self.is_settled() || self.stand_in.is_busy() || self.reachable.iter().any(has_more)
+    }
+
+    /// Whether other hubs may have stored a backlog that this one has yet to copy.
+    pub(crate) fn lags_behind_hubs(&self, journal: &Journal, cx: &Context) -> bool {
+        let lags = |hub: &BrokerId| self.hubs[hub].following.has_more || journal.cannot_store(cx);
+        self.is_active && (!self.is_settled() || self.reachable.iter().any(lags))
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.
@@ -172,6 +182,17 @@ impl Archive {
 
     pub(crate) fn covers(&self, source: BrokerId) -> bool {
         self.covered.contains(&source)
+    }
+
+    pub(crate) fn lacks(&self, source: BrokerId) -> bool {
+        self.lacking.contains(&source)
+    }
+
+    pub(crate) fn set_lacking(&mut self, source: BrokerId, is_lacking: bool) {
+        match is_lacking {
+            true => self.lacking.insert(source),
+            false => self.lacking.remove(&source),
+        };
     }
 
     pub(crate) fn direct_sources(&self) -> impl Iterator<Item = BrokerId> {
@@ -228,9 +249,10 @@ impl Archive {
     ) {
         let head = journal.archive().head(entry.source);
         let (is_new, at) = match entry.kind {
-            EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => (head.at < entry.at, entry.at),
             EntryKind::Unreachable => (!head.is_given_up, head.at),
-            EntryKind::Diverged => (!head.has_diverged, head.at),
+            // A copy can arrive again after the leaf has rejoined.
+            EntryKind::Diverged if entry.previous == entry.at => (!head.has_diverged && head.at <= entry.at, head.at),
+            _ => (head.at < entry.at, entry.at),
         };
         if is_new && self.is_active {
             self.store(ArchiveEntry { previous: head.at, at, ..entry }, event, journal, cx);

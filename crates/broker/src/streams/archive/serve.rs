@@ -163,6 +163,19 @@ impl Archive {
         }
     }
 
+    /// Compares at once with the hubs outside the tree, if a call waits and a neighbour that cannot store may be their
+    /// only path.
+    pub(crate) fn bypass(&mut self, stalled: BrokerId, cx: &mut Context) {
+        let last = self.last();
+        for id in self.reachable.difference(&self.neighbours).filter(|_| self.neighbours.contains(&stalled)) {
+            let follower = self.hubs.get_mut(id).map(|hub| &mut hub.follower);
+            if let Some(follower) = follower.filter(|it| it.until < last && it.idle_at < Some(last)) {
+                follower.due = last;
+                follower.prompt_now(*id, cx);
+            }
+        }
+    }
+
     pub(super) fn on_fetch(
         &mut self,
         id: BrokerId,

@@ -45,6 +45,8 @@ pub(super) struct Feed {
     pub(super) measured_margin: Duration,
     /// The time at which the positions have last been updated.
     pub(super) heard_at: Option<Time>,
+    /// The number of requests that have caught up.
+    completed: u64,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +135,11 @@ impl LeafStreams {
     /// Whether the durable feed has brought its backlog, or is not needed.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.feeds[Stream::Durable as usize].has_caught_up()
+    }
+
+    /// The number of durable feeds that have caught up in this run.
+    pub(crate) fn completed_feeds(&self) -> u64 {
+        self.feeds[Stream::Durable as usize].completed
     }
 
     /// Whether the durable feed on the current path has yet to bring its backlog.
@@ -314,6 +321,7 @@ impl LeafStreams {
         let Some(requested) = feed.requested_mut() else { return };
         requested.is_caught_up = true;
         feed.settled_at = requested.at;
+        feed.completed += 1;
         // The request was on time, so the next one needs no extra margin.
         feed.measured_margin = Duration::ZERO;
         // A cursor in its own durable stream records that this leaf has had a position for every source. Release 0.1.7

@@ -31,7 +31,7 @@ use super::signals::Margin;
 use super::sources::Sources;
 use crate::context::Timer;
 use crate::envelope::{Origin, PositionKind, Request, Signal, Stream, StreamMessage};
-use crate::journal::Journal;
+use crate::journal::{Journal, StoredAnswer};
 use crate::overlay::interest::Network;
 use crate::overlay::routing::ScopeView;
 use crate::{BrokerId, Position};
@@ -60,6 +60,8 @@ pub(crate) struct Readers {
     pub(crate) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
     /// The leaves for which an answer about their stored events waits for a commit.
     pub(crate) uncommitted_answers: BTreeSet<BrokerId>,
+    /// The answers to calls that are due when the archive has stored their positions, for each leaf.
+    pub(crate) unarchived_answers: BTreeMap<BrokerId, StoredAnswer>,
     ends: ended::Ends,
     pub(crate) lags: lag::Lags,
 }

@@ -99,7 +99,7 @@ impl Replays {
             let positions = others.map(|(source, progress)| (source, progress.offset));
             Relay::after(positions.filter(|(_, at)| at.is_set()).collect())
         });
-        let replay = Replay {
+        let mut replay = Replay {
             target,
             options,
             relay,
@@ -111,7 +111,7 @@ impl Replays {
             starts: Starts::default(),
             since: since.min(FOREVER),
             created: net.cx.now,
-            question: if asks_leaves { self.ask_standby_leaves(base.pacer, net) } else { 0 },
+            question: 0,
             sources,
             trails,
             window: Window::default(),
@@ -123,6 +123,9 @@ impl Replays {
             dropped: 0,
             lag: ReplayLag::default(),
         };
+        if asks_leaves {
+            replay.question = self.ask_standby_leaves(&replay, base, net);
+        }
         self.feeds += usize::from(matches!(target, Target::Feed(..)));
         self.behind.extend((!replay.is_caught_up).then(|| key.clone()));
         if let Some(replaced) = self.replays.insert(key.clone(), replay) {

@@ -3,16 +3,17 @@
 use super::standby::answer_timeout;
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
-use crate::envelope::{FeedItem, PositionKind, Stream, event_id};
+use crate::envelope::{FeedItem, PositionKind, Stream};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::streams::base::Base;
-use crate::{BrokerId, Gap, Position, Time};
+use crate::{BrokerId, Time};
 
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        self.end_shortcuts(key, base);
         let is_pending = |it: &&Replay| !it.is_caught_up && !it.is_scanning() && !it.target.is_roll_call();
         let Some(replay) = self.replays.get(key).filter(is_pending) else {
             return;
@@ -29,6 +30,10 @@ impl Replays {
             return self.check_replay_soon(key, &mut net.cx);
         }
         let target = replay.target;
+        // A leaf takes this for the end of the commands that any hub has stored.
+        if target.is_feed() && replay.reading.is_some() && self.archive.lags_behind_hubs(base.journal, &net.cx) {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
         let members = absent_members(replay, base, net);
         let lacks_members = !members.is_empty() || replay.options.expects_members && awaits_roster(base, net);
         if !target.is_feed() && awaits_returning_source(replay, lacks_members, base, net) {
@@ -37,10 +42,10 @@ impl Replays {
         let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
         let mut silent = Vec::from_iter(self.standby.silent(replay.question, replay.created, net));
         if replay.options.expects_members {
-            let connecting = self.standby.connecting(base, net).filter(|leaf| is_concerned(replay, *leaf, base, net));
+            let connecting = self.standby.connecting(base, net);
             silent.extend(connecting.map(|leaf| (leaf, replay.created + answer_timeout(leaf, false, net))));
         }
-        silent.retain(is_other);
+        silent.retain(|it| is_other(it) && replay.may_want_from(it.0, base, net));
         if silent.iter().any(|(_, until)| net.cx.now < *until) {
             return self.check_replay_soon(key, &mut net.cx);
         }
@@ -123,7 +128,7 @@ fn absent_members(replay: &Replay, base: &Base, net: &Network) -> Vec<BrokerId> 
     }
     let mut members = base.readers.absent_members(base.journal, net);
     members.retain(|member| {
-        replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member) && is_concerned(replay, *member, base, net)
+        replay.target.leaf().is_none_or(|(leaf, _)| leaf != *member) && replay.may_want_from(*member, base, net)
     });
     members
 }
@@ -134,11 +139,6 @@ fn awaits_roster(base: &Base, net: &Network) -> bool {
     !base.journal.has_current_roster
         && net.router.neighbours().next().is_some()
         && entries.any(|it| it.is_leaf() && !it.is_transient)
-}
-
-/// Whether a replay could want any event of a member.
-fn is_concerned(replay: &Replay, member: BrokerId, base: &Base, net: &Network) -> bool {
-    replay.is_concerned(Gap::unreachable(event_id(member, Position::default())), base.journal, net)
 }
 
 /// Whether a replay lacks a source or a member that may only be reconnecting, after this broker's start or a failover.

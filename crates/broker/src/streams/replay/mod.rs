@@ -52,6 +52,7 @@ use super::roster::concerns;
 use super::shared::unknown_age_mark;
 use crate::common::{Batch, FilterIndex, PeerFilter, Room, Window};
 use crate::context::{Context, Received, Receiver, Timer};
+use crate::envelope::event_id;
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, EventRange, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
@@ -224,6 +225,11 @@ impl Replay {
             Target::Archive | Target::RollCall(_) => return true,
         };
         concerns(gap, leaf, &self.filter, journal, net)
+    }
+
+    /// Whether the receiver could want any event of a source.
+    fn may_want_from(&self, source: BrokerId, base: &Base, net: &Network) -> bool {
+        self.is_concerned(Gap::unreachable(event_id(source, Position::default())), base.journal, net)
     }
 
     /// Whether its fetches from leaves have to begin with a barrier.

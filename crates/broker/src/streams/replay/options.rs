@@ -1,7 +1,7 @@
 //! The request for a replay: its events, and the options in which its callers differ.
 
 use crate::context::Receiver;
-use crate::envelope::Age;
+use crate::envelope::{Age, is_bookmark};
 use crate::{BrokerId, EventId, LinkId, Position};
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -109,11 +109,13 @@ impl ReplayOptions {
         if self.ignores_downtime { age.running } else { age.total() }
     }
 
-    /// The options of a client's replay. It asks the leaves unless it starts at the present.
+    /// The options of a client's replay. It asks the leaves unless it starts at the present, or resumes from a bookmark.
+    /// Their unsent events then come through the archive.
     pub(crate) fn for_client(selection: &Selection) -> ReplayOptions {
         let has_past = !selection.since.is_zero() || !selection.after.is_empty();
+        let has_bookmark = selection.after.iter().any(|(_, at)| is_bookmark(*at));
         ReplayOptions {
-            asks_leaves: AsksLeaves::until_caught_up_if(has_past),
+            asks_leaves: AsksLeaves::until_caught_up_if(has_past && !has_bookmark),
             expects_members: has_past,
             adds_interest: true,
             reads_archive: true,

@@ -40,8 +40,11 @@ impl Replays {
             return false;
         };
         let run = || base.readers.open_run(source, base.sources, net).map(Position::start_of).unwrap_or_default();
-        self.stream == Stream::Durable
-            || replay.is_concerned(Gap::unreachable(event_id(source, run())), base.journal, net)
+        if self.stream == Stream::Durable {
+            // The archive brings the events of a leaf whose invitation turns out to be wider.
+            return !self.archive.covers(source) || replay.may_want_from(source, base, net);
+        }
+        replay.is_concerned(Gap::unreachable(event_id(source, run())), base.journal, net)
     }
 
     /// Applies rule 2 to a gap of this broker's cursor.

@@ -4,11 +4,10 @@
 //! tells its core broker that it is on **standby**. Each replay of the past asks those leaves, and catches up only when each
 //! has offered its stream or has answered that it still has none. That includes the leaves that are connecting meanwhile.
 
-use super::Replays;
+use super::{Replay, Replays};
 use crate::envelope::Stream;
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
-use crate::streams::pacing::Pacer;
 use crate::streams::readers::request_prompt;
 use crate::streams::signals::send_standby;
 use crate::{BrokerId, Time};
@@ -63,12 +62,15 @@ impl Standby {
 }
 
 impl Replays {
-    /// Asks the leaves on standby whether they still have no durable events. Returns the number of the question.
-    pub(super) fn ask_standby_leaves(&mut self, pacer: &mut Pacer, net: &mut Network) -> u64 {
+    /// Asks the leaves on standby that may concern a replay whether they still have no durable events. Returns the
+    /// number of the question.
+    pub(super) fn ask_standby_leaves(&mut self, replay: &Replay, base: &mut Base, net: &mut Network) -> u64 {
         self.standby.last_question += 1;
-        for leaf in self.standby.answered.keys().copied().collect::<Vec<_>>() {
+        for leaf in
+            Vec::from_iter(self.standby.answered.keys().copied().filter(|it| replay.may_want_from(*it, base, net)))
+        {
             self.standby.silent_since.entry(leaf).or_insert(net.cx.now);
-            send_standby(leaf, Some(self.standby.last_question), pacer, net);
+            send_standby(leaf, Some(self.standby.last_question), base.pacer, net);
         }
         self.standby.last_question
     }

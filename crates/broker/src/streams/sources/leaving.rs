@@ -23,12 +23,34 @@ const FETCH_TIME: Duration = Duration::from_secs(1);
 impl Sources {
     /// Whether a stop has to wait for the events that this run has accepted.
     pub(crate) fn has_events_to_send(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> bool {
-        let mut streams = Stream::ALL.into_iter().filter(|stream| self.has_accepted(*stream, journal, net));
-        streams.any(|stream| match &net.interest.uplink {
-            None => net.router.is_joining() || self.has_fetching_reader(stream, pacer, net),
-            Some(_) if net.interest.has_path_to_core() => self.is_sending_up(stream, pacer, journal, net),
-            Some(uplink) => uplink.is_attaching() || !net.router.has_tried_peers(),
-        })
+        Stream::ALL.into_iter().any(|stream| self.has_to_send(stream, pacer, journal, net))
+    }
+
+    /// The same for one stream.
+    pub(crate) fn has_to_send(&self, stream: Stream, pacer: &Pacer, journal: &Journal, net: &Network) -> bool {
+        self.has_accepted(stream, journal, net)
+            && match &net.interest.uplink {
+                None => net.router.is_joining() || self.has_fetching_reader(stream, pacer, net),
+                Some(_) if net.interest.has_path_to_core() => self.is_sending_up(stream, pacer, journal, net),
+                Some(uplink) => uplink.is_attaching() || !net.router.has_tried_peers(),
+            }
+    }
+
+    /// The reliable events that a reachable broker may lack if this one stops now.
+    pub(super) fn count_endangered(&self, pacer: &Pacer, journal: &Journal, net: &Network) -> usize {
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
+        if net.router.leaving_since().is_none() {
+            0
+        } else if self.has_to_send(Stream::Reliable, pacer, journal, net) {
+            // A reader on a new path may have yet to fetch any of them.
+            source.events.len()
+        } else if net.cx.config.leaf {
+            0
+        } else {
+            let acked = |broker| source.readers.get(&broker).map(|reader| reader.acked).unwrap_or_default();
+            let lowest = self.unacknowledging_readers(net).map(acked).min();
+            lowest.map_or(0, |at| source.events.len() - source.events.partition_point(|it| it.at <= at))
+        }
     }
 
     /// Applies rule 4 at a leaf, and otherwise lets it learn soon that its durable events are stored.

@@ -80,6 +80,8 @@ pub(super) struct Reader {
     pub(super) acked: Position,
     /// At a proxy: the reader's last answer to a [poll](super::storage_poll).
     pub(super) stored: Option<Position>,
+    /// Whether that answer has said that it cannot store.
+    pub(super) cannot_store: bool,
     /// The acknowledged position when the last reminder was due.
     pub(super) reminded: Position,
     pub(super) retry: Backoff,

@@ -7,12 +7,15 @@
 //! 3. All reachable brokers must answer, and so must a home of durable subscriptions that is still a reader. For a leaf
 //!    that refuses, every reader and every absent home must answer too.
 //! 4. The proxy answers for an absent broker, up to the first event that the broker may [need](super::needs).
+//! 5. A call gets a further answer if the proxy archives the leaf. It needs only the proxy, one other archive if a
+//!    reachable hub can store, and the brokers without an archive. The other hubs copy the events from those.
 
 use super::Sources;
 use super::source::Reader;
-use crate::envelope::{AskStored, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage};
+use crate::envelope::{AskStored, Asker, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage, call_name};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
+use crate::streams::archive::is_archiving;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Position};
 
@@ -22,12 +25,18 @@ pub(super) struct Poll {
     question: AskStored,
     /// The result of the last comparison of the answers.
     lowest: Answer,
+    /// The same for rule 5.
+    for_call: Option<Answer>,
 }
 
 impl Poll {
-    /// Whether the leaf has the policy `refuse`.
+    /// Whether the leaf also waits for absent brokers.
     pub(super) fn refuses(&self) -> bool {
-        self.question.refuses
+        self.question.asker != Asker::Evicting
+    }
+
+    fn positions(&self) -> [Option<Position>; 2] {
+        [self.lowest.position, self.for_call.and_then(|it| it.position)]
     }
 }
 
@@ -51,11 +60,11 @@ impl Sources {
         if !self.serves(origin) || self.streams[origin].leaf_incarnation != Some(question.offer.incarnation) {
             return;
         }
-        let poll = Poll { question, lowest: self.lowest_answer(origin, question.refuses, journal, net) };
+        let poll = self.compare_answers(origin, question, journal, net);
         let before = self.streams[origin].poll.replace(poll);
         let is_repeated = before.is_some_and(|it| it.question.target == question.target);
-        if is_repeated || before.and_then(|it| it.lowest.position) != poll.lowest.position {
-            answer_leaf(origin, poll, pacer, journal, net);
+        if is_repeated || before.map(|it| it.positions()).unwrap_or_default() != poll.positions() {
+            self.answer_leaf(origin, poll, pacer, journal, net);
         }
         self.advance_idle_readers(origin, pacer, net);
         for (broker, reader) in &self.streams[origin].readers {
@@ -79,7 +88,7 @@ impl Sources {
         &mut self,
         broker: BrokerId,
         origin: Origin,
-        Stored { offer, position, .. }: Stored,
+        Stored { offer, position, awaited }: Stored,
         pacer: &mut Pacer,
         journal: &Journal,
         net: &mut Network,
@@ -87,27 +96,64 @@ impl Sources {
         let Some(source) = self.streams.get_mut(origin) else { return };
         let reader = source.readers.get_mut(&broker).filter(|reader| reader.prompt == offer);
         let Some((reader, before)) = reader.zip(source.poll) else { return };
-        reader.stored = position;
-        self.confirm_needs(broker, origin, position, before.question.target);
+        reader.cannot_store = awaited.is_some();
+        if position.is_some() {
+            reader.stored = position;
+            self.confirm_needs(broker, origin, position, before.question.target);
+        }
         // Comparing all readers at each answer would take quadratic time.
-        if broker != before.lowest.broker && position >= before.lowest.position {
+        let is_call_waiting = before.for_call.is_some_and(|it| it.position < Some(before.question.target));
+        if broker != before.lowest.broker && position >= before.lowest.position && !is_call_waiting {
             return;
         }
-        let poll = Poll { lowest: self.lowest_answer(origin, before.question.refuses, journal, net), ..before };
+        let poll = self.compare_answers(origin, before.question, journal, net);
         self.streams[origin].poll = Some(poll);
-        if poll.lowest.position != before.lowest.position {
-            answer_leaf(origin, poll, pacer, journal, net);
+        if poll.positions() != before.positions() {
+            self.answer_leaf(origin, poll, pacer, journal, net);
         }
     }
 
-    /// Applies rules 3 and 4.
-    fn lowest_answer(&self, origin: Origin, refuses: bool, journal: &Journal, net: &Network) -> Answer {
+    fn compare_answers(&self, origin: Origin, question: AskStored, journal: &Journal, net: &Network) -> Poll {
+        let lowest = self.lowest_answer(origin, question.asker != Asker::Evicting, |_| true, journal, net);
+        let is_archived = is_archiving(journal, net) && !self.streams[origin].is_partial;
+        let for_call =
+            (question.asker == Asker::Call && is_archived).then(|| self.answer_for_call(origin, journal, net));
+        Poll { question, lowest, for_call }
+    }
+
+    /// Applies rule 5.
+    fn answer_for_call(&self, origin: Origin, journal: &Journal, net: &Network) -> Answer {
+        let topology = net.router.topology();
+        let readers = &self.streams[origin].readers;
+        let has_archive = |broker| {
+            journal.roster_record(broker).is_some_and(|it| it.entry.is_archiving) && !net.interest.is_restricted(broker)
+        };
+        let is_excused =
+            |broker| topology.route(broker).is_some() && readers.get(&broker).is_some_and(|it| it.cannot_store);
+        let needed =
+            self.lowest_answer(origin, true, |broker| !has_archive(broker) && !is_excused(broker), journal, net);
+        let others =
+            topology.reachable().filter(|it| *it != net.cx.identity.id && has_archive(*it) && !is_excused(*it));
+        let second = others.map(|broker| self.answer_of(broker, origin)).max();
+        second.filter(|it| it.position < needed.position).unwrap_or(needed)
+    }
+
+    fn answer_of(&self, broker: BrokerId, origin: Origin) -> Answer {
+        Answer { position: self.streams[origin].readers.get(&broker).and_then(|reader| reader.stored), broker }
+    }
+
+    /// Applies rules 3 and 4 to this broker and to the others that `counts` selects.
+    fn lowest_answer(
+        &self,
+        origin: Origin,
+        refuses: bool,
+        counts: impl Fn(BrokerId) -> bool,
+        journal: &Journal,
+        net: &Network,
+    ) -> Answer {
         let own = net.cx.identity.id;
         let readers = &self.streams[origin].readers;
-        let answer_of = |broker| {
-            let position = readers.get(&broker).and_then(|reader| reader.stored);
-            Answer { position, broker }
-        };
+        let answer_of = |broker| self.answer_of(broker, origin);
         // A broker that is starting does not know yet which others are reachable.
         if net.router.is_starting() {
             return Answer { position: None, broker: own };
@@ -124,7 +170,23 @@ impl Sources {
             let position = answer.position.max(Some(unneeded));
             (position < own_answer.position).then_some(Answer { position, broker })
         };
-        reachable.chain(homes).chain(recent).filter_map(answer_for).fold(own_answer, Answer::min)
+        let others = reachable.chain(homes).chain(recent).filter(|broker| counts(*broker));
+        others.filter_map(answer_for).fold(own_answer, Answer::min)
+    }
+
+    fn answer_leaf(&self, origin: Origin, poll: Poll, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let AskStored { offer, target, .. } = poll.question;
+        let own = self.answer_of(net.cx.identity.id, origin);
+        let for_call = poll.for_call.filter(|it| *it != poll.lowest).map(|it| (call_name(offer), it));
+        for (offer, Answer { position, broker }) in [(offer, poll.lowest)].into_iter().chain(for_call) {
+            let is_absent = broker != own.broker && net.router.topology().route(broker).is_none();
+            // The other archives cannot be ahead of this one, so they are not at fault.
+            let broker = if own.position < Some(target) && !is_absent { own.broker } else { broker };
+            let name = || journal.roster_record(broker).map(|it| it.entry.name.clone()).unwrap_or_default();
+            let awaited = (position < Some(target)).then(|| Awaited { broker, name: name(), is_absent });
+            let answer = Signal::Stored(Box::new(Stored { offer, position, awaited }));
+            pacer.send_message(origin.0, origin, &StreamMessage::Signal(answer), net);
+        }
     }
 }
 
@@ -140,15 +202,4 @@ fn ask_reader(
         let question = Signal::AskStored(AskStored { offer: reader.prompt, ..question });
         pacer.send_message(broker, origin, &StreamMessage::Signal(question), net);
     }
-}
-
-fn answer_leaf(origin: Origin, poll: Poll, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-    let Answer { position, broker } = poll.lowest;
-    let awaited = (position < Some(poll.question.target)).then(|| Awaited {
-        broker,
-        name: journal.roster_record(broker).map(|it| it.entry.name.clone()).unwrap_or_default(),
-        is_absent: broker != net.cx.identity.id && net.router.topology().route(broker).is_none(),
-    });
-    let answer = Stored { offer: poll.question.offer, position, awaited };
-    pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Stored(Box::new(answer))), net);
 }

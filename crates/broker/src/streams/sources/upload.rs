@@ -15,7 +15,7 @@
 use super::Sources;
 use super::upload_calls::UploadCalls;
 use crate::context::{Context, Timer};
-use crate::envelope::{AskStored, Awaited, Origin, Signal, Stored, Stream, StreamMessage};
+use crate::envelope::{AskStored, Asker, Awaited, Origin, Signal, Stored, Stream, StreamMessage, call_name};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
@@ -332,8 +332,9 @@ impl Sources {
                 || !refuses(&net.cx)
                     && self.upload.awaits_absent_broker()
                     && self.lacks_upload(target, journal, &net.cx);
-            let own_question = asks_own.then_some(AskStored { offer, target, refuses: false });
-            let strict = is_strict.then_some(AskStored { offer: strict_name(offer, &net.cx), target, refuses: true });
+            let own_question = asks_own.then_some(AskStored { offer, target, asker: Asker::Evicting });
+            let asker = if refuses(&net.cx) { Asker::Refusing } else { Asker::Call };
+            let strict = is_strict.then_some(AskStored { offer: strict_name(offer, &net.cx), target, asker });
             // The strict question comes last, because a proxy sends its later answers only for the last one.
             for question in own_question.into_iter().chain(strict) {
                 pacer.send_message(core_of(net), own, &StreamMessage::Signal(Signal::AskStored(question)), net);
@@ -345,14 +346,18 @@ impl Sources {
     pub(crate) fn on_stored_above(&mut self, answer: Stored, journal: &mut Journal, net: &mut Network) {
         let Some(offer) = self.upload.offer else { return };
         let is_strict = answer.offer == strict_name(offer, &net.cx);
-        if !is_strict && answer.offer != offer {
+        // A position outside this log belongs to another copy of it.
+        let is_own = |at: &Position| *at <= journal.last_appended() && journal.positions(&net.cx).contains(*at);
+        // A gap leads a reader to the end of a segment, which can lie beyond the last event that was sent.
+        let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
+        let position = answer.position.filter(is_own).map(|at| at.min(sent_up));
+        if answer.offer == call_name(strict_name(offer, &net.cx)) {
+            return self.on_answer_for_calls(position, answer.awaited, journal, net);
+        } else if !is_strict && answer.offer != offer {
             return;
         }
-        // A position beyond this log belongs to another copy of it.
-        if let Some(position) = answer.position.filter(|it| *it <= journal.last_appended()) {
-            // A gap leads a reader to the end of a segment, which can lie beyond the last event that was sent.
-            let sent_up = self.streams[net.cx.own_stream(Stream::Durable)].sent_up;
-            let position = position.min(sent_up);
+        self.upload.calls.awaited.take_if(|_| is_strict);
+        if let Some(position) = position {
             let confirmed = &mut self.upload.calls.confirmed;
             *confirmed = if is_strict { position } else { position.min(*confirmed) };
             // Under `evict`, an absent broker holds up only the calls.
@@ -405,13 +410,15 @@ impl Sources {
         self.upload.offer = None;
         self.upload.wait = None;
         self.upload.backlog_end = None;
+        self.upload.calls.awaited = None;
         cx.timers.set(Timer::AskStored, None);
         self.record_upload(journal, cx);
     }
 
     /// Describes what this leaf waits for.
     pub(crate) fn holdup(&self, pacer: &Pacer, net: &Network) -> Holdup {
-        let awaited = self.upload.wait.as_ref().and_then(|wait| wait.awaited.as_ref());
+        let awaited =
+            self.upload.wait.as_ref().and_then(|wait| self.upload.calls.awaited.as_ref().or(wait.awaited.as_ref()));
         let broker = match awaited {
             Some(Awaited { broker, name, .. }) if !name.is_empty() => format!("{name} ({broker})"),
             Some(Awaited { broker, .. }) => broker.to_string(),
@@ -450,7 +457,7 @@ impl Sources {
         } else {
             Holdup {
                 cause: format!("broker {broker} has not stored this leaf's events"),
-                remedy: "read that broker's status; if its disk or its log is full, free space or run its consumers",
+                remedy: "read that broker's status, which names a disk or a log that is stalled or full",
             }
         }
     }

@@ -137,6 +137,7 @@ impl Sources {
 
     /// Passes the unsent reliable events to the links before those close. Durable events stay in the log.
     pub(crate) fn on_stopping(&mut self, outlets: &mut Outlets, net: &mut Network) {
+        let endangered = self.count_endangered(outlets.pacer, outlets.journal, net);
         self.upstreams[Stream::Reliable as usize].held_until = None;
         self.flush_reliable(outlets, net);
         self.confirm_reliable_stream(outlets.pacer, outlets.journal, net);
@@ -147,9 +148,9 @@ impl Sources {
             self.advance_idle_readers(net.cx.own_stream(stream), outlets.pacer, net);
         }
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
-        let unsent = source.events.len() - source.first_unsent();
-        if net.interest.uplink.is_some() && unsent > 0 {
-            net.cx.out.push(Output::LostAtShutdown { events: unsent as u64 });
+        let unsent = if net.interest.uplink.is_some() { source.events.len() - source.first_unsent() } else { 0 };
+        if let events @ 1.. = unsent.max(endangered) as u64 {
+            net.cx.out.push(Output::LostAtShutdown { events });
         }
     }
 

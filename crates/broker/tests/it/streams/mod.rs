@@ -4,6 +4,7 @@ mod absent_homes;
 mod administration;
 mod archive;
 mod backfills;
+mod calls;
 mod catch_up;
 mod clean_sessions;
 mod clean_stops;

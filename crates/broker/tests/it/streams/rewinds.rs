@@ -194,7 +194,21 @@ fn events_that_retention_has_deleted_are_a_gap() {
         setup.publish([3]);
         assert_eq!(setup.read_once(), [3], "{place:?}");
         assert!(matches!(setup.gaps(), [gap] if !gap.is_unreachable()), "{place:?}: {:?}", setup.gaps());
+        assert!(setup.inbox().failed.is_empty());
     }
+}
+
+#[test]
+fn an_mqtt_subscription_ends_if_retention_has_deleted_its_postponed_events() {
+    let mut setup = Setup::at(Place::Source);
+    setup.world.demand(setup.home, SLOW, Command::FollowRetained);
+    setup.world.demand(setup.home, SLOW, Command::RetrieveMissed { name: "a".into() });
+    setup.overflow(|it| it.publish([1, 2]));
+    setup.world.advance(Duration::from_secs(600));
+    let upto = seal(&mut setup.world, setup.source);
+    evict(&mut setup.world, setup.source, upto);
+    assert!(setup.read_once().is_empty());
+    assert_eq!(setup.inbox().failed, ["a".into()]);
 }
 
 #[test]

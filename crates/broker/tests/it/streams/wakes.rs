@@ -8,15 +8,15 @@ use enroute_types::*;
 use std::time::Duration;
 
 const POLICIES: [RetentionPolicy; 2] = [RetentionPolicy::Evict, RetentionPolicy::Refuse];
-const CALLER: u64 = 7;
+pub(super) const CALLER: u64 = 7;
 const STEP: Duration = Duration::from_millis(10);
 
-fn begin_call(world: &mut World, broker: BrokerId, seconds: u64) -> u64 {
+pub(super) fn begin_call(world: &mut World, broker: BrokerId, seconds: u64) -> u64 {
     world.command(broker, CALLER, Command::WaitUploaded { timeout_ms: 1_000 * seconds })
 }
 
 /// Advances the time until a call has ended, and returns its result and the time that this took.
-fn end_call(world: &mut World, broker: BrokerId, request: u64) -> (Result<(), Refusal>, Duration) {
+pub(super) fn end_call(world: &mut World, broker: BrokerId, request: u64) -> (Result<(), Refusal>, Duration) {
     let began = world.now;
     while world.reply(broker, CALLER, request).is_none() {
         assert!(world.now.since(began) < HOUR, "the call does not end");
@@ -30,13 +30,13 @@ fn end_call(world: &mut World, broker: BrokerId, request: u64) -> (Result<(), Re
     (result, world.now.since(began))
 }
 
-fn call(site: &mut Site, seconds: u64) -> (Result<(), Refusal>, Duration) {
+pub(super) fn call(site: &mut Site, seconds: u64) -> (Result<(), Refusal>, Duration) {
     let request = begin_call(&mut site.world, site.leaf, seconds);
     end_call(&mut site.world, site.leaf, request)
 }
 
 #[track_caller]
-fn assert_fails(result: Result<(), Refusal>, kind: RejectionKind, text: &str) {
+pub(super) fn assert_fails(result: Result<(), Refusal>, kind: RejectionKind, text: &str) {
     let rejection = result.expect_err("the call fails").rejection().expect("a rejection");
     assert!(rejection.kind == kind && rejection.message.contains(text), "{rejection:?} lacks {text:?}");
 }
@@ -62,7 +62,7 @@ fn wake(site: &mut Site) {
     site.restart_offline();
 }
 
-fn send_command(site: &mut Site, y: i64) {
+pub(super) fn send_command(site: &mut Site, y: i64) {
     let request = site.world.publish_as(site.hub, 3, Purpose::Event(Mode::Durable), event("y", y));
     site.world.answer(site.hub, 3, request);
 }
@@ -434,7 +434,7 @@ fn one_call_fails_after_unsent_events_were_deleted() {
     }
     site.restart_offline();
     site.connect();
-    assert_fails(call(&mut site, 30).0, RejectionKind::UploadLost, "before they were uploaded");
+    assert_fails(call(&mut site, 30).0, RejectionKind::UploadLost, "its retention has deleted");
     assert_eq!(site.world.consumed(site.hub, 1), Vec::from_iter([1].into_iter().chain(152..=301)));
     assert_eq!((site.world.gaps(site.hub, 1).len(), call(&mut site, 30).0), (1, Ok(())));
 }

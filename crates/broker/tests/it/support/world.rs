@@ -65,6 +65,8 @@ pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(EventId, Event, Vec<Arc<str>>)>,
     pub(crate) replies: BTreeMap<u64, Reply>,
     pub(crate) gaps: Vec<Gap>,
+    /// The subscriptions that are to end because postponed events are lost.
+    pub(crate) failed: Vec<Arc<str>>,
     /// The sources that were reported as complete again, each with the number of events until then.
     pub(crate) completions: Vec<(BrokerId, usize)>,
     /// The deliveries that need an acknowledgement, with their positions.
@@ -572,6 +574,9 @@ impl World {
             Output::Rewound { client, id: event_id, event, subscriptions, .. } => {
                 self.inboxes.entry((id, client)).or_default().deliveries.push((event_id, event, subscriptions.to_vec()))
             }
+            Output::RewindFailed { client, subscription } => {
+                self.inboxes.entry((id, client)).or_default().failed.push(subscription)
+            }
             Output::Dropped { client, events } => self.inboxes.entry((id, client)).or_default().dropped.push(events),
             Output::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
             _ => {}
@@ -579,7 +584,7 @@ impl World {
     }
 
     /// Completes the writes up to a position.
-    fn store(&mut self, id: BrokerId, upto: Position) -> Input {
+    pub(crate) fn store(&mut self, id: BrokerId, upto: Position) -> Input {
         let disk = self.disks.get_mut(&id).expect("it has a log");
         disk.written = self.now;
         disk.stored = disk.stored.max(disk.entries.partition_point(|entry| entry.at <= upto));

@@ -207,7 +207,7 @@ fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
         0 => Ok(()),
         events => {
             let events = counted(events, "event", "events");
-            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send"))
+            Err(Failure::new(format!("the broker has stopped, and may have lost {events} that it could not send"))
                 .hint("raise `shutdown_timeout` for a slow link, or publish durable events"))
         }
     }

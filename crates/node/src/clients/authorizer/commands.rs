@@ -154,7 +154,7 @@ impl ClientAuthorizer {
                 self.require(Right::Operate)?;
                 self.require(Right::Subscribe)?;
             }
-            Command::WaitUploaded { .. } => self.require_or_admin(Right::Publish)?,
+            Command::WaitUploaded { .. } | Command::Sync { .. } => self.require_or_admin(Right::Publish)?,
             Command::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             Command::PublishOnce(_) => {}

@@ -81,6 +81,10 @@ impl Uplink {
         self.attached().map(|parent| parent.id)
     }
 
+    pub(crate) fn link(&self) -> Option<LinkId> {
+        self.parent.as_ref().map(|parent| parent.link)
+    }
+
     /// Whether an `Attach` is waiting for its response.
     pub(crate) fn is_attaching(&self) -> bool {
         self.parent.is_some() && self.attached().is_none()

@@ -1,7 +1,7 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
 use crate::common::FOREVER;
-use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, PositionKind, Pushes, Stream};
+use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, PositionKind, Pushes, Signal, Stream};
 use crate::overlay::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Namespace, Progress, ReplayOptions, Replays, Selection, Target};
@@ -50,10 +50,19 @@ impl Replays {
             Some((proxy, prompt)) => {
                 proxy != source && (proxy == own || self.archive.follows(proxy)) && Pushes::of(prompt) == Pushes::All
             }
-            None => self.archive.covers(source) || head.is_some() && !self.archive.knows(source),
+            None => {
+                self.archive.covers(source)
+                    || self.archive.lacks(source)
+                    || head.is_some() && !self.archive.knows(source)
+            }
         };
         let has_room = base.journal.archive().heads.len() < net.cx.config.brokers;
         let is_covered = is_archived && self.archive.is_active() && head.map_or(has_room, |it| !it.has_diverged);
+        self.archive.set_lacking(source, is_archived && self.archive.is_active() && !is_covered);
+        let is_own = is_archived && offer.is_some_and(|(proxy, _)| proxy == own);
+        if let Some(head) = head.filter(|it| it.has_diverged && is_own && net.has_plain_feeds(source)) {
+            base.pacer.send_signal(source, (source, Stream::Durable), Signal::Rejoin(head.at), net);
+        }
         self.unarchived.extend(is_covered.then_some(source));
         if self.archive.set_covered(source, is_covered)
             && !base.readers.is_source_retired(source, base.journal, &net.cx)
@@ -65,7 +74,7 @@ impl Replays {
             self.add_replay_source(source, base, net);
         }
         let Some(archiver) = self.replays.get_mut(&key()) else { return };
-        let previous = match is_covered && offer.is_some_and(|(proxy, _)| proxy == own) {
+        let previous = match is_covered && is_own {
             true => archiver.sources.insert(source, Progress::by_time()),
             false => archiver.sources.remove(&source),
         };
@@ -109,9 +118,8 @@ impl Replays {
         lost: Option<LostRange>,
         age: Duration,
     ) {
-        let ascends = after <= until.into() && !lost.is_some_and(LostRange::is_open);
         let kind = match lost {
-            _ if !ascends => EntryKind::Diverged,
+            _ if after > until.into() => EntryKind::Diverged,
             None if after.is_unset() => EntryKind::Missing,
             _ => EntryKind::Gap(lost),
         };
@@ -131,7 +139,12 @@ impl Replays {
             if entry.age == Age::default() && event.is_some() {
                 entry.age.downtime = base.sources.delay_of((entry.source, Stream::Durable), entry.at);
             }
-            if !base.journal.archive().head(entry.source).has_diverged {
+            let head = base.journal.archive().head(entry.source);
+            if entry.kind == EntryKind::Diverged {
+                entry.previous = head.at;
+                entry.at = head.at;
+            }
+            if !head.has_diverged {
                 self.archive.append(entry, event, base.journal, &mut net.cx);
             }
         }

@@ -33,7 +33,9 @@ impl Replays {
         let Some(Replay { reading: Some(reading), target, .. }) = self.replays.get_mut(key) else { return };
         let Unmarked { last_source: last, events } =
             reading.unmarked.unwrap_or(Unmarked { last_source: source, events: 0 });
-        let is_due = events >= MAX_UNMARKED_EVENTS || target.client().is_some() && last != source;
+        // Without a bookmark, a client that resumes would need a search for its position.
+        let has_none = events > 0 && !reading.sent.contains_key(&net.cx.identity.id);
+        let is_due = events >= MAX_UNMARKED_EVENTS || target.client().is_some() && (last != source || has_none);
         reading.unmarked = Some(Unmarked { last_source: source, events: if is_due { 1 } else { events + 1 } });
         if is_due {
             self.send_bookmark(key, Some(last), base, net);
@@ -63,7 +65,8 @@ impl Replays {
             return;
         };
         let (is_live, own) = (reading.phase == Phase::Live, net.cx.identity.id);
-        let is_complete = reading.detached.keys().all(|it| base.readers.is_source_retired(*it, base.journal, &net.cx));
+        let is_complete = reading.search.sought.is_empty()
+            && reading.detached.keys().all(|it| base.readers.is_source_retired(*it, base.journal, &net.cx));
         let at = if is_live { Some(self.archive.last()) } else { reading.at.filter(|_| reading.phase != Phase::New) };
         let Some(at) = at.filter(|_| is_complete && options.sends_bookmarks) else {
             return;

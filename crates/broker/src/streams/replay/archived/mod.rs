@@ -12,6 +12,7 @@
 mod archiver;
 mod bookmarks;
 mod scan;
+mod search;
 
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
@@ -46,6 +47,7 @@ pub(super) struct Reading {
     /// The sources of which the receiver names positions.
     pub(super) named: BTreeSet<BrokerId>,
     unmarked: Option<bookmarks::Unmarked>,
+    search: search::Search,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +68,7 @@ pub(super) enum Detachment {
     Incomplete,
     /// The source had deleted some of its events before they could be archived.
     Deleted,
-    /// The source is only faster, so its absence is no loss.
+    /// Its proxy has events that the archive is about to store. Either can bring them.
     Shortcut,
     /// The replay has skipped archived events that the source was to bring, so its absence is no loss either.
     Skipped,
@@ -78,7 +80,16 @@ fn gap_in(ArchiveEntry { source, previous, at, kind, .. }: ArchiveEntry) -> Opti
         EntryKind::Gap(lost) => Some(gap_of(source, [previous, at], lost)),
         EntryKind::Missing => Some(gap_of(source, [previous, at], None)),
         EntryKind::Unreachable => Some(Gap::unreachable(event_id(source, at))),
+        EntryKind::Diverged if previous < at => Some(gap_of(source, [previous, at], None)),
         EntryKind::Step | EntryKind::Diverged => None,
+    }
+}
+
+impl Archive {
+    /// Whether events of a covered source have passed this broker, and are not stored yet.
+    fn is_behind_cursor(&self, source: BrokerId, base: &Base) -> bool {
+        let cursor = base.readers.cursors().get(&(source, Stream::Durable));
+        self.covers(source) && cursor.is_some_and(|it| self.stored_head(source, base.journal) < it.offset())
     }
 }
 
@@ -86,7 +97,7 @@ impl Reading {
     /// Detaches a source of which the archive lacks events, and returns whether it was attached.
     fn detach(&mut self, source: BrokerId) -> bool {
         self.detached.get(&source) != Some(&Detachment::Skipped)
-            && self.detached.insert(source, Detachment::Incomplete).is_none()
+            && self.detached.insert(source, Detachment::Incomplete).is_none_or(|it| it == Detachment::Shortcut)
     }
 }
 
@@ -186,6 +197,16 @@ impl Replays {
         }
     }
 
+    /// Ends the shortcuts of a replay to the sources whose events the archive has stored.
+    pub(super) fn end_shortcuts(&mut self, key: &Key, base: &Base) {
+        let reading = self.replays.get_mut(key).and_then(|replay| replay.reading.as_mut());
+        let Some(reading) = reading.filter(|it| it.phase == Phase::Live && !it.detached.is_empty()) else { return };
+        reading
+            .detached
+            .retain(|source, it| *it != Detachment::Shortcut || self.archive.is_behind_cursor(*source, base));
+        self.update_askers(key);
+    }
+
     /// Passes a newly stored entry to the replays that have reached the end of the archive, and returns its source.
     pub(crate) fn on_archived(&mut self, base: &mut Base, net: &mut Network) -> Option<ArchiveEntry> {
         let item = self.archive.take_stored()?;
@@ -220,7 +241,9 @@ impl Replays {
         if !is_wanted || replay.target.leaf().is_some_and(|(leaf, _)| leaf == source) {
             return;
         }
-        let is_detached = replay.reading.as_ref().is_some_and(|it| it.detached.contains_key(&source));
+        let detachment = replay.reading.as_ref().and_then(|it| it.detached.get(&source).copied());
+        let detachment = detachment.filter(|it| *it != Detachment::Shortcut);
+        let is_detached = detachment.is_some();
         if !is_detached && gap_in(item.entry).is_some_and(|gap| !replay.is_concerned(gap, base.journal, net)) {
             return;
         }
@@ -244,9 +267,14 @@ impl Replays {
             return;
         }
         let is_read = via.and_then(|via| Some(index.is_read_elsewhere(item.at, via, *reading.given.get(&via.0)?)));
-        let is_ordered = !index.head(source).has_diverged || reading.relies_on_bookmark && progress.offset.is_unset();
+        let is_ordered = !index.head(source).has_diverged
+            || reading.relies_on_bookmark && progress.offset.is_unset()
+            || base.journal.is_retired(source);
         let is_news = match kind {
-            EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => progress.offset < at,
+            EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => {
+                progress.offset < at
+                    && !(progress.offset.incarnation < at.incarnation && is_same_run(at, progress.abandoned))
+            }
             EntryKind::Unreachable => {
                 // A replay that asks all sources notices an absence by itself, but does not expect a retired source.
                 let resumes_across_retirement = reading.relies_on_bookmark && base.journal.is_retired(source);
@@ -255,7 +283,7 @@ impl Replays {
                     && self.archive.covers(source)
                     && index.head(source).last == item.at
             }
-            EntryKind::Diverged => false,
+            EntryKind::Diverged => previous < at && progress.offset < at,
         };
         if !is_news || is_read == Some(true) || is_old && progress.is_before_window {
             return;
@@ -267,10 +295,15 @@ impl Replays {
             return;
         }
         // A replay that has read into a deleted range may have all its events.
-        if kind == EntryKind::Missing || kind == EntryKind::Gap(None) && previous < progress.offset {
+        if matches!(kind, EntryKind::Missing | EntryKind::Diverged)
+            || kind == EntryKind::Gap(None) && previous < progress.offset
+        {
             if reading.detach(source) {
-                progress.offset = progress.offset.max(previous);
-                if via.is_none() {
+                // A lower position may be one in the log that has replaced the archived one.
+                if kind != EntryKind::Diverged || progress.offset.is_unset() {
+                    progress.offset = progress.offset.max(previous);
+                }
+                if via.is_none() && kind != EntryKind::Diverged {
                     reading.detached.insert(source, Detachment::Deleted);
                 }
             }
@@ -282,11 +315,7 @@ impl Replays {
         // waits if the hole may have events that were published after it began.
         let has_hole = is_detached && progress.offset < previous;
         let awaits_hole = has_hole
-            && match reading.detached[&source] {
-                Detachment::Shortcut | Detachment::Skipped => true,
-                Detachment::Incomplete => is_new,
-                Detachment::Deleted => false,
-            };
+            && (detachment == Some(Detachment::Skipped) || detachment == Some(Detachment::Incomplete) && is_new);
         let is_awaited = if is_feed || awaits_hole {
             !base.journal.is_retired(source)
         } else {
@@ -298,7 +327,9 @@ impl Replays {
             }
             return;
         }
-        let detachment = reading.detached.remove(&source);
+        if is_detached {
+            reading.detached.remove(&source);
+        }
         self.mark_before(key, source, base, net);
         if has_hole {
             // A subscription from the start ignores a source's retention, but this source may still have the events.

@@ -12,10 +12,19 @@ use crate::streams::base::Base;
 use crate::streams::replay::fetch::START_MARGIN;
 use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
 use crate::streams::shared::before;
-use crate::{After, BrokerId, Position};
+use crate::{After, BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The end of a visit of entries.
+enum Visit {
+    Complete,
+    /// The replay has no room.
+    Paused,
+    /// Its [search](super::search) has moved it back.
+    Rewound,
+}
 
 impl Replay {
     /// The age of the earliest start of a feed's filters, if each has one.
@@ -27,6 +36,12 @@ impl Replay {
     fn reach(&self, cx: &Context) -> Duration {
         self.earliest_start().map_or(self.since, |start| self.since.min(start + START_MARGIN))
             + cx.longest_since(self.created)
+    }
+
+    /// The running time at which a pass without a bookmark begins.
+    pub(super) fn scan_start(&self, cx: &Context) -> Time {
+        let repeated = self.reading.as_ref().and_then(|it| it.search.start);
+        repeated.unwrap_or_else(|| before(cx.uptime(), self.reach(cx)))
     }
 
     /// Whether the rest of the scan may cross entries that damage has taken.
@@ -44,7 +59,7 @@ impl Replays {
     pub(in crate::streams::replay) fn scan_archive(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
         self.begin_scan(key, base, net);
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.can_read()) else { return };
-        let start = before(net.cx.uptime(), replay.reach(&net.cx));
+        let start = replay.scan_start(&net.cx);
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
         reading.at = reading.at.or_else(|| self.archive.position_at(start));
         let Some(at) = reading.at.filter(|at| self.archive.in_memory(*at).is_some()) else {
@@ -58,8 +73,10 @@ impl Replays {
             self.scans.insert(read, (key.clone(), self.archive.last()));
             return;
         };
-        if self.visit_all(key, self.archive.last(), Self::walk_memory(key, at), base, net) {
-            self.end_scan(key, base, net);
+        match self.visit_all(key, self.archive.last(), Self::walk_memory(key, at), base, net) {
+            Visit::Paused => {}
+            Visit::Complete if !self.search_at_end(key, base, net) => self.end_scan(key, base, net),
+            Visit::Complete | Visit::Rewound => self.scan_archive(key, base, net),
         }
     }
 
@@ -67,7 +84,8 @@ impl Replays {
     fn walk_memory(key: &Key, mut after: Position) -> impl FnMut(&Replays) -> Option<Item> {
         move |replays| {
             let replay = replays.replays.get(key)?;
-            let is_wanted = |item: &&Item| item.event.as_ref().is_none_or(|event| replay.accepts(event));
+            let wants_all = replay.sought().is_some();
+            let is_wanted = |item: &&Item| wants_all || item.event.as_ref().is_none_or(|event| replay.accepts(event));
             let item = replays.archive.in_memory(after)?.find(is_wanted)?;
             after = item.at;
             Some(item.clone())
@@ -87,16 +105,11 @@ impl Replays {
         }
         (reading.phase, reading.relies_on_bookmark) = (Phase::Behind, reading.at.is_some());
         if reading.at.is_none() && !is_new {
-            // A position can precede the start in time. Its source finds it faster than a scan of the whole archive.
+            // A position can precede the start in time.
             let lags = |(source, it): &(&BrokerId, &Progress)| {
                 it.offset.is_set() && it.offset < self.archive.stored_head(**source, base.journal)
             };
-            let lagging: Vec<BrokerId> = replay.sources.iter().filter(lags).map(|(source, _)| *source).collect();
-            let can_ask =
-                |source: &BrokerId| !replay.target.is_feed() && base.readers.is_reachable(*source, base.sources, net);
-            let (asked, absent): (Vec<_>, Vec<_>) = lagging.into_iter().partition(can_ask);
-            reading.detached.extend(asked.into_iter().map(|source| (source, Detachment::Shortcut)));
-            reading.at = absent.first().map(|_| Position::default());
+            reading.search.sought = replay.sources.iter().filter(lags).map(|(source, _)| *source).collect();
         }
         if reading.relies_on_bookmark && replay.may_reach_damage(base.journal, &net.cx) {
             self.on_entries_lost(key, base.journal.archive().damaged_upto, base, net);
@@ -104,7 +117,7 @@ impl Replays {
         self.update_askers(key);
     }
 
-    /// Visits the entries up to a position while the replay has room, and returns whether it has visited all.
+    /// Visits the entries up to a position while the replay has room.
     fn visit_all(
         &mut self,
         key: &Key,
@@ -112,10 +125,12 @@ impl Replays {
         mut next: impl FnMut(&Replays) -> Option<Item>,
         base: &mut Base,
         net: &mut Network,
-    ) -> bool {
+    ) -> Visit {
         while let Some(item) = next(self) {
             if !self.replays.get(key).is_some_and(|replay| replay.can_read()) {
-                return false;
+                return Visit::Paused;
+            } else if self.search_at(key, &item.entry, base, net) {
+                return Visit::Rewound;
             }
             self.cross_damage(key, item.at, base, net);
             self.visit(key, &item, base, net);
@@ -123,7 +138,7 @@ impl Replays {
         }
         self.cross_damage(key, end, base, net);
         self.move_scan(key, end);
-        true
+        Visit::Complete
     }
 
     /// Handles the damage before the next position of a scan without a bookmark. If the sources were detached any
@@ -157,10 +172,7 @@ impl Replays {
         {
             // A relay must not catch up without the events that have passed this broker, and still await the archive.
             let head = |source| self.archive.stored_head(source, base.journal);
-            self.unarchived.retain(|&source| {
-                let cursor = base.readers.cursors().get(&(source, Stream::Durable));
-                self.archive.covers(source) && cursor.is_some_and(|cursor| head(source) < cursor.offset())
-            });
+            self.unarchived.retain(|&source| self.archive.is_behind_cursor(source, base));
             for &source in &self.unarchived {
                 if source != leaf
                     && let Entry::Vacant(entry) = reading.detached.entry(source)
@@ -182,14 +194,15 @@ impl Replays {
                 .chain(own)
                 .collect()
         };
-        for source in asked.into_iter().filter(|source| target.leaf().is_none_or(|(leaf, _)| leaf != *source)) {
-            sources.entry(source).or_insert(Progress::by_time());
+        for source in asked {
+            self.add_source(key, source, base, net);
         }
     }
 
-    /// The filter of a read, if that is for a scan.
+    /// The filter of a read, if that is for a scan which needs only the matching entries.
     pub(crate) fn filter_of_scan(&self, read: u64) -> Option<Arc<PeerFilter>> {
-        Some(Arc::new(PeerFilter::new(self.replays.get(&self.scans.get(&read)?.0)?.filter.clone())))
+        let replay = self.replays.get(&self.scans.get(&read)?.0).filter(|it| it.sought().is_none())?;
+        Some(Arc::new(PeerFilter::new(replay.filter.clone())))
     }
 
     pub(crate) fn on_read_for_scan(&mut self, read: u64, found: ReadResult, base: &mut Base, net: &mut Network) {
@@ -199,7 +212,10 @@ impl Replays {
         reading.phase = Phase::Behind;
         let Some(end) = found.end(last) else { return self.check_replay_soon(&key, &mut net.cx) };
         if let Some((until, _)) = found.lost {
-            if base.journal.archive().entries.may_lie_between(reading.at.unwrap_or_default(), until) {
+            reading.search.is_exhausted |= reading.at.is_none();
+            // A repeated pass begins before the entries that the other sources need.
+            let is_needed = reading.at.is_some() || reading.search.start.is_none();
+            if is_needed && base.journal.archive().entries.may_lie_between(reading.at.unwrap_or_default(), until) {
                 self.on_entries_lost(&key, until, base, net);
             }
             self.move_scan(&key, until);
@@ -221,6 +237,7 @@ impl Replays {
             base.journal.archive().heads.iter().filter(|(_, it)| it.first <= until && after < it.last)
         {
             if target.leaf().is_none_or(|(leaf, _)| leaf != source)
+                && !reading.search.sought.contains(&source)
                 && (until < head.last || !base.readers.is_source_retired(source, base.journal, &net.cx))
                 && sources.entry(source).or_insert(Progress::by_time()).offset < head.at
             {
