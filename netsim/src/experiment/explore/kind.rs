@@ -1,5 +1,6 @@
 //! The kinds of schedules.
 
+use super::calls::add_calls;
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
 use super::replays::replay_schedule;
@@ -7,6 +8,7 @@ use super::schedule::{
     archive_schedule, backlog_schedule, hub_schedule, mqtt_schedule, schedule, set_schedule, slow_client_schedule,
 };
 use super::slow_links::slow_link_schedule;
+use super::strains::strain_schedule;
 use crate::{Scenario, ScenarioError, Step};
 use std::fmt;
 use std::str::FromStr;
@@ -37,10 +39,12 @@ pub enum ScheduleKind {
     Backlogs,
     /// Clients that stall, and get their durable events from the log.
     SlowClients,
+    /// A fleet with a hung disk, pages that reconnect, and sites that stop.
+    Strains,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Ordinary,
         Self::General,
         Self::SlowLinks,
@@ -52,6 +56,7 @@ impl ScheduleKind {
         Self::Replays,
         Self::Backlogs,
         Self::SlowClients,
+        Self::Strains,
     ];
 
     /// The kinds that a seed runs by default, in order.
@@ -64,6 +69,7 @@ impl ScheduleKind {
             Self::Replays => seed % 16 == 12,
             Self::Backlogs => seed % 8 == 4,
             Self::SlowClients => seed % 8 == 6,
+            Self::Strains => seed % 8 == 2,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -71,6 +77,9 @@ impl ScheduleKind {
     /// Generates the schedule of a seed. Every kind ends with the same check.
     pub(super) fn generate(self, seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
         let mut scenario = self.draw(seed, brokers)?;
+        if matches!(self, Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives | Self::Hubs) {
+            add_calls(&mut scenario);
+        }
         scenario.steps.push(Step::CheckDelivery {});
         Ok(scenario)
     }
@@ -88,6 +97,7 @@ impl ScheduleKind {
             Self::Replays => Ok(replay_schedule(seed)),
             Self::Backlogs => backlog_schedule(seed, brokers),
             Self::SlowClients => slow_client_schedule(seed, brokers),
+            Self::Strains => Ok(strain_schedule(seed)),
         }
     }
 
@@ -104,6 +114,7 @@ impl ScheduleKind {
             Self::Replays => "replays",
             Self::Backlogs => "backlogs",
             Self::SlowClients => "slow-clients",
+            Self::Strains => "strains",
         }
     }
 }

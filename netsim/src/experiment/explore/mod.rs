@@ -2,6 +2,7 @@
 
 mod absences;
 mod backlogs;
+mod calls;
 mod durable;
 mod failovers;
 mod groups;
@@ -20,6 +21,7 @@ mod sites;
 mod slow_clients;
 mod slow_links;
 mod small_logs;
+mod strains;
 mod uploads;
 
 pub use kind::ScheduleKind;
