@@ -37,6 +37,8 @@ struct Tally {
     is_moved: bool,
     /// The events that were open at the start.
     open: BTreeSet<Position>,
+    /// The sizes of those among them that the scan has found.
+    open_sizes: Vec<(Position, u64)>,
     /// The subscription's `added` at the start.
     added: u64,
     found: Weight,
@@ -61,8 +63,12 @@ impl Count {
         cx: &Context,
     ) {
         for Waiting { name, .. } in subscriptions.backlogs_with(entry, journal, cx) {
-            if let Some(tally) = self.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
-                tally.found.add(entry_size(&entry.record, entry.event.as_ref()));
+            let Some(tally) = self.tallies.get_mut(&name) else { continue };
+            let bytes = entry_size(&entry.record, entry.event.as_ref());
+            if tally.open.contains(&entry.at) {
+                tally.open_sizes.push((entry.at, bytes));
+            } else {
+                tally.found.add(bytes);
                 tally.oldest.get_or_insert(entry.stored);
             }
         }
@@ -122,10 +128,8 @@ impl Counting {
             if subscription.details.needs_count {
                 let (open, oldest) = (consumers.open_upto(&name, end), consumers.oldest(&name));
                 after = after.min(subscription.cursor());
-                tallies.insert(
-                    name,
-                    Tally { is_moved, open, added: subscription.added, found: Weight::default(), oldest },
-                );
+                let (open_sizes, found) = Default::default();
+                tallies.insert(name, Tally { is_moved, open, open_sizes, added: subscription.added, found, oldest });
             }
         }
         self.is_running = !tallies.is_empty();
@@ -157,6 +161,10 @@ impl Counting {
             };
             let open = tally.open.iter().filter(|at| !subscription.acked.has(**at)).count() as u64;
             let waiting = tally.found.events + open + (subscription.added - tally.added);
+            let mut weight = tally.found;
+            for (_, bytes) in tally.open_sizes.iter().filter(|(at, _)| !subscription.acked.has(*at)) {
+                weight.add(*bytes);
+            }
             let oldest = tally.oldest.or(Some(cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
@@ -167,7 +175,7 @@ impl Counting {
                 None => cx.counters_ext.discarded += shrinkage,
             }
             journal.append(&LogRecord::Counted { name: name.clone(), waiting, oldest }, None, OnCommit::Nothing, cx);
-            journal.set_counted_weight(&name, tally.found);
+            journal.set_counted_weight(&name, weight);
             if count.lost.is_none() {
                 journal.note_complete_count(&name);
             }

@@ -176,7 +176,7 @@ fn a_nearly_full_disk_takes_events_only_if_their_copies_do_not_fit() {
 
 #[test]
 fn acknowledged_events_do_not_count_towards_the_budget() {
-    for restarts in [false, true] {
+    for (restarts, attaches) in [(false, false), (true, false), (true, true)] {
         let mut home = Home::new();
         home.create("n > 0");
         home.publish_at(home.id, (1..=10).map(|n| order(n).payload(vec![0; 10_000])));
@@ -186,6 +186,10 @@ fn acknowledged_events_do_not_count_towards_the_budget() {
         home.detach(1);
         if restarts {
             home.restart();
+        }
+        // The count must also weigh the events that a consumer holds.
+        if attaches {
+            home.attach(1);
         }
         // After a restart, the first request only makes the broker count the backlog.
         assert!(home.releases_all(keeping(20_000)) || restarts && home.releases_all(keeping(20_000)));
