@@ -14,7 +14,7 @@
 use super::consumers::Consumers;
 use super::sessions::SessionStore;
 use crate::context::Context;
-use crate::journal::{Journal, Ledger, Subscription, fair_level};
+use crate::journal::{Bundle, Journal, Ledger, Subscription, fair_level};
 use crate::overlay::interest::Network;
 use crate::streams::sources::Sources;
 use crate::{Erasure, Keeping, Position, RetentionPolicy};
@@ -226,13 +226,18 @@ pub(super) fn subscription_sizes(ledger: &Ledger) -> impl Iterator<Item = u64> {
 
 /// The part of the budget that small bundles take besides their copies.
 pub(super) fn padding_bytes(ledger: &Ledger) -> u64 {
-    ledger.bundles().map(|bundle| bundle.charge() - bundle.bytes).sum()
+    charged_bundles(ledger).map(|bundle| bundle.charge() - bundle.bytes).sum()
+}
+
+/// The bundles in the log. The ranges that were unreadable stay listed, but take no room and must cost no further events.
+fn charged_bundles(ledger: &Ledger) -> impl Iterator<Item = Bundle> {
+    ledger.bundles().filter(|bundle| ledger.evicted_upto < bundle.at)
 }
 
 /// Applies rules 2, 3 and 7.
 fn level(budget: u64, is_cramped: bool, unsent_bytes: u64, sessions: &SessionStore, journal: &Journal) -> u64 {
     let ledger = journal.ledger();
-    let charged: u64 = ledger.bundles().map(|bundle| bundle.charge()).sum();
+    let charged: u64 = charged_bundles(ledger).map(|bundle| bundle.charge()).sum();
     if charged <= budget && !is_cramped {
         return budget;
     }
