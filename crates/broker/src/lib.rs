@@ -143,7 +143,7 @@ pub use io::{
     After, Erasure, Fetched, Input, Interested, Keeping, LeafInvitation, LogEntry, Membership, Neighbour, Notice,
     Recovered,
 };
-pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
+pub use journal::{BlockFilter, Effect, LOG_FORMAT, SummaryBuilder};
 pub use memory::{MemoryReserve, StoredMemory};
 pub use output::ReadFilter;
 pub use overlay::interest::{Changes, RemoteFilters, WatchId};

@@ -81,6 +81,18 @@ impl Draft {
     }
 }
 
+/// The entries that a [`Draft`] has encoded.
+pub(super) fn unpack_copies(mut rest: &[u8]) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    while !rest.is_empty() {
+        let (at, stored, copy): (Position, Time, Bytes);
+        ((at, stored, copy), rest) = decode(rest)?;
+        let (record, event) = read_entry(&copy)?;
+        entries.push(Entry { at, stored, record, event });
+    }
+    Some(entries)
+}
+
 /// The deletion of the log up to a position, with what survives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deletion {
@@ -184,17 +196,10 @@ impl Journal {
 
     /// The copies in an entry, if it is a listed bundle.
     pub(crate) fn unpack_bundle(&self, entry: &Entry) -> Option<Vec<Entry>> {
-        let mut rest: &[u8] = match &entry.record {
+        let entries = unpack_copies(match &entry.record {
             LogRecord::Bundle(copies) => copies,
             other => contents_of_set_bundle(other)?,
-        };
-        let mut entries = Vec::new();
-        while !rest.is_empty() {
-            let (at, stored, copy): (Position, Time, Bytes);
-            ((at, stored, copy), rest) = decode(rest)?;
-            let (record, event) = read_entry(&copy)?;
-            entries.push(Entry { at, stored, record, event });
-        }
+        })?;
         (self.ledger.bundle_after(super::before(entries.last()?.at))?.at == entry.at).then_some(entries)
     }
 
