@@ -88,7 +88,7 @@ pub use scenario::recording::read_events;
 pub use scenario::run::Run;
 pub use scenario::runner::{Runner, variant_names};
 pub use scenario::script::{Actions, Script};
-pub use scenario::step::{Damage, SeekTarget, Step, Stream, SuspendKind};
+pub use scenario::step::{Damage, SeekTarget, Step, Stream, SuspendKind, SweepStep};
 pub use scenario::topology::{Shape, Topology};
 pub use scenario::traffic::{Domain, Traffic, read_event, read_filter};
 pub use scenario::{Audience, BoundPlan, ClientPlan, ClonePlan, LeafPlan, Scenario, Times};

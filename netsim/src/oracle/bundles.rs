@@ -1,10 +1,10 @@
 //! The oracle's view of the events that retention has carried out of their segments.
 //!
-//! 1. A deletion under `evict` excuses a loss only if the backlogs can have reached half of the broker's budget. The
-//!    oracle's bound for them is all that the log has ever stored.
-//! 2. Once that is so, or a fault has taken a part of the log, a gap also excuses the events that were carried before.
+//! 1. A gap excuses a deleted event only for an owner that has [rightly](super::backlogs) lost it.
+//! 2. Once a fault has taken a part of the log, a gap also excuses the events that were carried before.
 //! 3. A leaf has not deleted an event while a readable bundle has it.
 
+use super::archive::take_number;
 use super::loss::Log;
 use enroute_broker::LogEntry;
 use enroute_broker::output::Output;
@@ -14,10 +14,6 @@ use enroute_types::Position;
 pub(super) const BUNDLE_TAG: u8 = 43;
 /// The same for a deletion that lists bundles.
 pub(super) const CARRIED_TAG: u8 = 44;
-/// The least part of the budget that a bundle takes.
-const BUNDLE_CHARGE_BYTES: u64 = 4 << 10;
-/// The most that the broker adds to the size of an entry.
-const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
 /// Whether a broker gives up a segment. If that has waiting entries, the record of the deletion precedes the release.
 pub(crate) fn deletes_segment(output: &Output) -> bool {
@@ -31,33 +27,22 @@ fn is_bundle(entry: &LogEntry) -> bool {
     entry.bytes.starts_with(&[BUNDLE_TAG])
 }
 
-/// Whether an entry is a bundle with a copy of the entry at a position. Each copy begins with its position.
+/// Whether an entry is a bundle with a copy of the entry at a position.
 pub(crate) fn has_copy(entry: &LogEntry, at: Position) -> bool {
-    is_bundle(entry) && {
-        let position = [at.incarnation, at.number].map(encode_number).concat();
-        entry.bytes.windows(position.len()).any(|bytes| bytes == position)
-    }
+    is_bundle(entry) && copies(&entry.bytes[1..]).any(|copy| copy == at)
 }
 
-/// A number as the log has it.
-fn encode_number(number: u64) -> Vec<u8> {
-    let (marker, length) = match number {
-        0..=250 => return vec![number as u8],
-        251..=0xffff => (251, 2),
-        0x1_0000..=0xffff_ffff => (252, 4),
-        _ => (253, 8),
-    };
-    [&[marker], &number.to_le_bytes()[..length]].concat()
+/// The positions in a bundle, which begins with its length. A copy is a position, a time, a length and an entry.
+fn copies(mut rest: &[u8]) -> impl Iterator<Item = Position> {
+    take_number(&mut rest);
+    std::iter::from_fn(move || {
+        let [incarnation, number, _, length] = [(); 4].map(|()| take_number(&mut rest));
+        rest.split_off(..length? as usize)?;
+        Some(Position { incarnation: incarnation?, number: number? })
+    })
 }
 
 impl Log<'_> {
-    /// The bound of rule 1.
-    pub(crate) fn most_waiting_bytes(&self) -> u64 {
-        let originals = self.segments.entries().filter(|entry| !is_bundle(entry));
-        let bytes: u64 = originals.map(|entry| ENTRY_OVERHEAD_BYTES + entry.bytes.len() as u64).sum();
-        bytes + BUNDLE_CHARGE_BYTES * self.segments.readable().filter(|entry| is_bundle(entry)).count() as u64
-    }
-
     pub(super) fn carries(&self, at: Position) -> bool {
         self.segments.readable().any(|entry| has_copy(entry, at))
     }

@@ -14,6 +14,7 @@
 //! event that the log still has.
 
 use super::archive::{ARCHIVED_TAG, archived_run, take_number};
+use super::backlogs::Owner;
 use super::bundles::{BUNDLE_TAG, CARRIED_TAG};
 use super::undetectable::Undetectable;
 use crate::oracle::history::number_of;
@@ -24,15 +25,19 @@ use enroute_broker::LogEntry;
 use enroute_filter::{Event, Limits};
 use enroute_types::{BrokerId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The first byte of the copy that a filter set queues after the event itself.
+const SET_MESSAGE_TAG: u8 = 38;
 
 /// The reason why a log has lost an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Retention under the policy `evict`.
+    /// Retention under the policy `evict`, without a budget.
     Evicted,
     /// Damage, or a restore from `enroute backup`.
     Detectable,
-    /// Retention under the policy `refuse`, or while the backlogs are well within their budget.
+    /// Retention under the policy `refuse`, or with a budget. It takes nothing from an owner that was not trimmed.
     Released,
     /// A restore from a plain copy, at this moment of the oracle.
     PlainRestore(u64),
@@ -59,6 +64,8 @@ pub(crate) struct Losses {
     index: BTreeSet<(Subject, Position)>,
     /// The released entries that [bundles](super::bundles) have kept, since the last loss of another kind.
     carried: Vec<Position>,
+    /// The position up to which retention has taken the entries of each owner.
+    trimmed: BTreeMap<Owner, Position>,
 }
 
 /// A key of the index of lost entries.
@@ -104,6 +111,16 @@ impl Losses {
 
     pub(crate) fn note_carried(&mut self, positions: Vec<Position>) {
         self.carried.extend(positions);
+    }
+
+    pub(super) fn note_trimmed(&mut self, owner: Owner, upto: Position) {
+        let trimmed = self.trimmed.entry(owner).or_default();
+        *trimmed = upto.max(*trimmed);
+    }
+
+    /// Whether an owner has lost an entry, if it was waiting for that.
+    pub(crate) fn has_taken(&self, owner: &Owner, at: Position) -> bool {
+        self.cause(at).is_some_and(|cause| cause != Cause::Released) || Some(&at) <= self.trimmed.get(owner)
     }
 
     /// Changes the cause of the losses after a position, because a restore has replaced the log's record of them.
@@ -178,6 +195,8 @@ pub(crate) struct Log<'a> {
     pub(crate) unmarked: &'a BTreeSet<u64>,
     /// Whether its disk has ever hung, failed or gone back.
     pub(crate) has_disk_fault: bool,
+    /// Whether retention carries its waiting entries.
+    pub(crate) has_budget: bool,
 }
 
 /// Whether a log entry ends with an event. The number of its publication makes each simulated event unique.
@@ -197,8 +216,6 @@ pub(super) fn ends_with(entry: &[u8], event: &Event) -> bool {
 pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     /// The first byte of an entry of the map of retained messages, from which no subscriber gets the event.
     const RETAINED_TAG: u8 = 22;
-    /// The same for the copy that a filter set queues after the event itself.
-    const SET_MESSAGE_TAG: u8 = 38;
     ends_with(entry, event) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG | BUNDLE_TAG, ..])
 }
 
@@ -330,12 +347,13 @@ impl Log<'_> {
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
     /// a lost entry with the event or, if other brokers have lost the event, with the record of their gap.
-    pub(crate) fn reports(&self, event: &ReliableEvent, lost_at: &[BrokerId], gaps: &[Gap]) -> bool {
+    pub(crate) fn reports(&self, event: &ReliableEvent, owner: &Owner, lost_at: &[BrokerId], gaps: &[Gap]) -> bool {
         let is_covered = |entry: &&LogEntry| gaps.iter().any(|gap| covers(gap, self.broker, entry.at));
         let mut copies = self.losses.with_event(&event.event).filter(is_covered);
-        let mut records = self.losses.about(Subject::Gap).filter(is_covered);
-        copies.any(|entry| self.losses.cause(entry.at) != Some(Cause::Released) && stores(&entry.bytes, &event.event))
-            || !lost_at.is_empty() && records.any(|entry| lost_at.iter().any(|broker| names(&entry.bytes, *broker)))
+        let names_loser = |entry: &&LogEntry| lost_at.iter().any(|broker| names(&entry.bytes, *broker));
+        let mut records = self.losses.about(Subject::Gap).filter(names_loser).filter(is_covered);
+        copies.any(|entry| self.losses.has_taken(owner, entry.at) && stores(&entry.bytes, &event.event))
+            || !lost_at.is_empty() && records.next().is_some()
     }
 
     /// Whether the log has a readable entry from which a durable subscription can get an event.
@@ -370,15 +388,29 @@ impl Log<'_> {
     /// The number of a subscription's dead letters that retention has deleted.
     pub(crate) fn deleted_dead_letters(&self, name: &str) -> u64 {
         const DEAD_LETTER_TAG: u8 = 17;
-        let deleted = self.losses.entries().filter(|entry| !self.losses.is_damaged(entry.at));
-        let own = deleted.filter(|entry| subscription_in(&entry.bytes, DEAD_LETTER_TAG) == Some(name.as_bytes()));
-        own.filter(|entry| !self.carries(entry.at)).count() as u64
+        let owner = Owner::DeadLetters(name.into());
+        let is_own = |entry: &&LogEntry| subscription_in(&entry.bytes, DEAD_LETTER_TAG) == Some(name.as_bytes());
+        let own = self.segments.entries().filter(is_own).filter(|entry| !self.losses.is_damaged(entry.at));
+        let is_deleted = |at| self.losses.has_taken(&owner, at) || !self.has_budget && self.losses.has(at);
+        own.filter(|entry| is_deleted(entry.at)).count() as u64
     }
 
-    /// Whether eviction or damage has taken an entry with an event. A lost tail does not count: it is fetched again.
-    pub(crate) fn has_discarded(&self, event: &Event) -> bool {
-        let is_discarded = |at| self.losses.cause(at).is_some_and(|cause| cause != Cause::Released);
-        self.segments.entries().any(|entry| stores(&entry.bytes, event) && is_discarded(entry.at))
+    /// Whether eviction or damage has taken an event from an owner. A lost tail does not count: it is fetched again.
+    pub(crate) fn has_discarded(&self, event: &Event, owner: &Owner) -> bool {
+        self.segments.entries().any(|entry| stores(&entry.bytes, event) && self.losses.has_taken(owner, entry.at))
+    }
+
+    /// Whether retention has taken a message with an event from a filter set.
+    pub(crate) fn has_discarded_message(&self, event: &Event, set: &Arc<str>) -> bool {
+        let owner = Owner::Subscription(set.clone());
+        let mut messages = self.segments.entries().filter(|entry| entry.bytes.starts_with(&[SET_MESSAGE_TAG]));
+        self.has_budget
+            && messages.any(|entry| ends_with(&entry.bytes, event) && self.losses.has_taken(&owner, entry.at))
+    }
+
+    /// Whether a fault has taken any entry.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.losses.entries().any(|entry| self.losses.is_damaged(entry.at))
     }
 
     /// Whether the log has a readable entry with an event.

@@ -18,6 +18,7 @@
 
 mod ages;
 mod archive;
+pub(crate) mod backlogs;
 pub(crate) mod bundles;
 mod calls;
 pub(crate) mod contract;
@@ -34,6 +35,7 @@ pub mod history;
 mod hubs;
 mod leaves;
 mod leftovers;
+mod limits;
 mod link_usage;
 pub(crate) mod loss;
 mod markers;
@@ -44,6 +46,7 @@ pub(crate) mod reliable;
 pub(crate) mod replays;
 pub(crate) mod requests;
 pub(crate) mod retained;
+pub(crate) mod retention;
 pub(crate) mod retries;
 mod routes;
 pub(crate) mod sessions;

@@ -3,7 +3,7 @@
 //! An event is **uploaded** when it is in the committed log of each core broker whose durable subscription is owed it,
 //! and in the committed archive of the leaf's proxy.
 //!
-//! 1. Under `refuse`, disk pressure or an ample [budget](super::bundles), a leaf deletes only uploaded events. No gap
+//! 1. Under `refuse`, disk pressure or within its share of the [budget](super::backlogs), a leaf deletes only uploaded events. No gap
 //!    excuses a violation.
 //! 2. Otherwise, a leaf that deletes any other event raises the alarm.
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
@@ -109,6 +109,11 @@ impl Uploads {
 
     pub(crate) fn note_evictable(&mut self, host: usize, upto: Position) {
         self.evictable.insert(host, upto);
+    }
+
+    /// The position up to which a leaf must know that its events are uploaded.
+    pub(super) fn known_upto(&self, leaf: usize) -> Position {
+        self.releasable.get(&leaf).copied().unwrap_or_default()
     }
 
     pub(crate) fn note_warning(&mut self, host: usize, warning: &str) {

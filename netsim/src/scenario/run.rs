@@ -28,7 +28,9 @@ impl Run {
         let mut world = World::new(settings);
         world.net.transport.keep_alive_ms = scenario.times.keep_alive_ms;
         for step in &scenario.steps {
-            if let Step::FailOver { broker, .. } = step.undeferred() {
+            if let Step::FailOver { broker, .. } | Step::InterruptSweep { broker, fail_over: true, .. } =
+                step.undeferred()
+            {
                 world.hosts[script.names.broker(broker)?].is_replicated = true;
             }
         }

@@ -243,15 +243,19 @@ impl Script {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.consume_by_key(client, &name, filter, &key))
             }
-            Step::SetRetention { segments, disk_segments, age_ms, backlog_bytes, policy, .. } => {
+            Step::SetRetention { segments, bytes, disk_segments, age_ms, backlog_bytes, policy, .. } => {
                 let retention = Retention {
                     max_segments: segments,
+                    max_bytes: bytes,
                     disk_segments,
                     max_age: age_ms.map(Duration::from_millis),
-                    budget: backlog_bytes.unwrap_or(0),
+                    budget: backlog_bytes.or(bytes.map(|bytes| bytes.get() / 2)).unwrap_or(0),
                     policy,
                 };
                 simulator_only(move |world| world.set_retention(broker, retention))
+            }
+            Step::InterruptSweep { after, fail_over, .. } => {
+                simulator_only(move |world| world.interrupt_sweep(broker, after, fail_over))
             }
             Step::PublishOnce { key, event, .. } => {
                 ensure((1..=255).contains(&key.len()), "an idempotency key must have 1 to 255 bytes")?;
@@ -353,6 +357,10 @@ impl Script {
                 ensure(is_new, "each reader and each pool of workers must have its own name")?;
                 let filter = read_filter(&filter)?;
                 simulator_only(move |world| world.start_workers(broker, name.into(), filter, key))
+            }
+            Step::Redeliver { name } => {
+                self.reader(&name)?;
+                simulator_only(move |world| world.redeliver(&name))
             }
             Step::CheckReaders {} => simulator_only(World::check_readers),
             Step::CheckDelivery {} => simulator_only(move |world| world.check_delivery(number)),

@@ -5,7 +5,7 @@ use enroute_broker::RetentionPolicy;
 use enroute_types::Mode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 
 /// A step of a scenario. Times are virtual.
@@ -380,17 +380,31 @@ pub enum Step {
         broker: String,
         /// The size limit, in segments of ten entries. Default: no limit.
         segments: Option<NonZeroUsize>,
+        /// The size limit in bytes of entries. A segment then takes an eighth of that. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bytes: Option<NonZeroU64>,
         /// The number of segments from which the disk is nearly full, so that unneeded ones are deleted. Default: never.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         disk_segments: Option<NonZeroUsize>,
         /// The age limit, in milliseconds of running time. Default: no limit.
         age_ms: Option<u64>,
-        /// The bytes of waiting events that outlive their segments. Default: none do.
+        /// The bytes of waiting events that outlive their segments. Default: half of `bytes`, or none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         backlog_bytes: Option<u64>,
         /// The treatment of the other unacknowledged events. Default: `evict`.
         #[serde(default)]
         policy: RetentionPolicy,
+    },
+    /// Crashes and restarts a broker, if it takes a step of carrying within the next second.
+    #[non_exhaustive]
+    InterruptSweep {
+        /// The broker.
+        broker: String,
+        /// The step.
+        after: SweepStep,
+        /// Whether it fails over instead, which makes it replicated for the whole scenario.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        fail_over: bool,
     },
     /// Copies a broker's data directory, whether the broker runs or not.
     #[non_exhaustive]
@@ -773,6 +787,12 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
     },
+    /// Returns the dead letters of a pool to its workers.
+    #[non_exhaustive]
+    Redeliver {
+        /// The name of the pool.
+        name: String,
+    },
     /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
     #[non_exhaustive]
     CheckReaders {},
@@ -856,6 +876,19 @@ pub enum SeekTarget {
     /// The durable event with this index, from 0, among all that have a receipt. If the broker's log does not have that
     /// event, the subscription moves to the start.
     Event(usize),
+}
+
+/// A step in which retention carries waiting entries out of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SweepStep {
+    /// The broker appends a bundle.
+    Copy,
+    /// It appends the record of the deletion.
+    Record,
+    /// The segment is deleted.
+    Release,
 }
 
 /// Damage to a broker's log.
@@ -967,6 +1000,7 @@ impl Step {
             | Step::FillDisk { broker, .. }
             | Step::FailDisk { broker }
             | Step::SetRetention { broker, .. }
+            | Step::InterruptSweep { broker, .. }
             | Step::Backup { broker, .. }
             | Step::Stop { broker }
             | Step::Configure { broker, .. }

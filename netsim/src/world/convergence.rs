@@ -58,6 +58,7 @@ impl Host {
             witnessed: &self.witnessed,
             unmarked: &self.unmarked,
             has_disk_fault: self.disk.has_had_fault || self.is_replicated || self.has_clone,
+            has_budget: self.disk.retention.budget > 0,
         }
     }
 }

@@ -146,6 +146,7 @@ impl World {
             Output::DeliverDurably { client, at, delivery, durable, .. }
                 if delivery.subscriptions[..] == [REPLAY.into()] =>
             {
+                self.audit_replayed(client, delivery.id);
                 self.on_replayed(client, at, &delivery, durable);
             }
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
@@ -164,6 +165,7 @@ impl World {
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),
             Output::Append { at, entry } => {
                 self.note_append(host, at, &entry);
+                self.audit_entry(host, at, &entry);
                 self.note_session_append(host, at, &entry);
                 self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }

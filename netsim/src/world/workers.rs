@@ -5,6 +5,7 @@
 //! broker is not such a failure. A rejection may name a delay or give up, which [`Retries`] checks.
 
 use crate::World;
+use crate::oracle::backlogs::Owner;
 use crate::oracle::history::number_of;
 use crate::oracle::require;
 use crate::oracle::retries::{Retries, draw_retry};
@@ -12,8 +13,8 @@ use enroute_broker::Input;
 use enroute_broker::output::Output;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_types::{
-    Attachment, ClientId, Command, ConsumerLimits, DurableCommand, DurableOptions, Nack, Position, Reply, RequestId,
-    Retry, SetCommand, StartPosition, Time,
+    Attachment, ClientId, Command, ConsumerLimits, DurableCommand, DurableOptions, Nack, Position, Refusal, Reply,
+    RequestId, Retry, SetCommand, StartPosition, Time,
 };
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ const GIVE_UP_SHARE: f64 = 0.25;
 const CREATE: RequestId = RequestId(1);
 const ATTACH: RequestId = RequestId(2);
 const FINISH: RequestId = RequestId(3);
+const REDELIVER: RequestId = RequestId(4);
 
 /// The behaviour of a job, which follows from the number of its publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +79,9 @@ struct Pool {
     /// The number of rejections of each publication.
     rejections: BTreeMap<usize, u32>,
     retries: Retries,
+    /// The dead letters that the unanswered redelivery must return, and those that an answered one has not returned yet.
+    requested: Option<BTreeMap<usize, Position>>,
+    returning: BTreeMap<usize, Position>,
 }
 
 /// The pools of a world.
@@ -108,6 +113,7 @@ impl Workers {
         let mut ended = Vec::new();
         for pool in self.pools.values_mut().filter(|pool| pool.host == host) {
             pool.retries = Retries::default();
+            pool.requested = None;
             ended.append(&mut pool.connections);
         }
         ended
@@ -126,6 +132,8 @@ impl World {
             finished: BTreeSet::new(),
             rejections: BTreeMap::new(),
             retries: Retries::default(),
+            requested: None,
+            returning: BTreeMap::new(),
         };
         self.workers.pools.insert(name, pool);
         self.connect_workers(host);
@@ -165,10 +173,27 @@ impl World {
         }
     }
 
+    /// Asks for the dead letters of a pool, unless its workers are away or the last request is open.
+    pub(crate) fn redeliver(&mut self, name: &str) {
+        let Some(pool) = self.workers.pools.get_mut(name).filter(|pool| pool.requested.is_none()) else { return };
+        let Some(&client) = pool.connections.first().filter(|_| pool.first_owed.is_some()) else { return };
+        let owner = Owner::DeadLetters(name.into());
+        let letters = self.hosts[pool.host].disk.audit.backlogs.waiting(&owner);
+        pool.requested = Some(letters.filter_map(|(at, event)| Some((number_of(event)?, at))).collect());
+        self.oracle.disturb();
+        self.send_from_worker(client, REDELIVER, DurableCommand::RedeliverDeadLetters);
+    }
+
     pub(crate) fn on_worker_output(&mut self, client: ClientId, output: Output) {
         let next_publication = self.oracle.publications();
         let Some((name, pool)) = self.workers.pool_of(client) else { return };
         match output {
+            // The workers wait for the broker's restart.
+            Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. }
+                if self.hosts[pool.host].disk.has_failed() =>
+            {
+                pool.retries = Retries::default();
+            }
             Output::Reply { reply: Reply::Refused(refusal), .. } => {
                 self.complain(format!("a worker of {name} was refused: {refusal}"));
             }
@@ -178,11 +203,17 @@ impl World {
                 attachment.shared = Some(ConsumerLimits { at_once: 1, within: Some(ACK_TIMEOUT) });
                 self.send_from_worker(client, ATTACH, DurableCommand::Attach(attachment));
             }
+            Output::Reply { request: REDELIVER, .. } => {
+                pool.returning.extend(pool.requested.take().unwrap_or_default())
+            }
             Output::DeliverDurably { at, delivery, .. } => {
                 let event = Event::from_bytes(delivery.event, &Limits::default()).ok();
                 let Some(number) = event.as_ref().and_then(number_of) else {
                     return self.complain(format!("a worker of {name} got an event that was never published"));
                 };
+                for letters in pool.requested.iter_mut().chain([&mut pool.returning]) {
+                    letters.remove(&number);
+                }
                 let is_late = pool.started.insert(number) && Job::of(number) == Job::Slow;
                 let time = if is_late { ACK_TIMEOUT + WORK_TIME / 2 } else { WORK_TIME };
                 let key = pool.key.as_ref().and_then(|key| Some(format!("{:?}", event.as_ref()?.get(key)?)));
@@ -253,11 +284,20 @@ impl World {
 
     fn check_pool(&mut self, name: &str, pool: &Pool) -> Result<(), String> {
         let first_owed = pool.first_owed.ok_or("was never confirmed")?;
+        let log = self.log(pool.host);
+        let is_trimmed = |event: &Event| log.has_budget && log.has_discarded(event, &Owner::Subscription(name.into()));
+        for (number, at) in &pool.returning {
+            let is_lost = log.losses.has_taken(&Owner::DeadLetters(name.into()), *at);
+            if !is_lost && !self.oracle.reliable.get(*number).is_some_and(|it| is_trimmed(&it.event)) {
+                return Err(format!("never got the dead letter of publication {number} again"));
+            }
+        }
         let owed = self.oracle.reliable.acknowledged().filter(|(number, event)| {
             *number >= first_owed
                 && pool.filter.matches(&event.event)
                 && !event.has_expired(self.now)
                 && !self.is_gone(event.host)
+                && !is_trimmed(&event.event)
         });
         let mut invalid = 0;
         for number in Vec::from_iter(owed.map(|(number, _)| number)) {

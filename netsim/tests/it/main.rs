@@ -1,6 +1,7 @@
 //! Checks the network's invariants against the oracle, with fixed seeds.
 
 mod ages;
+mod backlogs;
 mod casts_and_nesting;
 mod compare;
 mod confirmations;

@@ -124,6 +124,7 @@ impl ScheduleBuilder {
                 self.steps.push(Step::SetRetention {
                     broker,
                     segments,
+                    bytes: None,
                     disk_segments: None,
                     age_ms,
                     backlog_bytes: None,
@@ -174,6 +175,7 @@ impl ScheduleBuilder {
         let limit = |policy| Step::SetRetention {
             broker: broker.clone(),
             segments,
+            bytes: None,
             disk_segments: None,
             age_ms: None,
             backlog_bytes: None,

@@ -4,13 +4,14 @@
 //! healing an intact link does nothing.
 
 use super::absences::Absences;
-use super::backlogs::with_budgets;
+use super::backlogs::{with_backlogs, with_set_backlogs};
 use super::failovers::Failovers;
 use super::hubs::Regions;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
 use super::ordinary::ordinary_schedule;
 use super::slow_clients::with_stalls;
+use super::slow_links::one_of;
 use super::uploads::Uploads;
 use crate::scenario::Step;
 use crate::{
@@ -82,10 +83,12 @@ pub(super) fn set_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenar
     Ok(Scenario { name: format!("filter sets with seed {seed}"), ..scenario })
 }
 
-/// Generates a schedule of one of three themes, with many durable events and small logs that carry their backlogs.
+/// Generates a schedule of one of four themes, with many durable events and small logs that carry their backlogs.
 pub(super) fn backlog_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
-    let theme = [Theme::Plain, Theme::Mqtt, Theme::Archives][(seed % 3) as usize];
-    Ok(with_budgets(generate_with(seed, brokers.min(MAX_ARCHIVE_BROKERS), theme, BACKLOG_DURABLE_PERCENT)?))
+    let themes = [Theme::Plain, Theme::Mqtt, Theme::Archives, Theme::Sets];
+    let theme = one_of(&mut seeded(seed, "explored backlogs"), &themes);
+    let scenario = generate_with(seed, brokers.min(MAX_ARCHIVE_BROKERS), theme, BACKLOG_DURABLE_PERCENT)?;
+    Ok(if theme == Theme::Sets { with_set_backlogs(scenario) } else { with_backlogs(scenario) })
 }
 
 /// Generates a schedule of one of three themes, with many durable events and clients that stall.

@@ -35,7 +35,15 @@ impl Limit {
             Limit::Disk(segments, policy) => (None, NonZeroUsize::new(segments), policy),
             Limit::None => (None, None, RetentionPolicy::Evict),
         };
-        Step::SetRetention { broker: broker.into(), segments, disk_segments, age_ms: None, backlog_bytes: None, policy }
+        Step::SetRetention {
+            broker: broker.into(),
+            segments,
+            bytes: None,
+            disk_segments,
+            age_ms: None,
+            backlog_bytes: None,
+            policy,
+        }
     }
 }
 

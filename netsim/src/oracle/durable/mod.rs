@@ -13,8 +13,9 @@ pub(crate) mod seek;
 mod volatile;
 
 use super::archive::{is_lost_by_archive, is_reported_by_archive};
+use super::backlogs::Owner;
 use crate::oracle::history::History;
-use crate::oracle::loss::{Cause, Excuse, Log};
+use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::shared::SharedDeliveries;
 use crate::oracle::unjudged::Awaited;
@@ -315,7 +316,8 @@ impl DurableOracle {
             let is_lost = has_backfill && gaps.any(|gap| !gap.is_unreachable());
             let lacks_copy = event.id.is_some_and(|id| id.origin != log.broker)
                 && (is_lost || is_refetched && !log.has_backfilled(&event.event, &place.1));
-            is_waiting && !lacks_copy && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
+            let is_reported = || log.reports(event, &Owner::Subscription(place.1.clone()), &[], &subscription.gaps);
+            is_waiting && !lacks_copy && !filter.matches(&event.event) && !is_reported()
         };
         reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
@@ -512,7 +514,7 @@ impl DurableOracle {
                 if subscription.has_done(number) {
                     continue;
                 }
-                let excuse = subscription.excuse(promised, *host, logs, reliable);
+                let excuse = subscription.excuse(promised, *host, &Owner::Subscription(name.clone()), logs, reliable);
                 let excuse = excuse.filter(|it| !matches!(it, Excuse::Undetectable(loss) if !loss.needs_restore()));
                 let is_new = u64::from(excuse.is_some() && subscription.judged.insert(number));
                 let verdict = history.verdict_mut(client);
@@ -635,6 +637,7 @@ impl Subscription {
         &self,
         event: &ReliableEvent,
         home: usize,
+        owner: &Owner,
         logs: &[Log<'_>],
         reliable: &ReliableOracle,
     ) -> Option<Excuse> {
@@ -645,10 +648,12 @@ impl Subscription {
         }
         if event.host == home {
             // Retention may have deleted the record of the loss, and reported that instead.
-            let is_replaced = source.lost(event).is_some() && source.reports(event, &[source.broker], &self.gaps);
+            let is_replaced =
+                source.lost(event).is_some() && source.reports(event, owner, &[source.broker], &self.gaps);
             let excuse =
                 source.excuse(event, &self.gaps, reliable, |_| false).or(is_replaced.then_some(Excuse::Reported));
-            return excuse.filter(|_| source.lost(event) != Some(Cause::Released));
+            let is_taken = |id: EventId| source.lost(event).is_none() || source.losses.has_taken(owner, id.into());
+            return excuse.filter(|_| event.id.is_none_or(is_taken));
         }
         let has_lost = |log: &&Log<'_>| {
             // The gap of an archive replaces the record of the source's loss, as it does for a connected consumer.
@@ -657,7 +662,7 @@ impl Subscription {
         };
         let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
         let is_reported =
-            logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
+            logs[home].reports(event, owner, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
         let at_home = (is_reported || reliable.is_given_up(event, &self.gaps)).then_some(Excuse::Reported);
         at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
     }

@@ -4,6 +4,7 @@
 //! or a gap must cover it. That may be the gap for a lost part of the subscription's own log.
 
 use super::{DurableOracle, Subscription};
+use crate::oracle::backlogs::Owner;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -27,7 +28,7 @@ impl DurableOracle {
                 if !subscription.judged.insert(number) {
                     continue;
                 }
-                match subscription.volatile_excuse(event, *home, logs) {
+                match subscription.volatile_excuse(event, *home, &Owner::Subscription(name.clone()), logs) {
                     Some(Excuse::Undetectable(loss)) => history.excuse(loss, 1),
                     Some(Excuse::Reported) => history.count("reliable events reported to durable subscriptions"),
                     None => {
@@ -48,10 +49,10 @@ impl Subscription {
         self.follows_confirmation(event) && !event.is_older(began)
     }
 
-    fn volatile_excuse(&self, event: &ReliableEvent, home: usize, logs: &[Log<'_>]) -> Option<Excuse> {
+    fn volatile_excuse(&self, event: &ReliableEvent, home: usize, owner: &Owner, logs: &[Log<'_>]) -> Option<Excuse> {
         let source = &logs[event.host];
         let is_covered = self.gaps.iter().any(|gap| !gap.is_unreachable() && event.is_in(gap));
-        if is_covered || logs[home].reports(event, &[source.broker], &self.gaps) {
+        if is_covered || logs[home].reports(event, owner, &[source.broker], &self.gaps) {
             return Some(Excuse::Reported);
         }
         // No cursor would notice that a broker's own event is missing from its log.

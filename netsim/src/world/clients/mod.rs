@@ -441,6 +441,9 @@ impl World {
     /// Sends a command, if the client is connected.
     pub(crate) fn ask(&mut self, client: usize, answer: PendingRequest, command: Command) -> Option<Ticket> {
         let ticket = self.clients.begin_request(client, answer)?;
+        if let Command::Replay { .. } = command {
+            self.audit_replay_request(ticket.client);
+        }
         self.feed(
             self.clients[client].host,
             Input::Command { client: ticket.client, request: ticket.request, command },

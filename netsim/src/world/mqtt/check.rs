@@ -8,6 +8,7 @@ use super::Request;
 use super::devices::Device;
 use super::messages::{map_of, topics_of};
 use crate::World;
+use crate::oracle::backlogs::Owner;
 use crate::oracle::loss::Cause;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::retained::Map;
@@ -136,9 +137,11 @@ impl World {
     fn check_loss(&self, event: &ReliableEvent, homes: &BTreeSet<usize>) -> Checked {
         let source = self.log(event.host);
         let is_superseded = event.id.is_some_and(|id| source.superseded.contains(&id.incarnation));
-        let is_lost_at_home = homes.iter().any(|home| self.log(*home).has_discarded(&event.event));
+        let is_lost_at_home = homes.iter().any(|home| self.log(*home).has_discarded(&event.event, &Owner::Sessions));
         let cause = source.lost(event);
-        require(cause.is_some() || is_superseded || is_lost_at_home, "missed an acknowledged message")?;
+        // The only home has queued its own event at once, so that event is not history.
+        let is_kept = source.has_budget && cause == Some(Cause::Released) && homes.iter().eq([&event.host]);
+        require(cause.is_some() && !is_kept || is_superseded || is_lost_at_home, "missed an acknowledged message")?;
         let is_hidden = cause.and_then(Cause::concealment).is_some();
         require(is_hidden || !self.mqtt.warned.is_disjoint(homes), "lost a message without a warning")
     }

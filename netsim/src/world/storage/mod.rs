@@ -8,8 +8,9 @@ pub(crate) mod retention;
 pub(crate) mod segments;
 
 use crate::oracle::loss::Losses;
+use crate::oracle::retention::Audit;
 use crate::world::network::link::draw;
-use crate::world::storage::retention::Retention;
+use crate::world::storage::retention::{Interruption, Retention};
 use crate::world::storage::segments::Segments;
 use crate::world::{Host, SimEvent};
 use crate::{Random, World, seeded};
@@ -72,6 +73,8 @@ pub(crate) struct Disk {
     pub(crate) log: Segments,
     pub(crate) losses: Losses,
     pub(crate) retention: Retention,
+    pub(crate) audit: Audit,
+    interruption: Option<Interruption>,
     /// The error of the machine's wall clock, in microseconds.
     pub(crate) clock_offset_us: i64,
     written: BTreeMap<Position, Written>,
@@ -102,6 +105,8 @@ impl Disk {
             log: Segments::default(),
             losses: Losses::default(),
             retention: Retention::of_size(max_segments),
+            audit: Audit::default(),
+            interruption: None,
             clock_offset_us: 0,
             written: BTreeMap::new(),
             began: (Time(0), Duration::ZERO),
@@ -227,13 +232,13 @@ impl Disk {
                     self.log.append(LogEntry { at, ran, bytes: entry });
                     has_appended = true;
                 }
-                DiskRequest::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
+                DiskRequest::Checkpoint(checkpoint) if self.is_segment_full() => self.log.begin_segment(checkpoint),
                 DiskRequest::Checkpoint(_) => {}
                 DiskRequest::Fetch { read, after, bytes, filter } => reads.push((read, after, bytes, filter)),
             }
         }
         if has_appended {
-            inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.log.is_full() });
+            inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.is_segment_full() });
         }
         for (read, after, bytes, filter) in reads {
             let mut fetched = self.log.read(after, bytes);
@@ -247,6 +252,26 @@ impl Disk {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
+    }
+
+    /// Whether it neither hangs nor has failed.
+    pub(crate) fn is_working(&self, now: Time) -> bool {
+        !self.has_failed && self.full_until <= now
+    }
+
+    fn is_segment_full(&self) -> bool {
+        self.log.is_full(self.retention.segment_bytes())
+    }
+
+    /// All entries of the log, followed by those that are not stored yet.
+    pub(crate) fn appended(&self) -> impl Iterator<Item = LogEntry> {
+        let requests = self.busy.iter().flat_map(|(works, _)| works).chain(&self.waiting);
+        self.log.entries().cloned().chain(requests.filter_map(|work| match work {
+            DiskRequest::Append { at, entry, .. } => {
+                Some(LogEntry { at: *at, ran: Duration::ZERO, bytes: entry.clone() })
+            }
+            _ => None,
+        }))
     }
 }
 
@@ -296,6 +321,7 @@ impl World {
                 core.process(Input::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
             }
         }
+        self.resume_audit(host);
         for output in outputs {
             self.trace(host, &Decoded(&output));
             self.perform(host, output);

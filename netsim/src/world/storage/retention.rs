@@ -1,12 +1,13 @@
 //! The driver's side of retention. It tells the broker that the oldest segment exceeds a limit, and deletes the segment
 //! when the broker releases it.
 
-use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
+use crate::world::failover::Failover;
+use crate::{SweepStep, World};
 use enroute_broker::{Config, Input, Keeping, RetentionPolicy};
 use enroute_types::{Position, Time};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
 /// The interval at which the driver checks the limits and repeats its request.
@@ -15,10 +16,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The size limit from which a broker that refuses derives its budget for the backlogs of sets.
 const NOMINAL_SIZE: u64 = 256 << 10;
 
+/// A limit in bytes has this many segments, as that of a node does.
+const SEGMENTS_PER_LIMIT: u64 = 8;
+
+/// An interruption lapses after this time.
+const INTERRUPTION_TIME: Duration = Duration::from_secs(1);
+
+/// A crash or a failover that waits for a step of carrying.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Interruption {
+    after: SweepStep,
+    is_failover: bool,
+    until: Time,
+}
+
 /// The retention settings of one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Retention {
     pub(crate) max_segments: Option<NonZeroUsize>,
+    pub(crate) max_bytes: Option<NonZeroU64>,
     /// The number of segments from which the disk is nearly full.
     pub(crate) disk_segments: Option<NonZeroUsize>,
     pub(crate) max_age: Option<Duration>,
@@ -33,7 +49,15 @@ impl Retention {
     }
 
     pub(crate) fn has_limit(&self) -> bool {
-        self.max_segments.is_some() || self.disk_segments.is_some() || self.max_age.is_some()
+        self.may_evict() || self.disk_segments.is_some()
+    }
+
+    fn may_evict(&self) -> bool {
+        self.max_segments.is_some() || self.max_bytes.is_some() || self.max_age.is_some()
+    }
+
+    pub(super) fn segment_bytes(&self) -> Option<u64> {
+        self.max_bytes.map(|bytes| bytes.get().div_ceil(SEGMENTS_PER_LIMIT))
     }
 
     fn keeping(&self) -> Keeping {
@@ -59,6 +83,7 @@ impl World {
         let is_about_to_refuse = retention.policy == RetentionPolicy::Refuse && may_sweep;
         let needs_restart = self.hosts[host].core.is_some() && (self.refuses_when_full(host) || is_about_to_refuse);
         self.hosts[host].disk.retention = retention;
+        self.begin_audit(host);
         self.oracle.gap_causes.refusing.extend((retention.policy == RetentionPolicy::Refuse).then_some(host));
         self.oracle.uploads.note_policy(host, self.refuses_when_full(host), self.oracle.history.moment());
         if needs_restart {
@@ -95,7 +120,9 @@ impl World {
 
     pub(crate) fn is_over_size(&self, host: usize) -> bool {
         let disk = &self.hosts[host].disk;
+        let has_too_many_bytes = disk.retention.max_bytes.is_some_and(|max| disk.log.bytes() > max.get());
         disk.retention.max_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
+            || has_too_many_bytes && disk.log.closed().next().is_some()
     }
 
     pub(crate) fn needs_room(&self, host: usize) -> bool {
@@ -133,9 +160,7 @@ impl World {
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host, upto);
             self.note_deletion(host, upto);
-            if !self.refuses_when_full(host) && self.may_exceed_budget(host) {
-                self.oracle.uploads.note_evictable(host, upto);
-            }
+            self.audit_request(host, upto);
             self.feed_alone(host, Input::RetentionDue { upto, is_over_size, keeping });
         } else if let Some(upto) = oldest.filter(|_| self.needs_room(host)) {
             self.feed_alone(host, Input::RoomNeeded { upto, keeping });
@@ -143,19 +168,42 @@ impl World {
         self.watch_retention(host, CHECK_INTERVAL);
     }
 
-    /// Whether the backlogs of a broker can have reached half of its budget, by the size of all that it has stored.
-    fn may_exceed_budget(&self, host: usize) -> bool {
-        let disk = &self.hosts[host].disk;
-        self.log(host).most_waiting_bytes() >= disk.retention.budget / 2
+    /// Makes a broker crash and restart, or fail over, if it soon takes a step of carrying.
+    pub(crate) fn interrupt_sweep(&mut self, host: usize, after: SweepStep, is_failover: bool) {
+        self.hosts[host].disk.interruption =
+            Some(Interruption { after, is_failover, until: self.now + INTERRUPTION_TIME });
+    }
+
+    /// Carries out the interruption that waits for this step. The disk keeps any prefix of its unfinished writes.
+    pub(crate) fn interrupt_at(&mut self, host: usize, step: SweepStep) {
+        let is_due = |it: &mut Interruption| it.after == step && self.now <= it.until;
+        let Some(Interruption { is_failover, .. }) = self.hosts[host].disk.interruption.take_if(is_due) else { return };
+        self.oracle.history.count(match (step, is_failover) {
+            (SweepStep::Copy, false) => "crashes_after_a_copy",
+            (SweepStep::Record, false) => "crashes_after_a_record",
+            (SweepStep::Release, false) => "crashes_after_a_release",
+            (SweepStep::Copy, true) => "failovers_after_a_copy",
+            (SweepStep::Record, true) => "failovers_after_a_record",
+            (SweepStep::Release, true) => "failovers_after_a_release",
+        });
+        let interrupt = move |world: &mut World| {
+            if is_failover {
+                let [election, frozen, runs] = [100, 0, 300].map(Duration::from_millis);
+                return world.fail_over(host, Failover { election, frozen, runs });
+            }
+            world.crash(host);
+            world.start(host);
+        };
+        self.later(Duration::ZERO, Box::new(interrupt));
     }
 
     /// Deletes the segments that a broker has released.
     pub(crate) fn release(&mut self, host: usize, upto: Position) {
-        let Retention { max_segments, max_age, .. } = self.hosts[host].disk.retention;
+        let retention = self.hosts[host].disk.retention;
         // A limit may have been lifted while the broker was sweeping the segment.
         let was_over_limit = self.oracle.gap_causes.over_limit.get(&host) == Some(&upto);
-        let has_no_limit = max_segments.is_none() && max_age.is_none() && !was_over_limit;
-        let cause = if self.refuses_when_full(host) || has_no_limit || !self.may_exceed_budget(host) {
+        let has_no_limit = !retention.may_evict() && !was_over_limit;
+        let cause = if self.refuses_when_full(host) || has_no_limit || retention.budget > 0 {
             Cause::Released
         } else {
             Cause::Evicted
@@ -170,7 +218,14 @@ impl World {
         }
         let carried = self.log(host).carried_among(&deleted);
         if !carried.is_empty() {
-            self.oracle.history.count(if cause == Cause::Evicted { "carries_at_the_budget" } else { "carries" });
+            if !self.oracle.history.exercised.contains_key("carries") {
+                self.oracle.history.count("runs_with_carries");
+            }
+            self.oracle.history.count("carries");
+            self.interrupt_at(host, SweepStep::Release);
+        }
+        if let Some(upto) = self.hosts[host].disk.log.released_upto() {
+            self.audit_deletion(host, upto);
         }
         self.hosts[host].disk.losses.add(deleted, cause);
         self.hosts[host].disk.losses.note_carried(carried);

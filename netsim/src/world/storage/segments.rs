@@ -28,6 +28,12 @@ struct Segment {
     state: State,
 }
 
+impl Segment {
+    fn bytes(&self) -> u64 {
+        self.entries.iter().map(|entry| entry.bytes.len() as u64).sum()
+    }
+}
+
 /// The log files of a data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Segments {
@@ -105,8 +111,14 @@ impl Segments {
         (self.newest().checkpoint.clone(), self.newest().entries.clone())
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.newest().entries.len() >= SEGMENT_ENTRIES
+    /// Whether the newest segment has reached this size or, without one, its number of entries.
+    pub(crate) fn is_full(&self, bytes: Option<u64>) -> bool {
+        bytes.map_or(self.newest().entries.len() >= SEGMENT_ENTRIES, |bytes| self.newest().bytes() >= bytes)
+    }
+
+    /// The size of the entries that retention has not deleted.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.segments.iter().filter(|segment| segment.state != State::Deleted).map(Segment::bytes).sum()
     }
 
     pub(crate) fn append(&mut self, entry: LogEntry) {
@@ -224,7 +236,7 @@ mod tests {
     fn log() -> Segments {
         let mut log = Segments::default();
         for number in 1..=40 {
-            if log.is_full() {
+            if log.is_full(None) {
                 log.begin_segment(Bytes::new());
             }
             let ran = Duration::from_millis(number);

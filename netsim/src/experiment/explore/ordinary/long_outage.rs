@@ -77,6 +77,7 @@ impl Draft {
             self.push(Step::SetRetention {
                 broker: broker.into(),
                 segments: None,
+                bytes: None,
                 disk_segments: None,
                 age_ms,
                 backlog_bytes: None,
