@@ -170,8 +170,9 @@ impl Plan {
 
     /// The subscriptions that would lose events by a size that has to be counted first.
     pub(super) fn rough_backlogs(&self, journal: &Journal) -> Vec<Arc<str>> {
-        let is_rough =
-            |name: &Arc<str>| journal.ledger().subscriptions.get(name).is_some_and(Subscription::has_rough_size);
+        // Until its count ends, a changed subscription has the size of its previous backlog.
+        let is_unknown = |it: &Subscription| it.has_rough_size() || it.details.needs_count;
+        let is_rough = |name: &Arc<str>| journal.ledger().subscriptions.get(name).is_some_and(is_unknown);
         let by_size = self.backlogs.iter().filter(|(_, cut)| cut.bytes > 0 && cut.upto < self.due.upto);
         by_size.map(|(name, _)| name).filter(|name| is_rough(name)).cloned().collect()
     }

@@ -38,7 +38,7 @@ struct Tally {
     /// The events that were open at the start.
     open: BTreeSet<Position>,
     /// The sizes of those among them that the scan has found.
-    open_sizes: Vec<(Position, u64)>,
+    open_sizes: BTreeMap<Position, u64>,
     /// The subscription's `added` at the start.
     added: u64,
     found: Weight,
@@ -66,7 +66,7 @@ impl Count {
             let Some(tally) = self.tallies.get_mut(&name) else { continue };
             let bytes = entry_size(&entry.record, entry.event.as_ref());
             if tally.open.contains(&entry.at) {
-                tally.open_sizes.push((entry.at, bytes));
+                tally.open_sizes.insert(entry.at, bytes);
             } else {
                 tally.found.add(bytes);
                 tally.oldest.get_or_insert(entry.stored);
@@ -159,12 +159,12 @@ impl Counting {
             let Some(subscription) = journal.ledger().subscriptions.get(&name).filter(|_| is_current) else {
                 continue;
             };
-            let open = tally.open.iter().filter(|at| !subscription.acked.has(**at)).count() as u64;
-            let waiting = tally.found.events + open + (subscription.added - tally.added);
             let mut weight = tally.found;
-            for (_, bytes) in tally.open_sizes.iter().filter(|(at, _)| !subscription.acked.has(*at)) {
-                weight.add(*bytes);
+            // Retention carries no open event that a new filter excludes, so that one has no size.
+            for at in tally.open.iter().filter(|at| !subscription.acked.has(**at)) {
+                weight.add(tally.open_sizes.get(at).copied().unwrap_or_default());
             }
+            let waiting = weight.events + (subscription.added - tally.added);
             let oldest = tally.oldest.or(Some(cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
