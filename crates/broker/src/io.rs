@@ -20,6 +20,8 @@ pub struct Keeping {
     pub room: u64,
     /// The size of the part.
     pub segment_bytes: u64,
+    /// The bytes by which the log exceeds its size limit.
+    pub excess: u64,
     /// The events that are too old to be kept.
     pub erasure: Erasure,
     /// Whether all replicas of the log can read the copies. If not, a part with waiting events stays.

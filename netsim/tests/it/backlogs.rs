@@ -54,6 +54,14 @@ fn a_forgotten_subscription_fills_no_log() {
 }
 
 #[test]
+fn a_log_far_beyond_its_limit_does_not_wait_for_further_entries() {
+    let backlogs = subscribe("one") + &subscribe("two");
+    let events = publish("one", 14) + &publish("two", 14) + &publish("history", 60) + "{ do = 'settle' },";
+    let unlimited = "{ do = 'set-retention', broker = 'b00' },";
+    run(&[unlimited, &backlogs, &events, LIMIT, "{ do = 'wait', ms = 10_000 },"], 1);
+}
+
+#[test]
 fn a_backlog_survives_an_interruption_after_each_step_of_carrying() {
     for (fail_over, faults) in [(false, "crashes"), (true, "failovers")] {
         for after in ["copy", "record", "release"] {

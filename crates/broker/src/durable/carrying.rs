@@ -5,7 +5,7 @@
 //!    leaf has yet to upload. It is copied once, however many owners it has.
 //! 2. An expired event is not copied, unless a consumer or a session refers to it.
 //! 3. Copying frees no room in a log that consists of backlogs. After one budget of copies, further ones therefore wait
-//!    for other entries, and the log exceeds its limit meanwhile.
+//!    for other entries, and the log exceeds its limit meanwhile. Under `evict`, it does so by at most the budget.
 
 use super::budget::Plan;
 use super::consumers::Consumers;

@@ -221,7 +221,10 @@ impl Retention {
             if self.kept.take_if(|kept| kept.blockers.is_empty() && !is_needed_elsewhere).is_some() {
                 self.set_full(false, journal, cx);
             }
-            if self.kept.is_none() && is_in_debt {
+            // A burst can leave more history behind the backlogs than the log may keep.
+            let is_overfull =
+                plan.policy == RetentionPolicy::Evict && plan.due.keeping.excess > plan.due.keeping.budget;
+            if self.kept.is_none() && is_in_debt && !is_overfull {
                 return None;
             }
         }

@@ -70,9 +70,10 @@ impl Due {
         let room = room.unwrap_or(u64::MAX);
         let budget = self.max_bytes.min(self.log_bytes.saturating_add(room)) / 2;
         // Without copies, the segments with waiting events stay until the log exceeds its limit by the budget.
-        let is_exhausted = !may_copy && self.log_bytes.saturating_sub(self.max_bytes) > budget;
+        let excess = self.log_bytes.saturating_sub(self.max_bytes);
+        let is_exhausted = !may_copy && excess > budget;
         let budget = if is_exhausted { 0 } else { budget };
-        Keeping { budget, room, segment_bytes: self.segment_bytes, erasure: self.erasure, may_copy }
+        Keeping { budget, room, segment_bytes: self.segment_bytes, excess, erasure: self.erasure, may_copy }
     }
 }
 

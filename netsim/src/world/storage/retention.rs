@@ -60,8 +60,9 @@ impl Retention {
         self.max_bytes.map(|bytes| bytes.get().div_ceil(SEGMENTS_PER_LIMIT))
     }
 
-    fn keeping(&self) -> Keeping {
-        Keeping { budget: self.budget, room: u64::MAX, may_copy: true, ..Keeping::default() }
+    fn keeping(&self, log_bytes: u64) -> Keeping {
+        let excess = self.max_bytes.map_or(0, |max| log_bytes.saturating_sub(max.get()));
+        Keeping { budget: self.budget, room: u64::MAX, excess, may_copy: true, ..Keeping::default() }
     }
 
     /// Adds these settings to a broker's configuration.
@@ -155,7 +156,7 @@ impl World {
         let is_too_old = |ran| disk.retention.max_age.is_some_and(|max| disk.ran(self.now).saturating_sub(ran) > max);
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
         let oldest = disk.log.closed().next().map(|last| last.at);
-        let keeping = disk.retention.keeping();
+        let keeping = disk.retention.keeping(disk.log.bytes());
         self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host, upto);
