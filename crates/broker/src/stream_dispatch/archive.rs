@@ -4,8 +4,8 @@ use super::Streams;
 use crate::BrokerId;
 use crate::envelope::{ArchiveMessage, EntryKind, Stream};
 use crate::overlay::interest::Network;
-use crate::streams::archive::is_archiving;
 use crate::streams::base::base;
+use crate::streams::shared::is_archiving;
 
 impl Streams {
     /// Starts or stops archiving, if the log or the broker's rights have changed.

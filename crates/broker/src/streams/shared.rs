@@ -4,6 +4,7 @@ use crate::common::{FOREVER, MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
 use crate::envelope::{EventRange, FeedRequest, LostRange, PositionKind, Signal, StreamMessage};
 use crate::envelope::{event_id, from_bookmark, is_bookmark};
+use crate::journal::Journal;
 use crate::overlay::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::time::Duration;
@@ -57,4 +58,12 @@ pub(crate) fn unknown_age_mark(
     }
     let range = net.cx.unknown_ages.announce(event, announced)?;
     Some(StreamMessage::Signal(Signal::UnknownAges(range)))
+}
+
+/// Whether this broker is configured and able to archive.
+pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
+    net.cx.config.archive.is_some()
+        && !net.cx.config.leaf
+        && journal.records_lineage()
+        && !net.interest.is_restricted(net.cx.identity.id)
 }

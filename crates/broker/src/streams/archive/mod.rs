@@ -119,14 +119,6 @@ impl Item {
     }
 }
 
-/// Whether this broker is configured and able to archive.
-pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
-    net.cx.config.archive.is_some()
-        && !net.cx.config.leaf
-        && journal.records_lineage()
-        && !net.interest.is_restricted(net.cx.identity.id)
-}
-
 impl Archive {
     /// The archive of a recovered log. It can be read even if it is never activated.
     pub(crate) fn open(journal: &Journal, cx: &Context) -> Archive {

@@ -27,9 +27,8 @@ pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
 pub(crate) use reliable_runs::{NewEnd, confirm_stream_of_hub, declare_to_hub, say_hello};
 
-use super::archive::is_archiving;
 use super::pacing::Pacer;
-use super::shared::core_of;
+use super::shared::{core_of, is_archiving};
 use crate::context::Context;
 use crate::envelope::{
     Goodbye, PositionKind, Profile, PublishBound, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream,

@@ -15,8 +15,8 @@ use super::source::Reader;
 use crate::envelope::{AskStored, Asker, Awaited, Origin, PositionKind, Signal, Stored, StreamMessage, call_name};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
-use crate::streams::archive::is_archiving;
 use crate::streams::pacing::Pacer;
+use crate::streams::shared::is_archiving;
 use crate::{BrokerId, Position};
 
 /// A leaf's last question about its current offer.
