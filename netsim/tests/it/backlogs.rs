@@ -82,6 +82,14 @@ fn damage_costs_a_small_backlog_no_further_events() {
 }
 
 #[test]
+fn small_events_that_arrive_during_a_count_keep_their_size() {
+    let small = r#"{ do = 'change-filter', client = 'app', name = 'orders', filter = 'orders >= 1' },
+        { do = 'publish', client = 'app', event = '{"orders":1}', mode = 'durable', count = 30, gap_us = 200 },"#;
+    let report = run(&[&subscribe("orders"), &publish("orders", 6), RECONNECT, small, &turn_log().repeat(2)], 1);
+    assert_eq!(count(&report, "trims_of_subscriptions"), 0, "{report}");
+}
+
+#[test]
 fn a_replay_gets_no_carried_event() {
     // The broker's memory has the events at first.
     let replay = "{ do = 'wait', ms = 1_300_000 },

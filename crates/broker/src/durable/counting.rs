@@ -40,7 +40,7 @@ struct Tally {
     /// The sizes of those among them that the scan has found.
     open_sizes: BTreeMap<Position, u64>,
     /// The subscription's `added` at the start.
-    added: u64,
+    added: Weight,
     found: Weight,
     oldest: Option<Time>,
 }
@@ -164,7 +164,9 @@ impl Counting {
             for at in tally.open.iter().filter(|at| !subscription.acked.has(**at)) {
                 weight.add(tally.open_sizes.get(at).copied().unwrap_or_default());
             }
-            let waiting = weight.events + (subscription.added - tally.added);
+            weight.events += subscription.added.events - tally.added.events;
+            weight.bytes += subscription.added.bytes - tally.added.bytes;
+            let waiting = weight.events;
             let oldest = tally.oldest.or(Some(cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {

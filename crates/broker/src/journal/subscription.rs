@@ -32,7 +32,7 @@ pub(crate) struct Subscription {
     pub(crate) details: Details,
     /// Counts all additions to the backlog in this incarnation.
     #[serde(skip)]
-    pub(crate) added: u64,
+    pub(crate) added: Weight,
     /// Events of the backlog that are not on disk yet.
     #[serde(skip)]
     pub(crate) unstored: u64,
@@ -91,7 +91,7 @@ impl Subscription {
             waiting: 0,
             oldest: None,
             details,
-            added: 0,
+            added: Weight::default(),
             unstored: 0,
             defined_at: at,
             last_gap_at: Position::default(),
@@ -110,7 +110,7 @@ impl Subscription {
     pub(crate) fn add_to_backlog(&mut self, stored: Time, bytes: u64) {
         self.waiting += 1;
         self.weights.backlog.add(bytes);
-        self.added += 1;
+        self.added.add(bytes);
         self.oldest.get_or_insert(stored);
     }
 

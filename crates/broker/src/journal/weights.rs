@@ -181,13 +181,9 @@ impl Journal {
         self.ledger.change(name, |it| it.weights.dead_letters.sample(bytes, it.details.dead_letters));
     }
 
-    /// Sets the size of a backlog from the events that a count has found. The few others have their mean size.
-    pub(crate) fn set_counted_weight(&mut self, name: &str, found: Weight) {
-        self.ledger.change(name, |it| {
-            let known = if found.events > 0 { found } else { it.weights.backlog };
-            it.weights.backlog = Weight { events: it.waiting, bytes: known.scaled_to(it.waiting) };
-            it.weights.is_rough = false;
-        });
+    /// Sets the size of a backlog that has been counted.
+    pub(crate) fn set_counted_weight(&mut self, name: &str, counted: Weight) {
+        self.ledger.change(name, |it| it.weights = Weights { backlog: counted, is_rough: false, ..it.weights });
     }
 
     /// Marks a backlog for a count, because its size is rough.
