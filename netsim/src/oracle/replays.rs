@@ -4,6 +4,7 @@
 //! order of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up,
 //! each earlier event has been delivered or is covered by a gap, which may be the gap of an unreachable source. That holds
 //! for every source with a log that has been connected, except for a first event on its way from another hub's leaf.
+//! One that resumes from a bookmark asks no leaf, so it is owed only what its hub's archive had stored at the request.
 //! A leaf that cannot reach the core does not know the sources there, so a gap that
 //! reports its core broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::oracle::loss)
 //! has the rule for events that a log has lost.
@@ -50,6 +51,8 @@ struct Replay {
     /// The sources whose streams had reached its broker by then, and the time of that request.
     known_streams: BTreeSet<usize>,
     requested_at: Time,
+    /// The time of its first bookmark.
+    bookmarked_at: Option<Time>,
     received: BTreeSet<usize>,
     /// The part of those that only earlier connections have received.
     received_earlier: BTreeSet<usize>,
@@ -168,9 +171,10 @@ impl Replays {
     }
 
     /// Keeps a replay's positions in the archives with its last events, as the client library does.
-    pub(crate) fn bookmark(&mut self, client: usize, ids: &[EventId]) {
+    pub(crate) fn bookmark(&mut self, client: usize, ids: &[EventId], now: Time) {
         if let Some(replay) = self.by_client.get_mut(&client) {
             replay.last.extend(ids.iter().map(|id| (id.origin, *id)));
+            replay.bookmarked_at.get_or_insert(now);
         }
     }
 
@@ -253,6 +257,7 @@ impl World {
             known_sources: BTreeSet::new(),
             known_streams: BTreeSet::new(),
             requested_at: self.now,
+            bookmarked_at: None,
             received: BTreeSet::new(),
             received_earlier: BTreeSet::new(),
             early: BTreeMap::new(),
@@ -308,6 +313,16 @@ impl World {
         let since = Time(replay.requested_at.0.saturating_sub(TRANSIT_TIME.as_micros() as u64));
         let own = hubs.last(replay.host).unwrap_or(self.hosts[replay.host].id);
         !replay.known_streams.contains(&source) && hubs.since(source, since).any(|hub| hub != own)
+    }
+
+    /// Whether a replay has resumed from a bookmark, and an event of a leaf had yet to reach its hub's archive.
+    fn awaits_archive(&self, replay: &Replay, event: &ReliableEvent) -> bool {
+        let Some(hub) = self.net.chain(replay.host).last().copied() else { return false };
+        let was_stored = |at: Position| self.hosts[hub].disk.was_committed_before(at, replay.requested_at);
+        replay.bookmarked_at.is_some_and(|it| it <= replay.requested_at)
+            && self.net.is_leaf(event.host)
+            && self.hosts[hub].has_archive
+            && !self.log(hub).archived_at(&event.event).is_some_and(was_stored)
     }
 
     /// Ends a client's replay, if it has one.
@@ -442,6 +457,7 @@ impl World {
                 && !replay.received.contains(number)
                 && !(was_away(event.host) && (follows_goodbye || self.is_published_asleep(event, replay.host)))
                 && !is_reported_by_archive(event, &replay.gaps, &logs)
+                && !self.awaits_archive(replay, event)
         };
         let missing = self.oracle.reliable.acknowledged().find(is_missing).map(|(number, _)| number);
         if let Some(number) = missing {

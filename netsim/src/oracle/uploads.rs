@@ -14,7 +14,7 @@
 //!
 //! # Exceptions
 //!
-//! - Local events stay at their site.
+//! - Local events stay at their site, and readers get a gap for those that a hub's rule forbids.
 //! - A subscription or an archive that began after the event gets what remains, and so does a subscription at a leaf.
 //! - The proxy [awaits](World::awaits) an absent home only for a leaf under `refuse` or for rule 4, and only if it knows that home.
 //! - Under `evict`, rule 4 omits a home with an archive if the proxy has one too.
@@ -296,6 +296,7 @@ impl World {
             !event.has_expired(self.now)
                 && !self.oracle.uploads.is_damaged_since(leaf, event)
                 && self.site_of_local(event).is_none()
+                && !event.is_forbidden
         };
         events.filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);

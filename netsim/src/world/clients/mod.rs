@@ -474,7 +474,7 @@ impl World {
             }
             Reply::Bookmark { ids, .. } => {
                 if let Some(client) = self.clients.of(client) {
-                    self.oracle.replays.bookmark(client, ids);
+                    self.oracle.replays.bookmark(client, ids, self.now);
                 }
             }
             // A retirement waits for the disk, which can outlast its client.
