@@ -486,7 +486,7 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
                 if !self.peers.link_down(peer, loss, &reason, now, rand::random()) {
                     return;
                 }
-                self.search.end(peer);
+                self.search.link_down(peer, now);
                 self.dialled_peers.remove(&peer);
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_down(&peer, loss, reason, now);

@@ -26,7 +26,14 @@ impl Search {
         self.hub = Some(hub);
     }
 
-    /// Handles a hub that can store again, or is no longer linked.
+    /// Handles the end of a link. After a first move, the next redial may lead back, so one more attempt needs no pause.
+    pub(crate) fn link_down(&mut self, hub: PeerId, now: Instant) {
+        if self.hub.take_if(|it| *it == hub).is_some() && self.attempts == 1 {
+            self.next_attempt = Some(now);
+        }
+    }
+
+    /// Handles a hub that can store again.
     pub(crate) fn end(&mut self, hub: PeerId) {
         self.hub.take_if(|it| *it == hub);
     }
@@ -61,5 +68,17 @@ mod tests {
         };
         assert_eq!(Vec::from_iter((0..=600).filter(|second| is_due(*second))), [0, 30, 90, 210, 450]);
         assert_eq!(Vec::from_iter((3_600..=3_660).filter(|second| is_due(*second))), [3_600, 3_630]);
+    }
+
+    #[test]
+    fn a_leaf_that_is_led_back_after_its_move_tries_again_at_once_but_only_once() {
+        let (now, hub, mut search) = (Instant::now(), PeerId::random(), Search::default());
+        let attempts = [(); 3].map(|()| {
+            search.begin(hub, now);
+            let attempt = search.take_due(now, 0.0);
+            search.link_down(hub, now);
+            attempt.is_some()
+        });
+        assert_eq!(attempts, [true, true, false]);
     }
 }
