@@ -20,12 +20,9 @@ fn sync(site: &mut Site, meanwhile: impl FnOnce(&mut Site)) -> Result<Synced, Re
 }
 
 fn hang_disk(site: &mut Site, broker: BrokerId, hangs: bool) {
-    let disk = site.world.disks.get_mut(&broker).expect("a log");
-    disk.is_full = hangs;
+    site.world.disks.get_mut(&broker).expect("a log").is_full = hangs;
     if !hangs {
-        let upto = disk.end();
-        let stored = site.world.store(broker, upto);
-        site.world.input(broker, stored);
+        site.world.complete_writes(broker);
     }
 }
 

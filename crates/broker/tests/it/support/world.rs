@@ -583,8 +583,14 @@ impl World {
         }
     }
 
+    /// Completes the writes that a full disk has held up.
+    pub(crate) fn complete_writes(&mut self, id: BrokerId) {
+        let stored = self.store(id, self.disks[&id].entries.last().expect("it has written").at);
+        self.input(id, stored);
+    }
+
     /// Completes the writes up to a position.
-    pub(crate) fn store(&mut self, id: BrokerId, upto: Position) -> Input {
+    fn store(&mut self, id: BrokerId, upto: Position) -> Input {
         let disk = self.disks.get_mut(&id).expect("it has a log");
         disk.written = self.now;
         disk.stored = disk.stored.max(disk.entries.partition_point(|entry| entry.at <= upto));
