@@ -61,7 +61,9 @@ async fn an_option_without_an_effect_is_refused_with_the_cause() {
     let cases = [
         (plain().shared(), "shared() needs durable()"),
         (plain().durable("d").group("g"), "combined with group()"),
-        (plain().durable("d").since(HOUR), "DurableHandle::seek"),
+        (plain().durable("d").resume(ResumeToken::ago(HOUR)), "DurableHandle::seek"),
+        (plain().durable("d").since(HOUR).after([event]), "DurableHandle::seek"),
+        (handle.consumer(None).since(HOUR), "needs the filter"),
         (plain().group("g").resume(ResumeToken::ago(HOUR)), "a group stores nothing"),
         (plain().since(HOUR).resume(ResumeToken::ago(HOUR)), "combined with resume()"),
         (plain().resume(ResumeToken::at(SystemTime::now() + HOUR)), "in the future"),
