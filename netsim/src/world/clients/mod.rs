@@ -489,7 +489,8 @@ impl World {
         let ticket = Ticket { client, request };
         let Some(answer) = self.clients.open.remove(&ticket) else {
             // A reply that waits for the disk is sent even if the client has disconnected meanwhile.
-            let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Home(_) | Reply::Refused(_));
+            let may_be_late =
+                matches!(reply, Reply::Publisher { .. } | Reply::Home(_) | Reply::Synced(_) | Reply::Refused(_));
             if may_be_late && !self.clients.sessions.contains_key(&client) {
                 return;
             }
