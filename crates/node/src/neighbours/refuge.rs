@@ -58,7 +58,9 @@ mod tests {
 
     #[test]
     fn ten_minutes_have_at_most_five_attempts_even_if_the_fault_comes_and_goes() {
-        let (began, hub, mut search) = (Instant::now(), PeerId::random(), Search::default());
+        let began = Instant::now();
+        let hub = PeerId::random();
+        let mut search = Search::default();
         let mut is_due = |second: u64| {
             let now = began + Duration::from_secs(second);
             search.end(hub);
@@ -72,7 +74,9 @@ mod tests {
 
     #[test]
     fn a_leaf_that_is_led_back_after_its_move_tries_again_at_once_but_only_once() {
-        let (now, hub, mut search) = (Instant::now(), PeerId::random(), Search::default());
+        let now = Instant::now();
+        let hub = PeerId::random();
+        let mut search = Search::default();
         let attempts = [(); 3].map(|()| {
             search.begin(hub, now);
             let attempt = search.take_due(now, 0.0);
