@@ -5,7 +5,7 @@
 //! 3. A range ends when the replay has reached its last event. Nothing beyond that is delivered, so each source keeps its
 //!    order without duplicates.
 //! 4. The replay's gaps and delays go to the client if they concern a range. The rest of a retired source is a gap.
-//!    An MQTT client can be told of that only by the end of its connection.
+//!    MQTT has no message for a gap, so such a client's connection is closed.
 //! 5. Each rewind holds events in memory, so only a limited number run. If more clients need one, they take turns.
 
 use super::base::Base;
