@@ -40,6 +40,11 @@ impl ArchiveEntry {
     pub(crate) fn new(source: BrokerId, at: Position, kind: EntryKind, age: Age) -> ArchiveEntry {
         ArchiveEntry { source, previous: Position::default(), at, kind, age, via: None }
     }
+
+    /// Whether the stream of a leaf that has diverged continues after this entry.
+    pub(crate) fn is_rejoin(&self) -> bool {
+        self.kind == EntryKind::Diverged && self.previous < self.at
+    }
 }
 
 /// A part of a hub's archive. Its positions are in that hub's log.

@@ -59,6 +59,8 @@ pub(crate) struct Archive {
     unstored: VecDeque<Item>,
     /// The stored heads of the sources that have unstored entries.
     stored_heads: BTreeMap<BrokerId, Position>,
+    /// The leaves that have [rejoined](crate::stream_dispatch) with an entry that is not stored yet.
+    rejoining: BTreeSet<BrokerId>,
     tail: Tail,
     hubs: BTreeMap<BrokerId, Hub>,
     /// The reachable ones of those, and the ones of these that get each new entry at once.
@@ -216,6 +218,11 @@ impl Archive {
         self.stored_heads.get(&source).copied().unwrap_or_else(|| journal.archive().head(source).at)
     }
 
+    /// Whether a source has gone back below its stored head, so that the head says nothing about a reader's position.
+    pub(crate) fn has_diverged(&self, source: BrokerId, journal: &Journal) -> bool {
+        journal.archive().head(source).has_diverged || self.rejoining.contains(&source)
+    }
+
     /// The entries after a position, if they are all in memory.
     pub(crate) fn in_memory(&self, after: Position) -> Option<impl Iterator<Item = &Item>> {
         let items = &self.tail.items;
@@ -262,8 +269,11 @@ impl Archive {
 
     fn store(&mut self, entry: ArchiveEntry, event: Option<Event>, journal: &mut Journal, cx: &mut Context) {
         self.stored_heads.entry(entry.source).or_insert(entry.previous);
-        let (stored, bytes) = (cx.uptime(), event.as_ref().map_or(0, |event| event.as_bytes().len()));
-
+        if entry.is_rejoin() {
+            self.rejoining.insert(entry.source);
+        }
+        let stored = cx.uptime();
+        let bytes = event.as_ref().map_or(0, |event| event.as_bytes().len());
         let record = LogRecord::Archived { entry: Box::new(entry), stored };
         journal.append(&record, event.as_ref(), OnCommit::Archived(bytes), cx);
         self.growth.add(journal.appended_bytes(), entry.age.total(), cx.now);
@@ -277,7 +287,11 @@ impl Archive {
 
     /// Returns the next entry, which has been stored. The caller passes it to the readers and then commits it.
     pub(crate) fn take_stored(&mut self) -> Option<Item> {
-        self.unstored.pop_front()
+        let item = self.unstored.pop_front()?;
+        if item.entry.is_rejoin() {
+            self.rejoining.remove(&item.entry.source);
+        }
+        Some(item)
     }
 
     pub(crate) fn commit(&mut self, item: Item, journal: &Journal) {

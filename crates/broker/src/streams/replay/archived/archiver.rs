@@ -57,7 +57,8 @@ impl Replays {
             }
         };
         let has_room = base.journal.archive().heads.len() < net.cx.config.brokers;
-        let is_covered = is_archived && self.archive.is_active() && head.map_or(has_room, |it| !it.has_diverged);
+        let can_continue = if head.is_some() { !self.archive.has_diverged(source, base.journal) } else { has_room };
+        let is_covered = is_archived && self.archive.is_active() && can_continue;
         self.archive.set_lacking(source, is_archived && self.archive.is_active() && !is_covered);
         let is_own = is_archived && offer.is_some_and(|(proxy, _)| proxy == own);
         if let Some(head) = head.filter(|it| it.has_diverged && is_own && net.has_plain_feeds(source)) {

@@ -171,9 +171,10 @@ impl Replays {
             || is_same_run(at, progress.abandoned)
             || !is_same_run(at, progress.offset)
                 && replay.trails.get(&source).is_some_and(|trail| trail.positions().any(|end| is_same_run(at, end)));
+        let has_diverged = self.archive.has_diverged(source, base.journal);
         let applies = match progress.offset.is_unset() {
-            false => !head.has_diverged && !is_abandoned,
-            true if head.has_diverged => reading.relies_on_bookmark,
+            false => !has_diverged && !is_abandoned,
+            true if has_diverged => reading.relies_on_bookmark,
             true => is_covered || reading.relies_on_bookmark || net.cx.uptime().since(head.stored) <= window,
         };
         if applies && progress.offset < at {
@@ -190,7 +191,7 @@ impl Replays {
         let Some(Replay { reading: Some(reading), sources, .. }) = self.replays.get_mut(key) else { return };
         let has_head = |it: &Progress| {
             it.offset >= self.archive.stored_head(source, base.journal)
-                || base.journal.archive().head(source).has_diverged
+                || self.archive.has_diverged(source, base.journal)
         };
         if sources.get(&source).is_some_and(has_head) && reading.detached.remove(&source).is_some() {
             self.update_askers(key);
@@ -267,7 +268,7 @@ impl Replays {
             return;
         }
         let is_read = via.and_then(|via| Some(index.is_read_elsewhere(item.at, via, *reading.given.get(&via.0)?)));
-        let is_ordered = !index.head(source).has_diverged
+        let is_ordered = !self.archive.has_diverged(source, base.journal)
             || reading.relies_on_bookmark && progress.offset.is_unset()
             || base.journal.is_retired(source);
         let is_news = match kind {
@@ -289,7 +290,7 @@ impl Replays {
             return;
         } else if !is_ordered {
             // The source brings this entry instead. Until then, a bookmark would claim that the replay has passed it.
-            if progress.offset.is_unset() && !progress.is_live && reading.detach(source) {
+            if !progress.is_live && reading.detach(source) {
                 self.update_askers(key);
             }
             return;
