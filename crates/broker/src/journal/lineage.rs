@@ -188,7 +188,10 @@ impl Positions<'_> {
 
     /// The fork of the known branch that has a position.
     pub(crate) fn known_fork(self, at: Position) -> Option<Position> {
-        let has = |branch: &&Branch| branch.seen.iter().any(|seen| is_same_run(*seen, at));
+        // The start of a run lacks the base by which its entries are told apart.
+        let is_foreign_start = !at.is_entry() && !self.history.incarnations.contains_key(&at.incarnation);
+        let is_in = |seen: &Position| is_same_run(*seen, at) || is_foreign_start && seen.incarnation == at.incarnation;
+        let has = |branch: &&Branch| branch.seen.iter().any(is_in);
         self.lineage.branches.values().rev().find(has).map(|branch| branch.fork)
     }
 
