@@ -141,6 +141,8 @@ impl Sweep {
         for tally in self.tallies_mut().filter(|tally| tally.continues_after(after) && tally.after < lost) {
             tally.has_unreadable = true;
             tally.upto = tally.upto.max(lost);
+            // The excess may be the size of those entries. The next sweep counts the rest.
+            tally.excess = 0;
         }
     }
 
@@ -308,6 +310,9 @@ impl Sweep {
             // Otherwise the size of the backlog becomes rough.
             let lost = if lost.events == events + expired { lost } else { Weight::default() };
             journal.remove_weights(name, lost, dead_letters.weight);
+            if tally.has_unreadable {
+                journal.doubt_size(name);
+            }
             let dead_letters = dead_letters.weight.events;
             deletion.losses.push(Eviction { name: name.clone(), events, expired, dead_letters, gap });
         }

@@ -10,7 +10,7 @@
 use super::entry::{decode, encode, read_entry, to_bytes};
 use super::set_bundles::contents_of_set_bundle;
 use super::weights::entry_size;
-use super::{Entry, Eviction, Journal, Ledger, LogRecord, OnCommit};
+use super::{Entry, Eviction, Journal, Ledger, LogRecord, OnCommit, Subscription};
 use crate::context::Context;
 use crate::{Position, Time};
 use bytes::Bytes;
@@ -159,6 +159,10 @@ impl Ledger {
         }
         for (name, last) in &deletion.dead_letters {
             self.change(name, |it| it.details.redelivered_upto = it.details.redelivered_upto.max(*last));
+        }
+        let unreadable = deletion.bundles.iter().filter(|bundle| bundle.at <= deletion.upto);
+        if let Some(last) = unreadable.map(|bundle| bundle.last).max() {
+            self.subscriptions.values_mut().filter(|it| it.cursor() < last).for_each(Subscription::doubt_size);
         }
         self.notes.bundles.retain(|bundle| deletion.spares(bundle, previous));
         self.carried.bundles.retain(|bundle| deletion.spares(bundle, previous));

@@ -114,6 +114,11 @@ impl Subscription {
         self.weights.is_rough || self.weights.backlog.events < self.waiting
     }
 
+    /// Notes that its size may include events which the log no longer has.
+    pub(super) fn doubt_size(&mut self) {
+        self.weights.is_rough = self.waiting > 0;
+    }
+
     /// Learns from an event of its backlog, if the size of some is unknown.
     fn sample_backlog(&mut self, bytes: u64) {
         self.weights.is_rough = self.has_rough_size();
@@ -184,6 +189,11 @@ impl Journal {
     /// Sets the size of a backlog that has been counted.
     pub(crate) fn set_counted_weight(&mut self, name: &str, counted: Weight) {
         self.ledger.change(name, |it| it.weights = Weights { backlog: counted, is_rough: false, ..it.weights });
+    }
+
+    /// Notes that a part of a backlog is unreadable.
+    pub(crate) fn doubt_size(&mut self, name: &str) {
+        self.ledger.change(name, Subscription::doubt_size);
     }
 
     /// Marks a backlog for a count, because its size is rough.
