@@ -183,6 +183,7 @@ impl Streams {
 
     /// Handles a core broker that has become unreachable.
     pub(crate) fn note_absence(&mut self, broker: BrokerId, net: &mut Network) {
+        net.cx.pauses.note_absence(broker);
         self.sources.note_absence(broker, net);
     }
 

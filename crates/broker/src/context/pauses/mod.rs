@@ -6,7 +6,8 @@
 //! 1. A forward step of the wall clock is a pause. So is the time of a peer whose lead over this broker's clock has
 //!    grown, which shows the pause before the step.
 //! 2. Within one of its runs, a peer's uptime **measures** a pause, however the wall clocks have been set. A core
-//!    broker also states the pauses that it has measured itself, because both may have been paused.
+//!    broker also states the pauses that it has measured itself, because both may have been paused. While the two were
+//!    apart, a forward step of its wall clock counts as such a pause too.
 //! 3. A pause breaks all links. If the first core broker afterwards cannot measure it, its wall clock has to agree with
 //!    this broker's or with that of the last peer. Otherwise the pause can have had any length.
 //! 4. Nothing counts before the first peer or the first confirmed subscription, because many devices boot with a slow
@@ -78,6 +79,10 @@ struct Lead {
     uptime: i128,
     /// The pauses that it has stated.
     paused: Duration,
+    /// The time of its wall clock at which its uptime was zero.
+    started: Duration,
+    /// Whether it has been unreachable since.
+    was_absent: bool,
     own_offset: Option<i64>,
 }
 
@@ -118,6 +123,11 @@ impl Sighting {
         offset_of(Duration::from_secs(self.clocks.wall), now)
     }
 
+    /// The time of the peer's wall clock at which its uptime was zero. It moves with each step of that clock.
+    fn started(&self) -> Duration {
+        Duration::from_secs(self.clocks.wall).saturating_sub(self.clocks.uptime.unwrap_or_default())
+    }
+
     /// Whether the peer's wall clock has an offset. A leaf whose clock is not set agrees with none.
     fn agrees_with(&self, offset: i128, now: Time) -> bool {
         self.clocks.wall > 0 && self.wall_offset(now).abs_diff(offset) <= self.tolerance().as_micros()
@@ -138,6 +148,11 @@ impl Pauses {
     /// Notes that the broker has had no link, or a leaf no path.
     pub(crate) fn note_isolation(&mut self) {
         self.was_isolated = true;
+    }
+
+    /// Notes that a core broker has become unreachable.
+    pub(crate) fn note_absence(&mut self, broker: BrokerId) {
+        self.leads.entry(broker).and_modify(|lead| lead.was_absent = true);
     }
 
     /// Whether a peer has stated a credible time in this run.
@@ -239,8 +254,7 @@ impl Pauses {
     /// Applies rule 2, as far as no pause explains the lead yet. Returns false if the peer has been paused for longer.
     fn compare_uptime(&mut self, peer: Sighting, earlier: Lead, now: Time) -> bool {
         let Some(uptime) = self.uptime_offset(peer, now) else { return true };
-        let paused = if peer.is_from_leaf { Duration::ZERO } else { peer.clocks.paused };
-        let shared = paused.saturating_sub(earlier.paused).as_micros() as i128;
+        let shared = self.pause_of_peer(peer, earlier).as_micros() as i128;
         let growth = excess(uptime + shared, earlier.uptime).min(UNKNOWN_LENGTH);
         // Between the frequent statements of a connected broker, the delays of the network would add up.
         let noise = JITTER + peer.transit + now.since(earlier.at) / DRIFT_DIVISOR;
@@ -257,14 +271,34 @@ impl Pauses {
         excess(earlier.uptime, uptime + shared) <= peer.tolerance()
     }
 
+    /// The time for which a core broker may have been paused since an earlier statement.
+    fn pause_of_peer(&self, peer: Sighting, earlier: Lead) -> Duration {
+        let stated = peer.clocks.paused.saturating_sub(earlier.paused);
+        let step = peer.started().saturating_sub(earlier.started);
+        let may_be_pause =
+            (self.was_isolated || earlier.was_absent) && (LEAD_TOLERANCE..UNKNOWN_LENGTH).contains(&step);
+        match peer.is_from_leaf {
+            true => Duration::ZERO,
+            false if may_be_pause => stated.max(step),
+            false => stated,
+        }
+    }
+
     fn uptime_offset(&self, peer: Sighting, now: Time) -> Option<i128> {
         Some(offset_of(peer.clocks.uptime?, now) - self.measured.as_micros() as i128)
     }
 
     fn note_lead(&mut self, peer: Sighting, now: Time) {
         let Some(uptime) = self.uptime_offset(peer, now) else { return };
-        let lead =
-            Lead { at: now, run: peer.id.incarnation, uptime, paused: peer.clocks.paused, own_offset: self.own_offset };
+        let lead = Lead {
+            at: now,
+            run: peer.id.incarnation,
+            uptime,
+            paused: peer.clocks.paused,
+            started: peer.started(),
+            was_absent: false,
+            own_offset: self.own_offset,
+        };
         self.leads.insert(peer.id.origin, lead);
         if self.leads.len() > MAX_LEADS {
             self.leads.pop_first();

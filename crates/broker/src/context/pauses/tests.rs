@@ -151,3 +151,11 @@ fn a_long_pause_keeps_its_time_among_many_short_ones() {
     }
     assert_eq!(pauses.paused_since(Time(1)), SECOND * (MAX_PAUSES as u32 - 1));
 }
+
+#[test]
+fn the_corrected_clock_of_a_hub_shows_a_pause_that_both_have_had() {
+    let mut pauses = subscribed_at(TODAY);
+    hear(&mut pauses, hub(1, TODAY, SECOND));
+    assert_eq!(reconnect(&mut pauses, hub(1, TODAY + HOUR, SECOND)), HOUR);
+    assert_eq!(reconnect(&mut pauses, hub(1, TODAY + HOUR, SECOND)), Duration::ZERO);
+}
