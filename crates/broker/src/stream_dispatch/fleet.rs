@@ -73,6 +73,8 @@ impl Streams {
         self.reliable_feeds.end_own_run(self.sources.queued_publications() == 0, base!(self), net);
         self.readers.acknowledge_reliable(&mut self.pacer, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
+        // A reliable run that ends meanwhile would otherwise look unread.
+        self.store_cursors(&mut net.cx);
         let goodbye = self.goodbye(net);
         self.roster.backlog.on_stopping(&self.sources, &mut self.pacer, net);
         self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);

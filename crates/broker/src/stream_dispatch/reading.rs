@@ -317,8 +317,10 @@ impl Streams {
         if origin.1 == Stream::Durable {
             self.replays.archive_last_position(origin.0, &base!(owned self));
         }
-        if is_first && self.durables.has_durable_subscriptions() {
-            // Without a stored position, a crash would make this broker fetch all events of the source.
+        let lacks_run = origin.1 == Stream::Reliable && !self.readers.has_stored_run(origin, &self.journal);
+        if (is_first || lacks_run) && self.durables.has_durable_subscriptions() {
+            // Without a stored position, a crash would make this broker fetch all events of the source, or report the
+            // end of a run that has had none.
             self.readers.store_cursors_of(origin.0, &mut self.journal, &mut net.cx);
             net.cx.timers.start(Timer::StoreOffsets, net.cx.now + CURSOR_STORE_INTERVAL);
         }

@@ -34,6 +34,14 @@ impl Readers {
         self.store(Stream::ALL.into_iter().filter_map(offset), journal, cx);
     }
 
+    /// Whether the log has a position in the run that a cursor has entered, if it has entered one.
+    pub(crate) fn has_stored_run(&self, origin: Origin, journal: &Journal) -> bool {
+        let Some(offset) = self.cursors.get(&origin).map(|it| it.offset).filter(Position::is_entry) else {
+            return true;
+        };
+        journal.ledger().offsets.get(&origin).is_some_and(|stored| Position::start_of(offset.incarnation) < *stored)
+    }
+
     /// Whether a durable feed of this leaf has ever caught up, so that it has had a position in every source.
     pub(crate) fn has_caught_up(&self, cx: &Context) -> bool {
         self.cursors.contains_key(&cx.own_stream(Stream::Durable))
