@@ -99,6 +99,9 @@ fn kind_of(refusal: &Refusal) -> &'static str {
         (_, Some(RejectionKind::LogFull)) => "log_full",
         (_, Some(RejectionKind::FilterChange)) => "filter_change",
         (_, Some(RejectionKind::OutOfSequence)) => "out_of_sequence",
+        (_, Some(RejectionKind::NotUploaded)) => "not_uploaded",
+        (_, Some(RejectionKind::NotSynced)) => "not_synced",
+        (_, Some(RejectionKind::UploadLost)) => "upload_lost",
         _ => "",
     }
 }

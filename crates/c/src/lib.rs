@@ -89,8 +89,8 @@ pub extern "C" fn enroute_error_hint() -> *const c_char {
 }
 
 /// Tells programs why this thread's last failed call was refused: "no_responders", "not_permitted", "unknown_name",
-/// "taken_over", "no_storage", "log_full", "filter_change" or "out_of_sequence". For any other failure the string is
-/// empty. It is valid as long as the message.
+/// "taken_over", "no_storage", "log_full", "filter_change", "out_of_sequence", "not_uploaded", "not_synced" or
+/// "upload_lost". For any other failure the string is empty. It is valid as long as the message.
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_error_kind() -> *const c_char {
     last_error(|error| &error.kind)
