@@ -122,7 +122,7 @@ pub unsafe extern "C" fn enroute_wait_uploaded(client: *const enroute_client, ti
 
 /// Like enroute_wait_uploaded(), and also waits until the leaf's durable subscriptions have stored the events that its
 /// hub can reach. It always needs a hub. `waiting` gets the number of events that those subscriptions have not
-/// acknowledged, and `delayed_sources` that of the brokers which may have more, but were given up as absent.
+/// acknowledged, and `delayed_sources` that of the brokers which may have more, but are absent.
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `waiting` and `delayed_sources` are writable or NULL.

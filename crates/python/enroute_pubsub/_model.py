@@ -36,7 +36,7 @@ class Synced:
 
     Attributes:
         waiting: The number of events that the leaf's durable subscriptions have not acknowledged yet.
-        delayed_sources: The number of brokers that may have further events, and that were reported as absent.
+        delayed_sources: The number of absent brokers that may have further events.
     """
 
     waiting: int

@@ -108,6 +108,6 @@ pub enum Reply {
 pub struct Synced {
     /// The events that the leaf's durable subscriptions have not acknowledged yet.
     pub waiting: u64,
-    /// The brokers that may have further events for them, and that the hub has reported as absent.
+    /// The absent brokers that may have further events for them.
     pub delayed_sources: u64,
 }

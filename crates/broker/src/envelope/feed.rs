@@ -69,7 +69,10 @@ pub(crate) enum FeedItem {
         downtime: Duration,
     },
     /// The leaf has been sent a position for every reachable source. A relay has a status message instead.
-    CaughtUp,
+    CaughtUp {
+        /// The number of the absent sources that may have further events. Release 0.1.7 states none.
+        absent: u64,
+    },
     Gap(FeedGap),
     Unreachable(Absence),
 }
@@ -100,7 +103,7 @@ impl FeedItem {
         let is_marked = !kind.is_relay() && event.is_empty() && age == DISPENSABLE;
         match Position::from(id) == Position::default() {
             true if is_marked => FeedItem::Required(id.origin),
-            _ if !kind.is_relay() && id.origin == leaf => FeedItem::CaughtUp,
+            _ if !kind.is_relay() && id.origin == leaf => FeedItem::CaughtUp { absent: id.sequence },
             true => FeedItem::Downtime { source: id.origin, downtime: age },
             false if is_marked => FeedItem::Dispensable(id),
             false if event.is_empty() => FeedItem::Position(id),
@@ -144,7 +147,7 @@ impl FeedItem {
             FeedItem::Dispensable(id) => (id, empty(DISPENSABLE)),
             FeedItem::Required(source) => (nowhere(source), empty(DISPENSABLE)),
             FeedItem::Downtime { source, downtime } => (nowhere(source), empty(downtime)),
-            FeedItem::CaughtUp => (nowhere(leaf), empty(Duration::ZERO)),
+            FeedItem::CaughtUp { absent } => (EventId { sequence: absent, ..nowhere(leaf) }, empty(Duration::ZERO)),
             FeedItem::Gap(FeedGap { after, until, age, lost }) => (until, gap(after, age, lost)),
             FeedItem::Unreachable(Absence { source, age, is_lost }) => {
                 (nowhere(source), gap(if is_lost { Missed::NO_END } else { Position::default() }, age, None))
@@ -181,7 +184,8 @@ mod tests {
             FeedItem::Dispensable(id),
             FeedItem::Required(SOURCE),
             FeedItem::Downtime { source: SOURCE, downtime: age },
-            FeedItem::CaughtUp,
+            FeedItem::CaughtUp { absent: 0 },
+            FeedItem::CaughtUp { absent: 2 },
             FeedItem::Gap(FeedGap { after: Position::default(), until: id, age, lost: None }),
             FeedItem::Unreachable(Absence { source: SOURCE, age, is_lost: false }),
             FeedItem::Unreachable(Absence { source: SOURCE, age, is_lost: true }),

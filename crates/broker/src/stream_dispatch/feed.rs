@@ -112,7 +112,7 @@ impl Streams {
             }
             FeedItem::Gap(gap) => self.on_feed_gap(stream, gap, local, &mut net.cx),
             FeedItem::Unreachable(absence) => self.on_feed_absence(stream, absence, local, &mut net.cx),
-            FeedItem::CaughtUp if stream == Stream::Durable => {
+            FeedItem::CaughtUp { .. } if stream == Stream::Durable => {
                 self.leaf_streams.repairs.conclude(&mut local.clients, &self.journal, &mut net.cx)
             }
             _ => {}

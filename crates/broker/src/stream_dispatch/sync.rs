@@ -3,7 +3,7 @@
 //! 1. It ends when a durable feed has caught up since the call, and no backfill is behind. That also shows that the path
 //!    is alive. A feed that had caught up before is therefore requested again.
 //! 2. The reply follows the commit of those events.
-//! 3. A source that is absent is not awaited. The reply counts the ones that have been given up.
+//! 3. A source that is absent is not awaited. The reply counts those that may have further events.
 
 use super::{Streams, lower};
 use crate::envelope::Stream;
@@ -54,7 +54,8 @@ impl Streams {
                 net.cx.refuse(client, request, refusal);
             } else if is_done(call.earlier_feeds) {
                 let waiting = self.durables.count_waiting(&self.journal);
-                let synced = Synced { waiting, delayed_sources: net.cx.delays.count_sources() as u64 };
+                let delayed_sources = self.leaf_streams.absent_sources().max(net.cx.delays.count_sources() as u64);
+                let synced = Synced { waiting, delayed_sources };
                 self.durables.when_stored(OnCommit::Reply(client, request, Reply::Synced(synced)), lower!(self), net);
             } else {
                 let refusal = RejectionKind::NotSynced.refusal(self.describe_missing_events(net));

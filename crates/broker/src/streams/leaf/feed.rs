@@ -47,6 +47,8 @@ pub(super) struct Feed {
     pub(super) heard_at: Option<Time>,
     /// The number of requests that have caught up.
     completed: u64,
+    /// The number of sources whose events the last of those could not bring, because they were absent.
+    absent_sources: u64,
 }
 
 #[derive(Debug, Default)]
@@ -140,6 +142,12 @@ impl LeafStreams {
     /// The number of durable feeds that have caught up in this run.
     pub(crate) fn completed_feeds(&self) -> u64 {
         self.feeds[Stream::Durable as usize].completed
+    }
+
+    /// The number of absent sources that may have had further events when the durable feed last caught up.
+    pub(crate) fn absent_sources(&self) -> u64 {
+        let feed = &self.feeds[Stream::Durable as usize];
+        if feed.requested().is_some() { feed.absent_sources } else { 0 }
     }
 
     /// Whether the durable feed on the current path has yet to bring its backlog.
@@ -248,7 +256,7 @@ impl LeafStreams {
             FeedItem::Required(source) => Some(*source),
             FeedItem::Unreachable(absence) => Some(absence.source),
             FeedItem::Gap(gap) => Some(gap.until.origin),
-            FeedItem::Downtime { .. } | FeedItem::CaughtUp => None,
+            FeedItem::Downtime { .. } | FeedItem::CaughtUp { .. } => None,
         };
         let is_revoked = needed.is_some_and(|source| self.dispensable.contains(&source));
         if is_revoked {
@@ -285,7 +293,8 @@ impl LeafStreams {
                 return false;
             }
             FeedItem::Dispensable(id) => id,
-            FeedItem::CaughtUp => {
+            FeedItem::CaughtUp { absent } => {
+                self.feeds[stream as usize].absent_sources = absent;
                 self.on_feed_caught_up(stream, readers, journal, cx);
                 return false;
             }

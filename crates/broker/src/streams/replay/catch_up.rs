@@ -72,6 +72,7 @@ impl Replays {
             .iter()
             .filter(|(source, it)| !it.is_live && replay.asks(**source, &self.archive) && lacks(**source, it));
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
+        let absent = self.count_absent_sources(replay, base, net);
         self.mark_absent_sources(key, base.journal);
         for source in missing {
             self.report_unreachable(key, source, base.readers.cause_of_absence(source), base, net);
@@ -90,10 +91,26 @@ impl Replays {
                 net.cx.out.push(Output::CaughtUp { client, name: key.1.clone() })
             }
             Target::Local(Receiver::Internal(subsystem)) => net.cx.queues.push(subsystem, Received::CaughtUp),
-            Target::Feed(..) => self.send_item(key, FeedItem::CaughtUp),
+            Target::Feed(..) => self.send_item(key, FeedItem::CaughtUp { absent }),
             Target::Relay(..) => self.send_relay_status(key, true, net),
             Target::Archive | Target::RollCall(_) => {}
         }
+    }
+
+    /// The number of sources that a durable feed has to do without for now, and that may have events for its leaf.
+    fn count_absent_sources(&self, replay: &Replay, base: &Base, net: &Network) -> u64 {
+        let Target::Feed(leaf, _) = replay.target else { return 0 };
+        if self.stream == Stream::Reliable || !net.has_plain_feeds(leaf) {
+            return 0;
+        }
+        let is_delayed = |(source, progress): &(&BrokerId, &Progress)| {
+            !(progress.is_live && self.can_reach(**source, base, net))
+                && replay.asks(**source, &self.archive)
+                && !base.journal.goodbye_of(**source).is_some_and(|it| it.is_reached(self.stream, progress.offset))
+                && !base.readers.is_source_retired(**source, base.journal, &net.cx)
+                && replay.may_want_from(**source, base, net)
+        };
+        replay.sources.iter().filter(is_delayed).count() as u64
     }
 
     /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.

@@ -442,7 +442,7 @@ impl Replays {
                 self.report_gap(key, gap, journal, net);
             }
             // Only a feed has these.
-            FeedItem::Dispensable(_) | FeedItem::Required(_) | FeedItem::CaughtUp => {}
+            FeedItem::Dispensable(_) | FeedItem::Required(_) | FeedItem::CaughtUp { .. } => {}
         }
     }
 
